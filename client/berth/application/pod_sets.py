@@ -1,7 +1,5 @@
 """Finds the Pod templates of a custom object and their counts, by the description of its kind or else by guessing.
 
-A *Pod set* is the Pods that share one template, such as the workers of a RayCluster.
-
 - `read_by_rule` finds the Pod sets by a `KindRule`, most of whose fields are dotted paths into the object, such as
   `spec.workerGroupSpecs`. `find_typos` reports fields that nearly match those paths.
 - For a kind without a rule, `guess` searches the object for anything that has containers. `suggests_pods` says whether

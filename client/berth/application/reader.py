@@ -5,10 +5,10 @@
 - A kind that the server can place, such as a Deployment, is sent as it is.
 - A custom kind with a description (a `KindRule`), such as a JobSet, is translated into Jobs and PodGroups.
 - A TrainJob is first turned into a JobSet.
-- A kind that affects placement, such as a claim, is *applied*: the simulation adds it to the cluster.
+- A kind that affects placement, such as a claim, is applied: the simulation adds it to the cluster.
 - A PodGroup of another project, such as Volcano, is sent only if a workload names it.
-- For any other kind, the Pods are guessed from its templates. Without templates it is *left out* with a warning if it
-  may create Pods all the same, or else *skipped* and only counted, as a ConfigMap is.
+- For any other kind, the Pods are guessed from its templates. Without templates it is left out with a warning if it may
+  create Pods all the same, or else skipped and only counted, as a ConfigMap is.
 
 An `Origin` is an object in the user's file, and collects its caveats. A `Scope` is a part of it, with its path for
 messages; `whole` is the Scope of the object being sorted, which may be embedded in another. An `Entry` is a manifest

@@ -4,7 +4,7 @@ Each Pod set (the Pods of one template) becomes Jobs with the same number of Pod
 domain, such as a rack, and their Jobs are collected into gangs. A Pod set can ask for that in two ways:
 
 - Kueue's annotation for a required topology puts the Pods into one domain.
-- An operator's *exclusive topology* also keeps all other replicas out of that domain.
+- An operator's exclusive topology also keeps all other replicas out of that domain.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

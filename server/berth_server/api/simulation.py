@@ -1,7 +1,7 @@
 """The request and result of Simulate, as plain values.
 
-A simulation works on a copy of the cluster. It first applies the *changes*, such as "drain node-1", and then places the
-*steps* in order, such as "10 copies of this Pod". Each step sees the placements of the steps before it.
+A simulation works on a copy of the cluster. It first applies the changes, such as "drain node-1", and then places the
+steps in order, such as "10 copies of this Pod". Each step sees the placements of the steps before it.
 
 Each `field` attribute is the object's path in the request, for use in error messages.
 """

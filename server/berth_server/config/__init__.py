@@ -1,6 +1,6 @@
 """The server's configuration file, environment variables and flags, loaded and validated once.
 
-*Settings* are the flags; most can also come from a variable or from the file. The *Config* is what only the file has,
+`Settings` are the flags; most can also come from a variable or from the file. The `Config` is what only the file has,
 such as the profiles.
 
 Settings:

@@ -37,4 +37,7 @@ What differs between Pods and Runs:
 - `eligibility`: the reasons why an item cannot be scheduled now.
 - `advice`: the part that explains why an item waits. `plain_advice` is its default.
 - `simulation`: the part that only simulations use.
+
+A *row* is a candidate, by its index in the pool. A *code* is a row's filter result: 0 if the row is feasible, or else
+the number of the reason for its first rejection.
 """

@@ -1,18 +1,16 @@
 """Picks the best row for an item from the cached results of its class, without filtering and scoring all rows again.
 
-A class of Pods has the *total* score of each row. A class of Runs has *measures* instead: the arrays from which an
+A class of Pods has the total score of each row. A class of Runs has *measures* instead: the arrays from which an
 ArgmaxScore, such as LeastLoaded, finds its best row. There are four cases:
 
 - Measures, and other scores apply too: the cycle computes those scores, and combines them with the measures.
 - Measures alone: the ArgmaxScore picks the row.
-- Totals, and a *volatile* plugin applies, such as inter-pod affinity. It cannot be cached, because its result on one
-  row depends on other rows. So it runs for each item, on top of the cached results.
+- Totals, and a volatile plugin applies, such as inter-pod affinity. It cannot be cached, because its result on one row
+  depends on other rows. So it runs for each item, on top of the cached results.
 - Totals alone: the highest total wins.
 
-With totals, *steering* away from the rows that a waiting gang wants is applied here too, and `cycle.is_steered` tells
+With totals, steering away from the rows that a waiting gang wants is applied here too, and `cycle.is_steered` tells
 `framework.choice` not to repeat it. `decide_on_only_row` serves an item that needs no class, because it has no choice.
-
-A *code* is a row's filter result: 0 if the row is feasible, or else the number of the reason for its first rejection.
 """
 
 from collections.abc import Container, Mapping, Sequence

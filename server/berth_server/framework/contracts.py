@@ -32,8 +32,8 @@ Prepared = Any
 Codes = NDArray[np.uint8]
 """One code per row: 0 if the row is feasible, else 1 + the index of the reason.
 
-A filter's own codes, also called its *verdicts*, refer to its REASONS. The codes of a cycle refer to `Profile.reasons`,
-which has the reasons of all filters.
+A filter's verdicts refer to its REASONS. The codes of a cycle refer to `Profile.reasons`, which has the reasons of all
+filters.
 """
 FEASIBLE: Final = 0
 """The code of a row that no filter has rejected."""

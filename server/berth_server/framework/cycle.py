@@ -7,11 +7,11 @@ Each filter numbers its own reasons from 1, and returns such a number as its *ve
 reasons of all filters in one sequence, the *codes*. A verdict plus the filter's offset is the code: after filters with
 three reasons in all, the next filter has the offset 3, and its verdict 1 is the code 4. Both use 0 for "feasible".
 
-The best row is usually found by adding up all scores. An *ArgmaxScore*, such as LeastLoaded for Runs, has a shortcut:
-it computes arrays of its own, the *measures*, and finds the winner from them. It works alone or beside other scores.
+The best row is usually found by adding up all scores. An `ArgmaxScore`, such as LeastLoaded for Runs, has a shortcut:
+it computes arrays of its own, the measures, and finds the winner from them. It works alone or beside other scores.
 
-A *custom* plugin is one that a user wrote. It is promised only rows that no earlier filter has rejected. The methods
-that go on after a rejection therefore ask it *tentatively*: a row on which it fails counts as passing.
+A custom plugin gets only rows that no earlier filter has rejected. The methods that go on after a rejection therefore
+count a row on which a custom plugin fails as passing.
 """
 
 from collections.abc import Container, Sequence

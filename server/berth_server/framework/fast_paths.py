@@ -1,7 +1,7 @@
 """Optional protocols that make a plugin faster. They never change a plugin's results.
 
-A *row* is one candidate. A plugin is *row-local* if its result for a row depends only on the item's `Plugin.class_key`
-value and on that row's own data. The protocols serve three users:
+A plugin is *row-local* if its result for a row depends only on the item's `Plugin.class_key` value and on that row's
+own data. The protocols serve three users:
 
 - The class cache, which keeps results for items with equal scheduling inputs and updates only the changed rows:
   `IncrementalScore`, `RowFilter`, `RowScore`, `Fixed`, `Skippable`, `ArgmaxScore` and `RowArgmaxScore`.

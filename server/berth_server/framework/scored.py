@@ -51,7 +51,7 @@ class _Totals(Mutable):
 class CachedTotals(Mutable):
     """The total scores of a class, and all that is needed to update them.
 
-    The *codes*, each row's filter result, belong to the CachedClass, which passes them in. 0 means feasible.
+    The codes, each row's filter result, belong to the CachedClass, which passes them in. 0 means feasible.
     """
 
     fixed_codes: Codes

@@ -9,7 +9,7 @@ its top-scoring row for the cheapest feasible one that meets the preferences of 
 replicas that prefer to be apart still get three Nodes.
 
 There is one exception, or else every Pod with a soft spread would take a Node that was added for the gang. An item that
-does not outrank the gang *must spare* the gang's new Nodes, whatever it prefers, if it fits on a row without a cost.
+does not outrank the gang must avoid the gang's new Nodes, whatever it prefers, if it fits on a row without a cost.
 """
 
 from dataclasses import replace

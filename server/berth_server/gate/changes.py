@@ -2,7 +2,7 @@
 
 A dry run meets the cluster as it is today, but the real Pods meet it after the upgrade. That can go either way. A
 release that brings a new policy may refuse a Pod that passed. A release that raises the maximum of a LimitRange may
-*lift* a refusal: the Pod was refused today, but will be admitted.
+lift a refusal: the Pod was refused today, but will be admitted.
 
 A *change* is an object that the upgrade creates, updates or deletes. Its `body` is the release's version, and `live` is
 the version in the cluster.

@@ -1,6 +1,6 @@
 """Decides what it means for a Helm upgrade that the API server has refused the dry run of a workload's Pod.
 
-Not every refusal makes the upgrade fail. The upgrade itself may *lift* it, as by raising a LimitRange's maximum. So the
+Not every refusal makes the upgrade fail. The upgrade itself may lift it, as by raising a LimitRange's maximum. So the
 workload gets one of three results: a refusal (the upgrade will fail), a doubt (it may fail), or a harmless note.
 
 Admission runs in stages, and stops at the first refusal. If that refusal is harmless, the later stages have still not

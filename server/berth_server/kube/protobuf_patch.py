@@ -1,7 +1,7 @@
 """Applies an ExactPatch to the bytes of an object in Kubernetes' protobuf encoding.
 
-An object in protobuf is four magic bytes and then an *envelope*, which has the object in one of its fields. A *path*
-lists the field numbers that lead from the envelope to a value.
+An object in protobuf is four magic bytes and then an envelope, which has the object in one of its fields. A path lists
+the field numbers that lead from the envelope to a value.
 """
 
 from typing import Final

@@ -1,7 +1,7 @@
 """Reads from the manifest of a workload when and how it replaces its Pods.
 
-The forecast of an upgrade needs both. *How* is the update strategy, such as RollingUpdate with a maxSurge of 25%.
-*When* follows from Helm's hooks: a Job with `helm.sh/hook: pre-upgrade` runs to its end before the rollouts begin.
+The forecast of an upgrade needs both. How is the update strategy, such as RollingUpdate with a maxSurge of 25%. When
+follows from Helm's hooks: a Job with `helm.sh/hook: pre-upgrade` runs to its end before the rollouts begin.
 """
 
 import re

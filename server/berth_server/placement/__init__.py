@@ -27,4 +27,6 @@ On top of these:
 - `recovery`: checks periodically for lost wake-ups, lost assignments and partly bound groups.
 - `scheduler`, `service`: build all of the above, and implement the API with them.
 - `extender`: keeps kube-scheduler's Pods away from the capacity that Berth holds.
+
+A *tenant* is the items of one kind in one namespace.
 """

@@ -18,7 +18,7 @@ The member that probes leaves the unschedulable pool, and passes through the oth
 A popped key that does not probe, such as a new Pod, joins its class in the pool without an attempt, if that class
 waits. A key that was activated by itself, for example because its item has changed, is always tried.
 
-A key whose wait says nothing about equal keys, such as one that is not eligible, waits in *a class of its own*.
+A key whose wait says nothing about equal keys, such as one that is not eligible, waits in a class of its own.
 
 Members that are never tried still need a status that says why they wait. `take_unreported` hands them out. While a
 class is clear, its members may be placed in a moment, so they are set aside as `newcomers` until it is blocked again.

@@ -13,7 +13,7 @@ both, and activates the key at once if its result is outdated.
 
 To *activate* or *wake* a key is to end its wait for an event, but not its backoff. Otherwise a stream of events would
 retry every key at full speed. But a later key could take the freed capacity during that backoff. So a woken key is
-listed in `precedence` until it is planned or waits again, and its backoff is *cut* short when a later key is due.
+listed in `precedence` until it is planned or waits again, and its backoff is cut short when a later key is due.
 
 Keys with the same signature (all the fields that filters read) wait together as a class. A matching event *clears* the
 class, and its members then probe one by one: one is activated, and the next follows as soon as that one is reserved,

@@ -4,9 +4,9 @@ Without the throttle, reads that arrive together would all run in one iteration 
 a lease renewal. If iterations are slow despite the throttle, a read that cannot start at once is rejected with a retry
 delay. The throttle treats all callers alike, and writes bypass it.
 
-A *read* is a read-only RPC, such as Filter or Explain. A long read works in short steps (`objects.steps`). Between two
-steps, a task awaits the function in the context variable NEXT_STEP. The throttle sets that variable for each read, so
-that the steps of all running reads also take turns.
+A long read works in short steps (`objects.steps`). Between two steps, a task awaits the function in the context
+variable NEXT_STEP. The throttle sets that variable for each read, so that the steps of all running reads also take
+turns.
 
 So there are two lines. New reads wait in `_waiting`: if A, B and C arrive together, A starts at once, B in the next
 iteration, and C in the one after. Running reads wait for `_step_lock` before each further step. A read that must not be

@@ -47,4 +47,6 @@ Health and history:
 - `freshness`: whether one heartbeat of a Runtime Pod is fresh. `heartbeats` tracks all of them.
 - `overcommits`: the candidates whose usage exceeds their capacity.
 - `journal`: an undo log, from which past decisions are replayed.
+
+A *target* is a placed item, as far as its labels and `Item.effects` go.
 """

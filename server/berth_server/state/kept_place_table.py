@@ -4,7 +4,7 @@
 questions:
 
 - Which standing reservations go before an item? Each keeps capacity on one or more candidates for its recipient, an
-  item or a tree of groups. A *soft* one blocks no item, and only makes others use that capacity last.
+  item or a tree of groups. A soft one blocks no item, and only makes others use that capacity last.
 - Which nominees count against an item? A nominee is a waiting item for which one candidate is held.
 - To which candidate is an item nominated? A record overrides the item's status, which lags behind Berth's writes.
 

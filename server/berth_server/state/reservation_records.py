@@ -9,7 +9,7 @@ A reservation has one of three sorts of owner:
 - A *caller* reserves through the API, and renews the reservation for a TTL of some seconds at a time.
 - EXTENDER reserves for another scheduler's item, which the HTTP extender binds.
 
-*PreBind* is the step before the write, which writes the item's claims and waits until they are ready.
+PreBind is the step before the write, which writes the item's claims and waits until they are ready.
 """
 
 from dataclasses import dataclass, field

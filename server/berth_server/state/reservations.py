@@ -3,13 +3,13 @@
     HELD ──▶ (PRE_BINDING) ──▶ BINDING ──success──▶ BOUND ──seen──▶ handed over
                                   └──unknown──▶ UNCONFIRMED ──seen──▶ handed over
 
-*The write* is the request that binds the item. HELD means that no write is in flight, and it is the only state that
+The write is the request that binds the item. HELD means that no write is in flight, and it is the only state that
 expires. In PRE_BINDING the item's claims are written; those writes keep their volumes and devices themselves, so the
 reservation may end at any time. From BINDING on, it ends only when the write's outcome is known, because with a lagging
 watch a timeout would free the capacity too early. The diagram leaves out the other ends; `End` lists them.
 
-A *driver's* reservation belongs to an attempt of the queue, and is bound at once. A *caller's* was made through the
-API, and its owner renews it for a TTL of some seconds. It returns to HELD when its write fails for a temporary reason.
+A driver's reservation belongs to an attempt of the queue, and is bound at once. A caller's was made through the API,
+and its owner renews it for a TTL of some seconds. It returns to HELD when its write fails for a temporary reason.
 
 The write's response (`succeeded` or `unknown`) and the watch's update of the item (`item_seen`) race, and either may
 come first. Each is stored on the reservation, as `version` and as `newest`, and the reservation ends only when the

@@ -1,8 +1,8 @@
 """Finds and counts the placed items that a view sees, for affinity, topology spread, host ports and claims.
 
-A *target* is a placed item, as far as its labels and effects go. Every result has the same parts: the targets of the
-live state, plus those that a trial has placed, minus those that the trial has removed. The item that is being placed is
-left out, so that a reserved Pod with anti-affinity to its own labels does not reject its own Node.
+Every result has the same parts: the targets of the live state, plus those that a trial has placed, minus those that the
+trial has removed. The item that is being placed is left out, so that a reserved Pod with anti-affinity to its own
+labels does not reject its own Node.
 
 A `Query` says which targets count, such as those that match a selector (`Selected`) or have an effect (`Having`). Its
 `weight` is what one target adds to a count.

@@ -1,7 +1,6 @@
 """Indexes the placed items of one namespace by label and by effect, for affinity, anti-affinity and topology spread.
 
-It answers questions such as "which Nodes have a Pod with `app=web`?". A *target* is a placed item, as far as its labels
-and effects go.
+It answers questions such as "which Nodes have a Pod with `app=web`?".
 
 Items with equal labels on one candidate share an entry with a count, and a selector is evaluated once for each distinct
 label set. The cost of a query thus depends on the variety of labels, not on the number of items. Results may include

@@ -4,9 +4,9 @@ Some decisions cover several items: a batch of dry runs, a group, a preemption. 
 so that the next item sees the resulting resource usage, labels and affinity terms. For example, a preemption removes
 two victims and asks whether the preemptor now fits. Every change can be undone back to a checkpoint.
 
-The changes are kept in two *layers*: the placed items and the removed items. A view sees the state, plus the first
-layer, minus the second. An item that moves is in both. Each change of a layer is logged with the entry that it has
-replaced, and `undo` puts those entries back.
+The changes are kept in two layers: the placed items and the removed items. A view sees the state, plus the first layer,
+minus the second. An item that moves is in both. Each change of a layer is logged with the entry that it has replaced,
+and `undo` puts those entries back.
 
 The live state may change while a trial is kept. A removal means "whatever the state has of this item", so `view` first
 renews the entries of the removed items that have changed since.

@@ -4,8 +4,6 @@ A view is what plugins get to read. It is made for one item, and has a row for e
 leaves out the item itself, so that a reserved Pod that is checked again does not compete with itself. The view of a
 `Trial` also has an *overlay*, with the trial's what-if placements and removals.
 
-A *target* is a placed item, as far as its labels and effects go.
-
 Berth keeps places for other items that still wait: see `state.kept_places`. A view has two sorts, and `kept_places` has
 both:
 
@@ -13,7 +11,7 @@ both:
     nominations and retries                     `nominees`      `nominated`
     standing reservations, after a long wait    `standings`     `kept()`
 
-A view also finds *related objects*, such as claims and Services, and tells which kinds of them Berth cannot list.
+A view also finds related objects, such as claims and Services, and tells which kinds of them Berth cannot list.
 
 For a plugin, a view is read-only and valid only until the next await. Only two methods change a view, and its creator
 calls them before it hands the view on: `apply_overlay` and `detach`.

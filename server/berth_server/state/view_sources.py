@@ -1,7 +1,7 @@
 """What a `View` reads besides its pool: the live parts of the state, and the changes of a `Trial`.
 
 `ClusterState` and `Trial` both create views, so `state.view` cannot import them. They pass these values instead. A
-*target* is the labels and effects of a placed item, and a `Scope` is the kind and namespace of items.
+`Scope` is the kind and namespace of items.
 """
 
 from collections.abc import Hashable, Mapping

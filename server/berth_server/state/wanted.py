@@ -5,7 +5,7 @@ should stay off that Node. `framework.steering` ranks the candidates accordingly
 
 Three sorts of places are wanted:
 
-- the *planned* ones (`Standing.assignments`), where the members are to run in the end;
+- the planned ones (`Standing.assignments`), where the members are to run in the end;
 - the *gathered* ones (`Standing.gathered`), where the gang's latest attempt has found room for some members;
 - those on *new* Nodes, which follow from a `WaitingGang` and the Node alone, and so need no attempt.
 

@@ -7,7 +7,7 @@
 
 The package `kube` implements them, so the scheduler works alike on a real API server and on one in memory.
 
-A *version* is a resourceVersion. A *conditional* write carries a version, and is applied only if the object still has
+A *version* is a resourceVersion. A conditional write carries a version, and is applied only if the object still has
 that version. The class of a failed write's error says whether the write may have been applied. Only after an
 OutcomeUnknownError is that possible, and the write may even land later. For example:
 

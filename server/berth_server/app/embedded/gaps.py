@@ -39,7 +39,7 @@ class _Topic(NamedTuple):
 
 
 class _CommandSubjects:
-    """What a command asks about, parsed from its *subjects*.
+    """What a command asks about, parsed from its subjects.
 
     - `Run` or `Pod`: where objects of that kind can be placed.
     - `runs`, `pods` or `groups`: a list of those objects.

@@ -4,7 +4,7 @@ Listing a large cluster is slow, so `berth why` reads as little as it can:
 
 1. It first reads one namespace. That is enough for a Pod that is bound but crashes, for example.
 2. If an item in question has yet to be placed, it reads all namespaces, because the free capacity of Nodes matters.
-3. Even then, a question about single Pods *defers* the resources that are large and that few Pods use, such as volumes
+3. Even then, a question about single Pods defers the resources that are large and that few Pods use, such as volumes
    and devices. They are listed only if the Pods show that they can change the answer.
 
 Every step adds objects to `service.state`, and the next step decides by what is there by then. `store.request` begins

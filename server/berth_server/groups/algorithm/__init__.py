@@ -23,4 +23,8 @@ Shortcuts for large gangs, which give the same result:
 - `bounds`: rules out domains by counting, if members must be placed one at a time.
 
 After a decision, `recheck` checks that it still holds in the current cluster.
+
+A *leaf* is a PodGroup, and a *composite* is a CompositePodGroup. A *shape* is a set of members that no plugin can
+distinguish. A *region* is the set of candidates with given topology labels, such as (("zone", "b"), ("rack", "b1")). A
+*place* is a region in which a group is tried, such as one rack.
 """

@@ -4,7 +4,6 @@ Trying 1,000 members in each of 50 racks would take 50,000 scheduling cycles. Bu
 array can hold the resource usage of all racks, and one plugin call can evaluate them all. `counting` and
 `mixed_evaluator` call this module; they check the minimums and explain the rejections.
 
-- A *row* is one candidate, and a *shape* is a set of members that the plugins treat alike.
 - A row's *key* says how good the row is for the next member of a shape. The smallest key is best. A key has one or more
   parts, which compare like a tuple, so the keys of many rows are an array [parts, rows].
 - The *grid* has one *line* for each domain, and in it one *cell* for each row. Short lines are padded with NO_ROW.

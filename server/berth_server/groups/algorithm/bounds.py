@@ -6,8 +6,6 @@ however large the Nodes are.
 
 The count is an upper bound on the members that fit, in any order. It uses free capacity, the filters, and *exclusions*:
 sets of members of which a Node or a domain takes only one, because of a host port or anti-affinity.
-
-A *place* is a domain in which the group may go, a *row* is one candidate, and a *class* is a set of equal members.
 """
 
 from collections.abc import Hashable, Sequence

@@ -4,10 +4,9 @@ Each evaluation has its own `PlacementContext`, through which the other files of
 
 - The *trial* overlays tentative placements on the cluster state, so that each member sees the members before it.
 - A *view* presents one pool of candidates as *rows*.
-- A *region* is the set of candidates with given topology labels, such as (("zone", "b"), ("rack", "b1")). A *place* is
-  a region in which a group is tried. kube-scheduler calls it a "placement".
+- kube-scheduler calls a place a "placement".
 - Two things make a member avoid a candidate that fits. The candidate has *refused* it if a bind has failed there.
-  *Steering* gives a cost to the candidates that another gang waits for.
+  Steering gives a cost to the candidates that another gang waits for.
 
 An evaluation may pause between two members to let other tasks run. A view must not be kept across a pause, and the
 cached rows are dropped if the state changed during the pause.

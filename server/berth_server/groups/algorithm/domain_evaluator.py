@@ -1,11 +1,11 @@
-"""Evaluates a PodGroup (a *leaf*) in all its topology domains (*places*) at once, with arrays.
+"""Evaluates a leaf in all its places at once, with arrays.
 
 Placing 1,000 members one by one in each of 100 racks would be too slow. So an evaluator first only counts the members
 that fit in each place (`outcomes`). The caller chooses a place, and gets the list of placements for that place alone
 (`completed`). The result equals that of placing the members one by one.
 
-A *shape* is a set of members that no plugin can distinguish. This module has the interface and the input of the two
-evaluators: `counting` for a single shape, and `mixed_evaluator` for several, such as a launcher and its workers.
+This module has the interface and the input of the two evaluators: `counting` for a single shape, and `mixed_evaluator`
+for several, such as a launcher and its workers.
 """
 
 from collections.abc import Sequence

@@ -1,7 +1,6 @@
 """The greedy pass: places a tree of groups from the root down, and never revises a choice.
 
-A *leaf* is a PodGroup, and a *composite* is a CompositePodGroup. A *place* is a topology domain in which a group is
-tried, such as one rack. The pass does this for each group:
+The pass does this for each group:
 
 1. List the group's places within its parent's place, such as the racks of zone b.
 2. If the members are nominated to one place and fit there, take that place.

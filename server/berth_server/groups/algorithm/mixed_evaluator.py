@@ -1,7 +1,6 @@
 """Evaluates a PodGroup whose members differ, such as a launcher and its workers, in all topology domains at once.
 
-A *place* is a domain, a *row* is a candidate, and a *shape* is a set of members that no plugin can distinguish. What is
-left for one shape depends on where the others went, so counting is not enough. The evaluator takes these steps:
+What is left for one shape depends on where the others went, so counting is not enough. The evaluator takes these steps:
 
 1. Place the members in order, in many places at a time, with a BatchPlacer. It adds their usage to the shapes' private
    view. No row is in two places, so the places do not disturb each other.

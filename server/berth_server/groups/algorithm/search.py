@@ -3,8 +3,8 @@
 For example, Nodes have 4 and 2 cpu free. The greedy pass puts a member of 2 cpu on the larger Node, and the next
 member, of 4 cpu, fits nowhere. The search finds that they fit the other way round.
 
-1. Enumerate the *layouts* (`layouts`). A layout selects the children that make up each composite's minimum, and a
-   topology domain (a *place*) for each selected group.
+1. Enumerate the layouts (`layouts`). A layout selects the children that make up each composite's minimum, and a place
+   for each selected group.
 2. For each layout, place one member at a time, and backtrack at a dead end (`backtracking`).
 3. Stop at the first placement of the minimum. The caller adds the surplus members afterwards.
 

@@ -1,6 +1,6 @@
 """Builds the outcomes and messages of groups that miss their minimum, in the wording of kube-scheduler 1.38.
 
-A *leaf* is a PodGroup, whose minimum counts members. A *composite* is a CompositePodGroup, whose minimum counts child
+A leaf is a PodGroup, whose minimum counts members. A composite is a CompositePodGroup, whose minimum counts child
 groups. A `region` is the topology domain in which the group was tried.
 """
 

@@ -1,4 +1,4 @@
-"""Turns the filters and scores of a shape (a set of equal members) into a *sort key* for each row (candidate).
+"""Turns the filters and scores of a shape (a set of equal members) into a sort key for each row (candidate).
 
 `batch_placer` compares the keys of many rows, and computes a key again only when its row gets a member. So a key must
 depend on its own row alone. A key is a tuple of integers, and the smallest key is best. Its parts are:

@@ -1,4 +1,4 @@
-"""Counts the *absent* members of a gang: the part of its minimum that nobody will create. Pure.
+"""Counts the absent members of a gang: the part of its minimum that nobody will create. Pure.
 
 A gang run that has started must not wait for these. For example, a RayCluster with `min-count: "4"` is scaled down to a
 head and one worker, and then loses its head. The new head is the second of two Pods, and there will be no third. The
@@ -15,8 +15,7 @@ How many Pods Berth expects depends on their controller:
 
 While a Pod of a Job waits, nobody is absent: that Pod needs the whole minimum, and `wave.py` has the rules for it.
 
-A *live* member has not ended and is not being deleted. The cases are in
-tests/unit/placement/context/test_operator_runs.py.
+The cases are in tests/unit/placement/context/test_operator_runs.py.
 """
 
 from collections import Counter

@@ -9,8 +9,6 @@ minimum by itself. `waves_of` does this:
 3. Count each run's wave: its live members, its finished work, and the members that nobody will create.
 4. Sort the waves into the order in which they are tried.
 
-A *live* member has not ended and is not being deleted.
-
 A PodGroup keeps a *record* of its succeeded members, which outlasts their deletion. Last night's four successes must
 not let tonight's first Pod start, so the record counts only for the run that it is about (`owns_record`).
 

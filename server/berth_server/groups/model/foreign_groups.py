@@ -1,8 +1,7 @@
 """Looks up the PodGroups of other projects (Volcano and coscheduling) that the Pods of a declared gang name.
 
-A gang's *source* says how its Pods declare it: with Berth's label, or with the PodGroup of a certain project. Such a
-PodGroup is stored among the related objects, as a Declaration of the gang's minimum and other settings. If Berth cannot
-list a resource, the related objects have a marker for it: FORBIDDEN, or NOT_SERVED if the cluster lacks the CRD.
+Such a PodGroup is stored among the related objects, as a Declaration of the gang's minimum and other settings. If Berth
+cannot list a resource, the related objects have a marker for it: FORBIDDEN, or NOT_SERVED if the cluster lacks the CRD.
 """
 
 from collections.abc import Collection, Mapping

@@ -1,8 +1,6 @@
 """The records from which Berth tells the runs of a gang apart: `Membership` for a Pod, and `GangRun` for a run.
 
-A *run* is a set of controllers whose Pods must start together, such as a launcher Job and its workers' Job. A
-*workload* is the top owner of some Pods, such as a Deployment, a JobSet or a lone Job. A *start* is one execution of a
-workload, such as one Job of a CronJob.
+A *workload* is the top owner of some Pods, such as a Deployment, a JobSet or a lone Job.
 """
 
 from typing import Final, NamedTuple

@@ -1,8 +1,7 @@
 """Reads the settings of a declared gang from its members: the minimum, the topology key and the disruption mode.
 
 The members state these in annotations, and they need not agree. During a rollout, for example, the old Pods have
-`min-count: "4"` and the new Pods have `min-count: "2"`. The newest settings apply. A *refusal* is a message that says
-why Berth cannot honour the settings, and names the fix.
+`min-count: "4"` and the new Pods have `min-count: "2"`. The newest settings apply.
 """
 
 from collections import defaultdict

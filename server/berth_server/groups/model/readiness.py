@@ -1,8 +1,7 @@
 """Checks whether a tree of groups has enough members to be evaluated, and words what it waits for.
 
 For example, a PodGroup with the minimum 4 has 3 Pods so far. Its message says "has 3 of 4 members", and adds a fix if
-the fourth Pod may never come. A member is *absent* if nobody will create it, as after a scale-down. A gang that has
-started does without its absent members.
+the fourth Pod may never come. A gang that has started does without its absent members.
 """
 
 from collections.abc import Callable

@@ -1,7 +1,7 @@
 """Derives names and UIDs for the groups of a declared gang, which has no PodGroup to take them from.
 
 Each run of the gang, such as each Job of a CronJob, is a group of its own. The latest run has the gang's name, such as
-`train`, and an earlier run has a name like `train-run-1a2b3c4d`. A run's *founder* is its first workload.
+`train`, and an earlier run has a name like `train-run-1a2b3c4d`.
 """
 
 import uuid

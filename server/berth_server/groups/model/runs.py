@@ -1,13 +1,11 @@
 """Divides the controllers that use the name of one gang into runs. Pure.
 
 All Jobs of a CronJob come from one template, and so use one gang name. Yet each Job needs its own minimum: tonight's
-first Pod must not start alone because last night's Pods still exist. So Berth divides the controllers into *runs*: sets
-of controllers whose Pods must start together, such as a launcher Job and its workers' Job.
+first Pod must not start alone because last night's Pods still exist. So Berth divides the controllers into runs.
 
-A *start* is one execution of a workload, such as one Job of a CronJob, or a JobSet with all its Jobs. `runs_of` first
-describes each start as if it were a run by itself, called a *part*. It then takes the parts in order of age, and each
-either joins the latest run or begins a new one, by the rules in `joining`. Above all, a part stays apart from the
-latest run if both are *whole* (have their minimum by themselves), or if their Pods run in different topology domains.
+`runs_of` first describes each start as if it were a run by itself, called a *part*. It then takes the parts in order of
+age, and each either joins the latest run or begins a new one, by the rules in `joining`. Above all, a part stays apart
+from the latest run if each has its minimum by itself, or if their Pods run in different topology domains.
 
 One controller can also have several runs, such as the steps of a workflow: see `leftovers`. The cases are in
 tests/unit/groups/model and tests/unit/placement/context, and testkit/lives generates more.
@@ -200,8 +198,8 @@ def _oldest_first(part: GangRun) -> tuple[object, ...]:
 def by_founder(runs: Sequence[GangRun], before: Mapping[WorkloadStart, GangRun]) -> dict[WorkloadStart, GangRun]:
     """Return the runs by their founders, in the same order. `before` is the previous result for this gang.
 
-    A run's *founder* is its first start. The founder gives the run's group its UID, so it must not change. A run
-    therefore keeps its founder when that workload is deleted, or when an older workload turns out to belong to the run.
+    The founder gives the run's group its UID, so it must not change. A run therefore keeps its founder when that
+    workload is deleted, or when an older workload turns out to belong to the run.
     """
     run_index_by_start = {start: index for index, run in enumerate(runs) for start in run.starts}
     old_founder_by_index: dict[int, WorkloadStart] = {}

@@ -7,7 +7,7 @@ ExplainPending is what `berth why` shows for a workload, a namespace or the clus
 3. Explain the oldest item of each cause in full, with remedies, as the example for the others.
 
 The same is done for the Pods that are not ready, and for those that have restarted. The answer also names what is
-*stalled*: workloads whose Pods were never created, and running Pods with a pending resize.
+stalled: workloads whose Pods were never created, and running Pods with a pending resize.
 
 Explain is step 3 alone, for one item. In both calls the `Explainer` builds an item's answer, and an `Advisor`, which
 lives for one call, adds the root cause and the remedies.

@@ -7,7 +7,7 @@
   web-0 to become ready. So the remedy needs the step "Then delete pod/web-0".
 
 A *rehearsal* applies the change on a copy of the cluster, and then does what a user would do while the rollout is
-stuck. What that took becomes the remedy's steps. A Pod is *outdated* if it has an earlier template than its controller.
+stuck. What that took becomes the remedy's steps.
 """
 
 from dataclasses import replace

@@ -3,8 +3,6 @@
 That the Pending Pods would fit after a change proves little if their controller then creates or deletes Pods. For
 example, lower requests start a rollout, in which new Pods must fit beside the old ones. A change of that sort needs a
 *rehearsal*, which plays the controller on a copy of the cluster: see `CurrentRollout.needs_rehearsal`.
-
-A Pod is *outdated* if it has an earlier template than the controller's current one.
 """
 
 from collections.abc import Iterator

@@ -6,9 +6,9 @@ Node is coming, has arrived, is overdue, or was refused.
 
 An Event also depends on the earlier ones. For example, a cloud has run out of GPUs:
 
-1. The autoscaler asks for a Node, which is *coming*.
-2. After `STARTS_WITHIN`, that request is *overdue*.
-3. The autoscaler asks again. That promises nothing, so it is quoted as mere *progress*, beside the overdue request.
+1. The autoscaler asks for a Node, which is coming.
+2. After `STARTS_WITHIN`, that request is overdue.
+3. The autoscaler asks again. That promises nothing, so it is quoted as mere progress, beside the overdue request.
 
 Autoscalers decide for each Pod alone. For a group, `decisions_for_group` picks the member whose Events say most.
 """
@@ -48,7 +48,7 @@ class _ReportTopic(NamedTuple):
 
 
 class _LastReports:
-    """Keeps at most two reports of each autoscaler: its last decision, and a *setback* that came before it.
+    """Keeps at most two reports of each autoscaler: its last decision, and a setback that came before it.
 
     A setback is a failure, which alone has the cloud's reason, or else a request that was overdue and then repeated.
     """

@@ -6,9 +6,9 @@ one copy on each Node that it selects. `forecast/` uses the other public methods
 
 The *subject* is the item that a step names. What is placed for it is one of these:
 
-- *Copies*, if the step asks for a number of them. They are additional items, without a UID.
+- Copies, if the step asks for a number of them. They are additional items, without a UID.
 - The subject itself, if the fork has it.
-- Otherwise a *replacement*, which is made from the step's manifest, or from a subject that a change has removed. It is
+- Otherwise a replacement, which is made from the step's manifest, or from a subject that a change has removed. It is
   stored under the subject's UID, so that later steps find it.
 
 A row is the index of a candidate in the item's pool.

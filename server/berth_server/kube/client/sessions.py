@@ -4,7 +4,7 @@ Tokens expire and certificates are rotated while the process runs. A new token w
 New TLS settings need new connections, but a watch may use an old connection for a long time.
 
 So a *session* has the connection pools for one TLS configuration. New requests use the current session. A session that
-was replaced is *retired*, and is closed once no request uses it.
+was replaced is retired, and is closed once no request uses it.
 """
 
 import asyncio

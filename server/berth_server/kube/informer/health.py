@@ -1,7 +1,7 @@
 """Tracks whether one resource can be read, and logs its problems without repeating them.
 
 When the API server goes down, every watch fails again and again. An API server that starts also answers 403 and 404 for
-a moment. To keep the log readable, the outage is reported to the `OutageLog`, which all watches share. A *quiet time*
+a moment. To keep the log readable, the outage is reported to the `OutageLog`, which all watches share. A quiet time
 follows, in which the failures of this resource are not logged.
 
 | a request fails with | what happens |

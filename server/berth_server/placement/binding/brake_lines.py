@@ -1,7 +1,7 @@
 """Keeps the queue keys that are held back because binds keep failing, and activates them again.
 
 `health` pauses a workload for one of two reasons. Too many binds have *stalled*, which means that they hang. Or binds
-keep being *refused*, and have engaged the brake of the workload's *tenant*: the items of one kind in one namespace.
+keep being refused, and have engaged the brake of the workload's tenant.
 
 Each paused workload has a *line* of keys. While any line has keys, a timer runs *rounds*. A round treats a line in the
 first of these ways that applies:

@@ -12,9 +12,8 @@ Two things pause a workload:
 
 Otherwise all keys are tried, because a partial limit would let lower priorities take the capacity.
 
-Troubled binds are added up in three *scopes*: the item's workload, its *tenant* (the items of one kind in one
-namespace), and its kind, such as "Pod". A stall counts in all three, and each has a limit on stalls. For refusals, each
-scope has its own part in the brake:
+Troubled binds are added up in three *scopes*: the item's workload, its tenant, and its kind, such as "Pod". A stall
+counts in all three, and each has a limit on stalls. For refusals, each scope has its own part in the brake:
 
 - The tenant has the brake. That engages at MOST_FAILURES failures of at least DIFFERENT_ITEMS items, and is released
   when something that was failing is bound, or no refused item is left.

@@ -1,4 +1,4 @@
-"""Binds the *hold* of a tree, which is the reservations of its members, in a task of its own.
+"""Binds the hold of a tree, in a task of its own.
 
 Kubernetes has no call that binds several Pods at once. So that a gang is rarely left half bound, everything that can
 fail is done for all members before the first write:
@@ -7,7 +7,7 @@ fail is done for all members before the first write:
    minimum, the whole hold is released.
 2. Store the hold for the next leader, if only its caller would complete the gang after a crash.
 3. Run the filters again, unless the cluster is unchanged since the decision.
-4. *Commit* the hold. Until now the reservations end together, and from now on each ends by itself.
+4. Commit the hold. Until now the reservations end together, and from now on each ends by itself.
 5. Bind the members, several at a time.
 
 `start` enters these steps at the first one that the hold needs:

@@ -2,20 +2,19 @@
 
 For example, a Pod's volume cannot be provisioned on node-1. That Node stays empty and keeps the best score, so every
 retry would choose it again. `state.refusals` has the records that move it to the end of the ranking, and this module
-decides when to *publish* one there:
+decides when to publish one there:
 
-- The candidate is *unusable*: a provisioner, a device driver or a kubelet has failed. That concerns one candidate, so
-  the record is published at once. There is one record for each candidate and *revision*, which is the items of one
-  direct owner, such as a ReplicaSet.
-- The API server has *refused* a bind. That can have any reason, so only several refusals in a row suggest a policy that
-  guards the candidate. There is one record for each candidate and *tenant*, which is the items of one kind in one
-  namespace.
+- The candidate is unusable: a provisioner, a device driver or a kubelet has failed. That concerns one candidate, so the
+  record is published at once. There is one record for each candidate and *revision*, which is the items of one direct
+  owner, such as a ReplicaSet.
+- The API server has refused a bind. That can have any reason, so only several refusals in a row suggest a policy that
+  guards the candidate. There is one record for each candidate and tenant.
 
 Any record is forgotten MEMORY_SECONDS after its last failure. A successful bind affects only the records of refusals:
 
 - That of the bind's own candidate is forgotten.
-- That of another candidate gets a *second chance*, once, if it concerns similar items. The refusals there may have had
-  a general cause that is now fixed. So the record is withdrawn, but one more refusal can publish it again.
+- That of another candidate gets a second chance, once, if it concerns similar items. The refusals there may have had a
+  general cause that is now fixed. So the record is withdrawn, but one more refusal can publish it again.
 """
 
 from collections import OrderedDict

@@ -2,7 +2,7 @@
 
 A new leader does this once, before it decides anything:
 
-1. Read the stored *holds*. A hold is the reservation of one Pod, or those of one tree, with a record for each Pod.
+1. Read the stored holds. A hold is the reservation of one Pod, or those of one tree, with a record for each Pod.
 2. Reserve each hold whose records are complete, and whose Nodes still exist.
 3. Run the filters on each reservation, and choose its volumes and devices again. The devices must be the recorded ones.
 

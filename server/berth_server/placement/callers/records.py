@@ -3,8 +3,8 @@
 `nominatedNodeName` has the Node, as for any slow bind (KEP-5278). The message of the condition PodScheduled has the
 rest, as the JSON of a `StoredReservation`. The bind overwrites both. `stored_holds` reads them.
 
-This module sends nothing itself. It tells the reporter which status a Pod should have. The reporter then *owes* the
-Pod a write until the status is so. Its `confirm` sends an owed write at once.
+This module sends nothing itself. It tells the reporter which status a Pod should have. The reporter then owes the Pod a
+write until the status is so. Its `confirm` sends an owed write at once.
 
 A record is written at one of three times:
 

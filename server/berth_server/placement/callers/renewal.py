@@ -1,7 +1,7 @@
 """Renews callers' reservations by their IDs, and ends those that are no longer valid.
 
-A renewal extends a *hold*, which is the reservation of one item or the reservations of one tree. It also tells the
-caller if the place no longer fits. A single renewal always runs the filters for that.
+A renewal extends a hold. It also tells the caller if the place no longer fits. A single renewal always runs the filters
+for that.
 
 The SDK renews thousands of holds each second in batches, which is too many to filter. A batch therefore checks only the
 *suspects*, which `suspects` has marked after a change of the cluster, and one other hold in turn.

@@ -1,7 +1,7 @@
 """Reads the records that the previous leader has left in the status of Pods, and collects them into holds.
 
-`records` writes one record for each Pod that a caller has reserved. A *hold* is the reservation of one Pod, or the
-reservations of one tree. Any user who can update a Pod's status can forge a record, so a record may be malformed.
+`records` writes one record for each Pod that a caller has reserved. Any user who can update a Pod's status can forge a
+record, so a record may be malformed.
 """
 
 from collections import defaultdict

@@ -1,6 +1,6 @@
 """The format in which a caller's reservation is stored in the status of its Pod, for the next leader.
 
-`records` writes it as JSON, and `stored_holds` reads it. A *hold* is the reservation of one Pod, or those of one tree.
+`records` writes it as JSON, and `stored_holds` reads it.
 """
 
 from typing import Annotated

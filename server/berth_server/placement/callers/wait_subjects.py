@@ -2,7 +2,7 @@
 
 The *subject* of a call is an item, or the root group of a tree. A caller may name a tree by one of its members. That
 matters if several gang runs overlap in one PodGroup, such as two Jobs of a CronJob: the call is then only for the run
-of the *named member*.
+of the named member.
 """
 
 from collections.abc import Sequence

@@ -33,4 +33,6 @@ Tools:
 - `notifier`: wakes all tasks that wait for a signal.
 - `telemetry`: metrics, logs, traces and Events in one value.
 - `parts`: builds all of the above. The other packages get its `ContextParts`.
+
+Here a *kind* is any watched resource, such as Pod, Node or ResourceClaim.
 """

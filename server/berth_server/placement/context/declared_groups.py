@@ -10,7 +10,7 @@ newer run's group is called "train", and the older one's is renamed. So the `gro
 name that the Pod has given.
 
 A change of a controller can complete a group without changing it, for example if a Job will create no more Pods. This
-module then publishes an update that *wakes* the group in the queue, also if it is a PodGroup of the Workload API.
+module then publishes an update that wakes the group in the queue, also if it is a PodGroup of the Workload API.
 
 A derived group has a `Group.source`. A group of the Workload API has none.
 """

@@ -1,8 +1,8 @@
 """Applies lists and watch events to the state. This is the only path from the cluster into the state.
 
-Here a *kind* is any watched resource, such as Pod, Node or ResourceClaim. Its *view* is the set of its objects that has
-been applied so far, with the resourceVersion reached. One task for each kind lists it, watches it, and lists it again
-if the watch cannot go on. This module runs those tasks, and passes on what they receive:
+A kind's *view* is the set of its objects that has been applied so far, with the resourceVersion reached. One task for
+each kind lists it, watches it, and lists it again if the watch cannot go on. This module runs those tasks, and passes
+on what they receive:
 
 - `ListApplier` applies the pages of a list.
 - `ObjectApplier` applies one object, from a page or from a watch event.

@@ -1,7 +1,7 @@
 """What `Ingest` knows of each watched resource: which objects exist, and how far its list and watch have got.
 
-Here a *kind* is any resource that Berth watches, such as Pod or ResourceSlice. A kind is *absent* if Berth cannot know
-its objects, for example because the cluster lacks the API, or Berth lacks the right to list it.
+A kind is *absent* if Berth cannot know its objects, for example because the cluster lacks the API, or Berth lacks the
+right to list it.
 """
 
 import msgspec

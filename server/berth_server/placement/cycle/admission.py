@@ -6,7 +6,7 @@ example, a quota has 10 cpu left, and a request simulates three Pods of 4 cpu. E
 third is refused.
 
 A simulated rollout also deletes Pods, which `release` takes out of the usage. The state has only the requests of these
-Pods, so what their containers' limits and their claims free is an *estimate*, made from the Pods that replace them.
+Pods, so what their containers' limits and their claims free is an estimate, made from the Pods that replace them.
 """
 
 from collections import Counter

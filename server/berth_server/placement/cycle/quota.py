@@ -8,7 +8,7 @@ The quota applies to the caller's identity, across all its owner tokens. A drive
 chose them, and their holds end with their lease. Neither has an unauthenticated listener (a Unix socket or a port),
 because all its callers share one identity.
 
-A *wait* in line (WaitForReservation) counts like a hold. The quota is checked at two moments: see `_Moment`.
+A wait in line (WaitForReservation) counts like a hold. The quota is checked at two moments: see `_Moment`.
 """
 
 from collections import Counter

@@ -8,7 +8,7 @@ the guard runs the filters through which a kept place can reject, and keeps only
 explains:
 
 - `_rejected_only_by_kept_places` proves that, by running the filters again without the kept places.
-- On a row with a kept place, a shortage needs no proof. A preemption may have evicted a *victim* there for the kept
+- On a row with a kept place, a shortage needs no proof. A preemption may have evicted a victim there for the kept
   place. Berth may still count the victim's use, while the other scheduler has seen it go and would take what it has
   freed.
 

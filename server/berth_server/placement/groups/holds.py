@@ -1,10 +1,10 @@
-"""Checks and releases the *hold* of a tree of groups: its reservations between ReserveGroup and BindGroup.
+"""Checks and releases the hold of a tree of groups: its reservations between ReserveGroup and BindGroup.
 
 A hold is kept or released as a whole. For example, if the Node of one member is deleted, `confirm` releases the
 reservations of all members. This module must not create reservations or write to the cluster.
 
-A tree has at most one hold. If several *runs* overlap in one PodGroup, such as two Jobs of a CronJob, the hold is for
-one of them. A caller says which run it means by naming a member.
+A tree has at most one hold. If several runs overlap in one PodGroup, such as two Jobs of a CronJob, the hold is for one
+of them. A caller says which run it means by naming a member.
 
 A hold goes through these stages:
 

@@ -1,13 +1,13 @@
 """ReserveGroup: the scheduling cycle of a tree of groups, which reserves all placed members or none.
 
 `GroupPlacer._run_cycle` has the numbered phases. The members are first placed on a trial, which leaves the real state
-unchanged. If the tree fits, its members are reserved. Those reservations together are the tree's *hold*.
+unchanged. If the tree fits, its members are reserved. Those reservations together are the tree's hold.
 
 A large evaluation yields to the event loop, so the cluster can change meanwhile, and the decision is checked again when
 it is reserved. If the decision is no longer valid, the tree is evaluated again, up to TRIES times in total.
 
 A request with an `attempt_id` comes from a driver, which has popped the tree from the queue. Only such a request can
-preempt. Any other request comes from a caller. Several gang *runs*, such as two Jobs of a CronJob, can overlap in one
+preempt. Any other request comes from a caller. Several gang runs, such as two Jobs of a CronJob, can overlap in one
 PodGroup. A cycle places only one of them, which is selected by the UID of one of its members.
 """
 

@@ -1,6 +1,6 @@
 """The two phases of a tree's cycle that change reservations: renewing the tree's hold, and reserving a new placement.
 
-The *hold* is the reservations of all placed members together. It usually belongs to the sender of the request. But if a
+The hold is the reservations of all placed members together. It usually belongs to the sender of the request. But if a
 driver finds a place for a tree whose caller waits in line, the hold is made in that caller's name.
 """
 

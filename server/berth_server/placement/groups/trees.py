@@ -4,7 +4,7 @@ A request names a group, a member of a group, or gives manifests. To *assemble* 
 below the root, and to check them. The result is a `ReadyTree`, which can be evaluated, an `IncompleteTree`, which still
 lacks objects, or an `InvalidTree`. Two cases need more than a lookup:
 
-- Several *runs* can overlap in one PodGroup, such as two Jobs of a CronJob. A tree is assembled for one run at a time.
+- Several runs can overlap in one PodGroup, such as two Jobs of a CronJob. A tree is assembled for one run at a time.
   The argument `member_uid` selects that run: it is the UID of any member of the run, or ANY_RUN.
 - The named member may be gone. For example, a caller waits in line for "the tree of Pod a", Pod a is deleted, and the
   caller repeats its request. Its turn, or its hold, must outlast the Pod. So `waiters.named_by` remembers, for each

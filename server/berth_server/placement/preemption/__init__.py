@@ -41,4 +41,6 @@ Also:
 - `resizes`, `resize_reporter`: preemption for a running Pod that wants to grow.
 - `evicted_priority`: the highest priority that was evicted for an item, which limits a transfer of its place.
 - `parts`: builds these objects.
+
+The *members* of a preemptor are the items that its plan places.
 """

@@ -8,12 +8,12 @@ For example, a Pod needs a Node on which two victims run:
 3. `stop_awaiting` is called as each victim goes. The last one wakes the Pod, and its next attempt places it as usual.
 4. `PreemptionWatcher` sees the bind, and calls `end`.
 
-The *members* of a preemptor are the items that its plan places. A preemption *awaits* its victims, and also the items
-that are leaving anyway, such as the victims of an earlier plan. Three more things can happen:
+A preemption *awaits* its victims, and also the items that are leaving anyway, such as the victims of an earlier plan.
+Three more things can happen:
 
 - Two preemptions count on the same victims. If the lower priority calls its evictions off, both must plan again. The
-  lower one may then have to *give way*: it does not preempt for a while, so that the higher one plans first.
-- The plan's candidates have nominees of a lower priority. Those are *displaced* once the writes are done.
+  lower one may then have to pause its preemptions for a while, so that the higher one plans first.
+- The plan's candidates have nominees of a lower priority. Those are displaced once the writes are done.
 - The preemptor does not use the freed capacity within KEEP_SECONDS. The preemption then ends.
 """
 

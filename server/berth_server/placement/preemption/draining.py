@@ -1,8 +1,8 @@
 """Keeps a preemptor from evicting again while its place is still being freed.
 
 The queue may try a preemptor again before its victims have gone, and that attempt fails like the first. The preemptor
-must then go on waiting if its place is *draining*: items are still leaving it. It must also wait if the victims have
-gone, but their devices or volumes are not released yet.
+must then go on waiting if items are still leaving its place. It must also wait if the victims have gone, but their
+devices or volumes are not released yet.
 """
 
 from dataclasses import dataclass

@@ -1,8 +1,7 @@
 """The record of one victim unit's eviction, which `Evictor` updates with the result of each write.
 
-A *unit* is one item, or all members of a group of disruption mode `all`. Each victim gets two writes: an *announcement*
-in its status, which can be withdrawn, and then its *removal*. A write that times out has an unknown outcome, so the
-record also says what *may* have been applied.
+Each victim gets two writes: an announcement in its status, which can be withdrawn, and then its removal. A write that
+times out has an unknown outcome, so the record also says what may have been applied.
 """
 
 import msgspec

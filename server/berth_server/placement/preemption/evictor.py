@@ -1,14 +1,14 @@
 """Evicts victim units in two steps: it announces the eviction in each victim's status, then removes the victims.
 
-A *unit* is one item, or all members of a group of disruption mode `all`. For a Pod, the announcement is the condition
-`DisruptionTarget`, and the removal is its deletion. A preemption calls these methods, in this order:
+For a Pod, the announcement is the condition `DisruptionTarget`, and the removal is its deletion. A preemption calls
+these methods, in this order:
 
 1. `begin` counts the victims as leaving, so that no other plan chooses them.
 2. `announce` writes the announcements.
 3. `remove` removes the victims. Once the first removal may have been applied, the eviction is *committed*.
-4. `conclude` is always called, even if a step has failed or was skipped. If victims remain, it starts a *clean-up* in
-   the background, which retries its writes. A committed group loses its other members too, whatever happens to the
-   preemptor. Anything else is called off: the victims are *spared*, and their announcements are withdrawn.
+4. `conclude` is always called, even if a step has failed or was skipped. If victims remain, it starts a clean-up in the
+   background, which retries its writes. A committed group loses its other members too, whatever happens to the
+   preemptor. Anything else is called off: the victims are spared, and their announcements are withdrawn.
 
 A leader can crash between these steps. So the announcement to a group's members includes a *mark*, with the time and a
 digest of the members. From the marks, `resume` learns whether a group is *split*, which means that it has lost a

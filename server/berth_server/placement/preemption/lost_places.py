@@ -1,4 +1,4 @@
-"""Records the candidates on which another scheduler has taken what a preemption freed: the *lost places*.
+"""Records the candidates on which another scheduler has taken what a preemption freed.
 
 Evicting there again would probably be in vain too, so nobody is evicted there for `repeatPause`. `PlaceReviewer` stores
 the record, and `Contest` reads it. It is a related object in the state, so previews, simulations and dumps know it too.

@@ -1,6 +1,6 @@
 """The marks from which a new leader learns that the eviction of a group of disruption mode `all` was interrupted.
 
-Such a group, a *unit*, must be evicted whole. Every member gets a mark in its status before the first is deleted. The
+Such a group, a unit, must be evicted whole. Every member gets a mark in its status before the first is deleted. The
 mark has the time and a digest of all members' UIDs.
 
 For example, Pods a, b and c are marked, and the leader crashes after deleting a. The new leader finds b and c, whose

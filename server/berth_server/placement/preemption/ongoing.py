@@ -1,9 +1,9 @@
 """The record of one preemption that is being carried out, and the evictions that its plan turns into.
 
-The *preemptor* is the waiting item or tree of groups, and its *members* are the items that the plan places. A single
-item is its own only member. `Actuator` and its helpers change the record as the preemption goes through three stages:
+A preemptor that is a single item is its own only member. `Actuator` and its helpers change the record as the preemption
+goes through three stages:
 
-1. Writing (`is_writing`): the nominations and `evictions` are sent, in one or more *tries*.
+1. Writing (`is_writing`): the nominations and `evictions` are sent, in one or more tries.
 2. Draining: the writes are over, and `awaited` shrinks as the victims go.
 3. Holding: `awaited` is empty, and `waiting` shrinks as the members are scheduled.
 """

@@ -1,7 +1,7 @@
 """The table of the preemptions in progress, which the actuator and its helpers share.
 
 An event names a single item, such as a Pod that was bound or a victim that has gone. So the table also finds a
-preemption by its *members*, the items that its plan places, and by the leaving items that it *awaits*.
+preemption by its members, the items that its plan places, and by the leaving items that it awaits.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Shows the result of evaluating a deferred resize, as kube-scheduler 1.38 does.
 
-The kubelet *defers* the in-place resize of a running Pod while its Node lacks the capacity. `Resizes` preempts for such
-a Pod, and reports here.
+The kubelet defers the in-place resize of a running Pod while its Node lacks the capacity. `Resizes` preempts for such a
+Pod, and reports here.
 
 A resize that fits gets the condition SchedulerEvaluationCompleted, which the kubelet removes when it has looked at the
 resize again. A resize that does not fit gets the Event FailedScheduling. The Pod runs, so PodScheduled stays True.

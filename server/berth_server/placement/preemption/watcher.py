@@ -1,8 +1,7 @@
 """Applies the changes of the cluster to the preemptions in progress.
 
 A preemption ends here when its preemptor is bound or deleted, or when a Node that it was nominated to is deleted. Most
-other changes might have cost a preemptor its place, so they ask for a review (see `reviewer`). The *members* of a
-preemption are the items that its plan places.
+other changes might have cost a preemptor its place, so they ask for a review (see `reviewer`).
 """
 
 from dataclasses import dataclass

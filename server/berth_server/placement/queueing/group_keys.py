@@ -1,7 +1,6 @@
 """Keeps one key (queue entry) for each tree of groups that has pending members. The members get no keys of their own.
 
-A key has the UID of the tree's *top*: its root, or the topmost existing group while a parent is missing. A *leaf* is a
-PodGroup.
+A key has the UID of the tree's top.
 
 1. `EventHandlers` reports each change of a member or group. If the change can affect the placement, the PodGroup is
    marked as changed.

@@ -1,7 +1,4 @@
-"""Finds the PodGroups of a tree of groups that may be incomplete or invalid, because its objects arrive in any order.
-
-The *top* of a tree is its root, or the topmost existing group while a parent is missing. A *leaf* is a PodGroup.
-"""
+"""Finds the PodGroups of a tree of groups that may be incomplete or invalid, because its objects arrive in any order."""
 
 from berth_server.groups.model.relatives import all_below
 from berth_server.objects.group import POD_GROUP, Group

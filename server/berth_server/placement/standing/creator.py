@@ -1,7 +1,7 @@
 """Makes new standing reservations for the keys that wait for capacity.
 
-The *hard* form of a reservation blocks other items. It needs a plan: the candidates on which the whole recipient is
-expected to fit soonest. The *soft* form only steers other items away, so it is enough that some members of the gang fit
+The hard form of a reservation blocks other items. It needs a plan: the candidates on which the whole recipient is
+expected to fit soonest. The soft form only steers other items away, so it is enough that some members of the gang fit
 right now. Planning is costly, so each check tries only a few keys.
 
 A try has three possible results:

@@ -8,8 +8,6 @@ reserve. Backfill, which lends the kept capacity to short items, relies on decla
 
 For example, a Node runs one Pod with 5 minutes left until its deadline, and one without a deadline that is 20 minutes
 old. `Forecast.at(600)` shows the Node with only the second Pod's use, and `Forecast.at(1200)` shows it empty.
-
-A *blocker* is a placed item that may keep the recipient away by more than its requests, such as by a host port.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,7 @@
 """Finds where some members of a waiting gang fit right now, although the whole gang does not.
 
-For example, a gang needs four whole Nodes, and an autoscaler has added the first. The gang *gathers* that Node, so
-that other items use it last. To find such places, the gang is evaluated as if a single further member were enough.
+For example, a gang needs four whole Nodes, and an autoscaler has added the first. The gang gathers that Node, so that
+other items use it last. To find such places, the gang is evaluated as if a single further member were enough.
 """
 
 from collections.abc import Mapping, Sequence

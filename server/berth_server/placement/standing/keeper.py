@@ -3,9 +3,9 @@
 Here a *reservation* always means a standing one. Its recipient is a key of the queue: an item or a tree of groups. A
 reservation has two forms:
 
-- The *hard* form blocks other items. A recipient gets it after `reserveAfter`, if it could fit on Nodes that no
+- The hard form blocks other items. A recipient gets it after `reserveAfter`, if it could fit on Nodes that no
   autoscaler counts, and beside the Pods of services, which never end.
-- The *soft* form only steers other items away. A gang has it whenever it cannot have the hard form. So has any other
+- The soft form only steers other items away. A gang has it whenever it cannot have the hard form. So has any other
   recipient that only the Pods of services keep from the hard form.
 
 Both count towards `maxReservations`, and a soft one always gives way to a hard one. A reservation has a *plan*: where

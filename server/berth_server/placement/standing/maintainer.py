@@ -4,8 +4,7 @@ Each check updates a reservation's expected start, or gives the reservation up a
 Every REVIEW_SECONDS there is also a *review*, which plans again and moves the reservation if other candidates are
 better. For example, the kept Node still runs a long Job, while another Node has become almost empty.
 
-The *hard* form of a reservation blocks other items, and the *soft* form only steers them. Any `await` here may pause,
-and the reservation may end meanwhile because its recipient is placed.
+Any `await` here may pause, and the reservation may end meanwhile because its recipient is placed.
 
 A reservation has two parts: its `Standing` in the state, which the filters read, and its `StandingProgress`, which has
 the plan and the timing. A new reservation of the same recipient gets a new progress object. So after a pause, the

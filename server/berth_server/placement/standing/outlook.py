@@ -2,8 +2,6 @@
 
 For example, the waiting recipient needs all 8 GPUs of a Node, and 2 are used by a Pod with 300 s left until its
 deadline. The outlook is then a wait of 300 s, with a share of 0.25 in use.
-
-A *blocker* is a placed item that may keep the recipient away by more than its requests, such as by a host port.
 """
 
 from collections import Counter

@@ -5,9 +5,9 @@ A reservation makes progress in two ways:
 - Less of its capacity is in use than ever before. For example, 6 of the 8 GPUs that it keeps are free, up from 5.
 - The earliest start that was ever expected for it is still ahead. Until then it waits according to plan.
 
-The time without progress is counted in two ways. A *hard* reservation blocks other items, so its time is charged to the
+The time without progress is counted in two ways. A hard reservation blocks other items, so its time is charged to the
 candidates that it keeps, in `Patience`. Those counts outlive the reservation: the next one of the same priority goes on
-from them. A *soft* reservation blocks nobody. It is timed by itself, and only to give the next gang a turn.
+from them. A soft reservation blocks nobody. It is timed by itself, and only to give the next gang a turn.
 """
 
 from math import inf

@@ -4,7 +4,7 @@ A reservation has two parts. The state has its `Standing`, which the filters rea
 `StandingProgress`, which decides when the reservation moves or is given up. The state ends a `Standing` by itself when
 a member is placed or deleted, and `forget_ended` then drops the other part.
 
-The *hard* form of a reservation blocks other items, and the *soft* form only steers them. The metric counts hard ones.
+The metric counts hard reservations.
 
 A reservation that makes no progress for too long is given up. The next check counts that time from `counted_until`. For
 the hard form, `patience` sums the time for each candidate, over all recipients of a priority.

@@ -1,7 +1,7 @@
 """Decides which keys of the queue may get a standing reservation now, and which candidates they may keep.
 
-The *hard* form of a reservation blocks other items, and is for any key that has waited for `reserveAfter`. The *soft*
-form only steers other items away, and is for gangs, and for keys whose start needs the Pod of a service to go. Earlier
+The hard form of a reservation blocks other items, and is for any key that has waited for `reserveAfter`. The soft form
+only steers other items away, and is for gangs, and for keys whose start needs the Pod of a service to go. Earlier
 failures count against a key, separately for each form:
 
 - A key that could not get a reservation is passed over for a while.

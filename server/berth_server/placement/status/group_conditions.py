@@ -1,6 +1,6 @@
 """Decides whether and when the conditions of a group are written.
 
-`group_reporter` computes the conditions, and *offers* them here. This module compares them with the stored conditions:
+`group_reporter` computes the conditions, and offers them here. This module compares them with the stored conditions:
 
 - A new status or reason is written at once.
 - A change of only the message waits until TEXT_PAUSE_SECONDS after the last write.

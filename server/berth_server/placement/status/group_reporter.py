@@ -1,6 +1,6 @@
 """Computes the conditions of groups: why a group is pending, that it is scheduled, or that it is below its minimum.
 
-Each change of a group or member, and each attempt, schedules a *reconcile* of the tree: one pass that computes the
+Each change of a group or member, and each attempt, schedules a reconcile of the tree: one pass that computes the
 conditions of all its groups. `group_conditions` then writes those that differ.
 
 A reconcile starts at the *top*, the highest group that exists. The top is also the *root*, unless it names a parent:

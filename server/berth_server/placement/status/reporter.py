@@ -2,9 +2,9 @@
 
 An attempt reports why the item waits. The reporter records an Event, and has `item_writes` write the new status.
 
-A nomination (`nominatedNodeName`) changes in the table of kept places at once, and its write is *owed* until it
-succeeds. A nomination that cannot come true is withdrawn with the message that says why. If the item only waits for its
-group, the nomination lasts for `GROUP_WAIT_SECONDS` first.
+A nomination (`nominatedNodeName`) changes in the table of kept places at once, and its write is owed until it succeeds.
+A nomination that cannot come true is withdrawn with the message that says why. If the item only waits for its group,
+the nomination lasts for `GROUP_WAIT_SECONDS` first.
 
 A preemption writes its preemptor's nomination through `nominate` and `confirm`. While it runs, attempts record only
 Events for that item. A reserved item that waits for its claims or its caller is nominated too, through `reserved`.
@@ -12,7 +12,7 @@ Events for that item. A reserved item that waits for its claims or its caller is
 A label can leave an item to a caller. The rejection of such an item ends with the words NO_CALLER while no caller waits
 in line for it, so that a new leader can tell. `correct_no_caller_ending` keeps that ending true between attempts.
 
-One message can be meant for thousands of items, such as the members of a gang. These wait in a *backlog*, and are
+One message can be meant for thousands of items, such as the members of a gang. These wait in a backlog, and are
 reported one at a time, as the rate of messages allows. So the cost does not grow with the number of pending items. The
 queue has a second backlog, for the items that share a message because their scheduling inputs are equal.
 """

@@ -1,6 +1,6 @@
 """Writes and parses the end of a status message that says how high a priority was evicted for a caller's item.
 
-A caller can *transfer* its reservation to another item. But a place that was won by evicting priority 100 must not pass
+A caller can transfer its reservation to another item. But a place that was won by evicting priority 100 must not pass
 to priority 50, so the transfer needs the victims' priority. The victims may be gone, and the leader may have changed,
 before the caller has its reservation. The item's status outlasts both.
 

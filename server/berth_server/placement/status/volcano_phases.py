@@ -1,6 +1,6 @@
 """Sets Volcano's PodGroups to the phase Inqueue, because some operators create no Pods before that.
 
-Volcano's scheduler normally sets that phase, which *admits* the PodGroup. If Berth did so beside a running Volcano, it
+Volcano's scheduler normally sets that phase, which admits the PodGroup. If Berth did so beside a running Volcano, it
 would bypass Volcano's queues. So the rules are:
 
 - While Volcano's scheduler has a Pod in the cluster, Berth writes nothing.

@@ -1,6 +1,6 @@
 """Compares the status that a pending item should show with the one that it has, and decides how soon to write it.
 
-A change that other components act on is *urgent*, such as a new reason, which autoscalers read. `is_urgent` lists these
+A change that other components act on is urgent, such as a new reason, which autoscalers read. `is_urgent` lists these
 changes. Any other message is written only if more than its numbers has changed. For example, "0/3 nodes: 3
 InsufficientCPU" is not replaced by "0/4 nodes: 4 InsufficientCPU".
 """

@@ -1,6 +1,6 @@
 """Sends every write of the scheduler to the API server, and owns the tasks that wait for the answers.
 
-The sender chooses a *lane* by the purpose of the write. Each lane allows a number of writes in flight, its *slots*. So
+The sender chooses a *lane* by the purpose of the write. Each lane allows a number of writes in flight, its slots. So
 when 10,000 Pods need a new status message, a bind does not wait behind them.
 """
 

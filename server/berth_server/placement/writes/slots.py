@@ -3,8 +3,8 @@
 A write needs one of `size` shared slots. If it has no answer after STALL_SECONDS, it has *stalled*: it stays in flight,
 but gives its shared slot to the next write.
 
-Two more limits keep the stalled writes from growing without end. A *tenant*, which is one kind of object in one
-namespace, may have twice `size` writes in flight. And only STALLED_TENANTS times that many give their slots back.
+Two more limits keep the stalled writes from growing without end. A tenant may have twice `size` writes in flight. And
+only STALLED_TENANTS times that many give their slots back.
 
 For example, `size` is 64 and a webhook hangs for namespace A. Then 128 writes of A stall, and the rest of A wait. All
 64 shared slots are free again for the other namespaces.

@@ -1,7 +1,7 @@
 """Decodes the request of Simulate. Raises PlacementError INVALID_FIELD with all violations.
 
-A simulation places its *steps*, each an item or a group with a number of copies, on a copy of the cluster. Its
-*changes*, such as an added or a drained Node, alter that copy. Its *objects* are related objects, such as claims.
+A simulation places its steps, each an item or a group with a number of copies, on a copy of the cluster. Its changes,
+such as an added or a drained Node, alter that copy. Its objects are related objects, such as claims.
 """
 
 from collections.abc import Sized

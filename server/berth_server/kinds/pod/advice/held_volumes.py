@@ -2,7 +2,7 @@
 
 A ReadWriteOnce disk is attached to one Node at a time, and no scheduler takes that into account. So the second replica
 of a Deployment with one claim may be bound elsewhere, and stay in ContainerCreating. The Pod that has the disk is
-called the *holder*.
+called the holder.
 """
 
 from collections.abc import Iterator

@@ -16,4 +16,7 @@ are below `pkg/controller`. In reading order:
 - `kubelet`: whether a bound Pod starts, and whether a deleted one goes away.
 - `refusals`: the updates of a workload that the API server refuses.
 - `merging`: the fields of a running template that an upgrade may keep.
+
+A *revision* is a string that identifies one version of a workload's Pod template. A *stored controller* is what the
+state keeps of a ReplicaSet, a StatefulSet or a DaemonSet.
 """

@@ -8,8 +8,7 @@ or stops those Pods, and reports each change with `observe`. When nothing more h
     sync: delete the old Pod  the caller marks it as terminating, then as gone, and calls `observe` likewise
     sync: nothing             `is_complete` holds
 
-A *revision* is a string that identifies one version of a workload's Pod template. "Follows" names the function of
-Kubernetes that a rule follows.
+"Follows" names the function of Kubernetes that a rule follows.
 """
 
 from abc import ABC, abstractmethod

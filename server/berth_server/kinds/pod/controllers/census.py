@@ -3,9 +3,8 @@
 `census_taker` fills one `Census` for each workload of the state. `Census.model` then builds the model of the workload's
 controller as it stands now, which needs no manifest. `is_left_outdated` asks such a model about a single pending Pod.
 
-A *stored controller* is what the state keeps of a ReplicaSet, a StatefulSet or a DaemonSet. Berth does not watch
-Deployments, so a Deployment's census has its ReplicaSets instead. A *revision* identifies one version of the Pod
-template. What it is depends on the kind of workload:
+Berth does not watch Deployments, so a Deployment's census has its ReplicaSets instead. What a revision is depends on
+the kind of workload:
 
 - StatefulSet, DaemonSet: the hash of the template, which each Pod has in a label.
 - Deployment, ReplicaSet: the `Kind/name` of the ReplicaSet, because each has one template.

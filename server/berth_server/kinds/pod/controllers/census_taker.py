@@ -1,7 +1,7 @@
 """Sorts the Pods and the stored controllers of a cluster into one `Census` for each workload.
 
-A *stored controller* is what the state keeps of a ReplicaSet, a StatefulSet or a DaemonSet. For example, the Pods of
-the ReplicaSets web-1 and web-2, and those two ReplicaSets, all go into the census of the Deployment web.
+For example, the Pods of the ReplicaSets web-1 and web-2, and those two ReplicaSets, all go into the census of the
+Deployment web.
 """
 
 from collections.abc import Iterator

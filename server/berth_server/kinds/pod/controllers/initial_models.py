@@ -1,8 +1,7 @@
 """Builds the model of a running workload's controller, from the Pods and the stored controllers that Berth sees.
 
-A *stored controller* is what the state keeps of a ReplicaSet, a StatefulSet or a DaemonSet. It does not always have the
-whole spec, so the rest is inferred from the Pods. A *revision* names one version of the Pod template, and the *target*
-is the revision that new Pods get.
+It does not always have the whole spec, so the rest is inferred from the Pods. The *target* is the revision that new
+Pods get.
 
 Both public functions get the stored controllers by revision, and the Pods that are not being deleted, the oldest first.
 """

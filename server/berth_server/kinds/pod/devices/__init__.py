@@ -58,4 +58,6 @@ Reporting:
 - `explain`: the details of a rejection.
 - `caveats`: what Berth could not evaluate.
 - `conflicts`: devices that were allocated twice.
+
+An *option* is a request, or one entry of a request's prioritized list (`firstAvailable`).
 """

@@ -1,6 +1,6 @@
 """Reads the regular expressions in CEL selectors: estimates how large one is once compiled, and rewrites its groups.
 
-The time of a match depends on the number of *instructions* in the compiled expression. A short pattern can have many:
+The time of a match depends on the number of instructions in the compiled expression. A short pattern can have many:
 `(a{100}){10}` is expanded to about a thousand.
 """
 
@@ -62,7 +62,7 @@ def count_instructions(pattern: str) -> float:
 
 
 class _PatternSize:
-    """Adds up the instructions of a pattern's *elements*: its characters, classes, groups and repetitions.
+    """Adds up the instructions of a pattern's elements: its characters, classes, groups and repetitions.
 
     Some elements count twice, which only makes the cost limit stricter. A repetition is added on top of what it
     repeats, so `a{100}` counts 1 + 100. And a group starts with the size of the element before it.

@@ -1,7 +1,7 @@
 """Turns a Pod's requests for extended resources into a ResourceClaim, for the Nodes that do not advertise them.
 
 A container may ask for `example.com/gpu: 2`. A Node with a device plugin lists that resource as allocatable, and
-NodeResourcesFit checks it. On other Nodes, a DeviceClass with `extendedResourceName: example.com/gpu` can *back* the
+NodeResourcesFit checks it. On other Nodes, a DeviceClass with `extendedResourceName: example.com/gpu` can back the
 resource: the scheduler then creates a claim for two devices of that class. This module only builds the claim, and
 `claim_writes` creates it. It answers three questions, in this order:
 

@@ -5,7 +5,7 @@
 Devices can overlap in two ways:
 
 - *Counters* are shared by several devices. For example, each partition of a GPU consumes some of the GPU's memory.
-- A *shareable* device (`allowMultipleAllocations`) serves several claims. Each gets a *share* of its capacities.
+- A shareable device (`allowMultipleAllocations`) serves several claims. Each gets a *share* of its capacities.
 """
 
 from collections.abc import Hashable, Iterable, Mapping

@@ -2,7 +2,7 @@
 
 Counters are resources that devices share, such as the memory that the partitions of one GPU consume. An allocation
 names its devices, but not what they consume. If a driver removes an allocated partition from its slices, or publishes
-it with fewer counters, the partitions that overlap it would look free. The earlier consumption is then *kept*, as a
+it with fewer counters, the partitions that overlap it would look free. The earlier consumption is then kept, as a
 related object for the pool, until the device is deallocated or is published as before.
 
 This memory does not survive a restart. `counter_ledger` then does not guess what a removed device consumes: it allows

@@ -1,7 +1,7 @@
 """Maps each Node to the devices that it can reach, and caches the results of the device search.
 
-A *Site* is the list of devices that a Node reaches. Nodes with the same list share one Site, and so one search. A
-*shape* is the requests of the claims that a Pod needs allocated. The replicas of a Deployment have the same shape.
+Nodes that reach the same devices share one Site, and so one search. A *shape* is the requests of the claims that a Pod
+needs allocated. The replicas of a Deployment have the same shape.
 
 Results are cached for each shape and Site. An allocation outdates only the results of the Sites that reach its pools.
 For example, with 1,000 Nodes that each have their own GPUs, the first replica searches 1,000 Sites. The second replica
@@ -44,7 +44,7 @@ class Layout:
     def __init__(self) -> None:
         self.sites: list[Site] = []
         self.site_of: Rows = np.zeros(0, np.intp)
-        """For each Node's row, the *number* of its Site, which is an index into `sites`."""
+        """For each Node's row, the number of its Site, which is an index into `sites`."""
         self.cost_limit = SelectorCostLimit(())
         self._number_by_key: dict[_SiteKey, int] = {}
         self._numbers_by_pool: dict[PoolId, list[int]] = {}

@@ -1,7 +1,6 @@
 """Decides whether a device suits a request: whether the selectors accept the device, and whether it is large enough.
 
-An *option* is a request, or one entry of a request's prioritized list (`firstAvailable`). A *share* is what an option
-consumes of a device that several claims can use at once.
+A *share* is what an option consumes of a device that several claims can use at once.
 """
 
 from collections.abc import Mapping, Sequence

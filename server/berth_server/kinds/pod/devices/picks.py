@@ -3,8 +3,7 @@
 The search in `allocator` picks devices one by one, and puts the last one back at a dead end. Each pick limits the later
 ones: it occupies its device, uses up shared counters, and counts for the constraints of its claim.
 
-An *option* is a request, or one entry of a request's prioritized list (`firstAvailable`). Throughout, `claim` is the
-index of a claim among the claims of the search.
+Throughout, `claim` is the index of a claim among the claims of the search.
 """
 
 from collections.abc import Hashable, Iterator, Sequence

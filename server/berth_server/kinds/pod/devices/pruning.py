@@ -5,7 +5,7 @@ Without this, the search in `allocator` would try every combination of devices b
 - Devices with equal *traits* are interchangeable. With eight equal GPUs, if one has failed, the others would fail too.
 - `counting` may prove that too few devices are left for the remaining requests.
 
-An *option* is a request, or one entry of a request's prioritized list. `claim` is a claim's index within the search.
+`claim` is a claim's index within the search.
 """
 
 from collections.abc import Hashable, Iterable, Mapping, Sequence

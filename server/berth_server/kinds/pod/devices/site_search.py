@@ -1,7 +1,7 @@
 """Runs the search for devices on one Node or on many, and translates its results to filter codes and scores.
 
-A *Site* is the list of devices that a Node can reach. Nodes with the same list share a Site, and so one search.
-`layout` caches the result of each Site, so Pods with equal requests share the searches too.
+Nodes that reach the same devices share a Site, and so one search. `layout` caches the result of each Site, so Pods with
+equal requests share the searches too.
 
 The work is limited, so that other Pods do not wait long. A Site gets NODE_STEPS. Once a call has spent _STEPS_PER_CALL,
 each further Site gets only _FEW_STEPS. A search that runs out of steps rejects its Nodes with SEARCH_LIMIT.

@@ -18,8 +18,8 @@ KEPT_COUNTERS: Final = "KeptDeviceCounters"
 class StoredCounters(Fields, frozen=True):
     """What the allocated devices of one pool consume, if its slices no longer say so.
 
-    For example, a driver removes an allocated partition of a GPU from its slices. Berth *keeps* the partition's
-    counters, such as its memory, because the partitions that overlap it would otherwise look free.
+    For example, a driver removes an allocated partition of a GPU from its slices. Berth keeps the partition's counters,
+    such as its memory, because the partitions that overlap it would otherwise look free.
     """
 
     pool: PoolId

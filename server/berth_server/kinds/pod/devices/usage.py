@@ -6,7 +6,7 @@ Instead of a table for each view there is one shared `Usage`, so a reader must t
     usage.switch_to(assumed, released)  # recounts the claims on which this view differs from the previous one
     usage.uses                          # describes this view, until anybody switches again
 
-A claim counts with its stored allocation, unless the view has *released* the claim. A claim without such an allocation
+A claim counts with its stored allocation, unless the view has released the claim. A claim without such an allocation
 counts with the devices that a reservation has chosen for it, which are an `AssumedDevices`.
 """
 

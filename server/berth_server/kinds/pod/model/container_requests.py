@@ -1,7 +1,7 @@
 """Parses the requests of a Pod's containers, and finds the most that they need at one time.
 
-During a resize a container has three amounts. The spec has the *desired* amount, the kubelet admits it as the
-*allocated* one, and the running container gets it as the *actuated* one.
+During a resize a container has three amounts. The spec has the desired amount, the kubelet admits it as the allocated
+one, and the running container gets it as the actuated one.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

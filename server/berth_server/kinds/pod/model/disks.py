@@ -3,7 +3,7 @@
 Kubernetes has migrated five in-tree disk plugins to CSI drivers. Such a disk counts against the attach limit of that
 driver, and the zone in its node affinity is read from the driver's own topology label.
 
-A disk is *inline* if a Pod names it directly in `spec.volumes`, such as `awsElasticBlockStore`, without a claim.
+A disk is inline if a Pod names it directly in `spec.volumes`, such as `awsElasticBlockStore`, without a claim.
 """
 
 from collections.abc import Mapping, Sequence

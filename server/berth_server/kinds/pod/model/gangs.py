@@ -2,7 +2,7 @@
 
 A Pod can declare a gang with a label or an annotation: see `objects.declarations`. If Berth cannot honour the
 declaration, placing the Pods one by one could start only a part of the gang. So they wait, unless the configuration
-*accepts a split*.
+accepts a split.
 """
 
 from collections.abc import Callable

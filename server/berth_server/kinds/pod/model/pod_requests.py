@@ -4,9 +4,9 @@
 2. Where the Pod has Pod-level requests (`spec.resources`), they replace that sum.
 3. Add the overhead, and only then round up.
 
-During a resize, the spec has the *desired* amount, the kubelet admits it as the *allocated* one, and the running
-container gets it as the *actuated* one. The largest counts: a Pod that shrinks from 4 cpu to 2 has 4 until the end.
-The exception is an *infeasible* resize, which the kubelet will never grant: the desired amount does not count then.
+During a resize, the spec has the desired amount, the kubelet admits it as the allocated one, and the running container
+gets it as the actuated one. The largest counts: a Pod that shrinks from 4 cpu to 2 has 4 until the end. The exception
+is an infeasible resize, which the kubelet will never grant: the desired amount does not count then.
 
 The total is computed twice. The filter uses the real requests. Scores use *assumed* requests, in which a container that
 requests no cpu or memory counts with a default amount.

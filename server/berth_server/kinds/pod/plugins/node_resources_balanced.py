@@ -1,6 +1,6 @@
 """Prefers Nodes on which the Pod brings the utilizations of resources closer together, so that more Pods fit later.
 
-This is kube-scheduler's NodeResourcesBalancedAllocation. A Node's *balance* is 100 * (1 - the standard deviation of its
+This is kube-scheduler's NodeResourcesBalancedAllocation. A Node's balance is 100  (1 - the standard deviation of its
 utilizations), and the score is 50 + (50 + balance with the Pod - balance without it) / 2. For example, a Node at 75 %
 of its cpu and 25 % of its memory has the balance 75. A Pod that brings both to 75 % raises that to 100, and scores 87.
 

@@ -1,8 +1,8 @@
 """Spreads matching Pods across topology domains such as zones, as kube-scheduler's PodTopologySpread does.
 
-A *hard* constraint (DoNotSchedule) rejects Nodes, which `spread_filter` computes. A *soft* constraint (ScheduleAnyway)
-only ranks Nodes, which `spread_score` computes. This file decides which constraints apply: a Pod without any of its own
-gets the profile's defaults, with the selector that `default_spread` finds.
+A hard constraint (DoNotSchedule) rejects Nodes, which `spread_filter` computes. A soft constraint (ScheduleAnyway) only
+ranks Nodes, which `spread_score` computes. This file decides which constraints apply: a Pod without any of its own gets
+the profile's defaults, with the selector that `default_spread` finds.
 """
 
 from collections.abc import Hashable, Mapping, Sequence

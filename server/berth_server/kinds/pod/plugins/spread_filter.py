@@ -1,8 +1,8 @@
 """The filter of PodTopologySpread, which enforces the constraints with `whenUnsatisfiable: DoNotSchedule`.
 
 With the Pod added, the Node's domain may have at most `maxSkew` more matching Pods than the emptiest domain. With 2, 2
-and 1 Pods in three zones and `maxSkew: 1`, only the third zone is feasible. The number of Pods in the emptiest domain
-is the *global minimum*. It counts as 0 if there are fewer domains than `minDomains`.
+and 1 Pods in three zones and `maxSkew: 1`, only the third zone is feasible. Kubernetes calls the number of Pods in the
+emptiest domain the global minimum. It counts as 0 if there are fewer domains than `minDomains`.
 
 Not every Node counts for its domain: see `_Scope`. A Node that lacks the topology key is rejected for that reason.
 

@@ -1,11 +1,11 @@
 """The score of PodTopologySpread, which follows the constraints with `whenUnsatisfiable: ScheduleAnyway`.
 
-For each constraint, a Node gets a *penalty*: the number of matching Pods in its domain times log(number of domains +
-2), plus `maxSkew` - 1. The Node with the lowest sum of penalties scores best. The formulas are kube-scheduler's.
-Only the domains of the Nodes that are being scored count for that number. There are three special cases:
+For each constraint, a Node gets a penalty: the number of matching Pods in its domain times log(number of domains + 2),
+plus `maxSkew` - 1. The Node with the lowest sum of penalties scores best. The formulas are kube-scheduler's. Only the
+domains of the Nodes that are being scored count for that number. There are three special cases:
 
 - With the hostname as the key, each Node is a domain of its own, so its Pods need no summing.
-- Under the Pod's own constraints or a profile's defaults, a Node that lacks any of the topology keys is *ignored*: it
+- Under the Pod's own constraints or a profile's defaults, a Node that lacks any of the topology keys is ignored: it
   scores 0, and its Pods count for no domain.
 - Under the built-in defaults, such a Node is scored. It only gets no penalty for the key that it lacks.
 """

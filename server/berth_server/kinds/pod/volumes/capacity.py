@@ -4,8 +4,8 @@ A *report* is a CSIStorageCapacity, and a row is the index of a Node. kube-sched
 reports alone, so ten claims of 60 GiB all fit a report of 100 GiB. Berth also subtracts the Pod's other claims, the
 claims that are still being provisioned, and the volumes that are newer than the report.
 
-Several reports can select one Node. A claim is *charged* to the first of them, by name, that has enough left.
-A report has two limits: its `capacity` for all volumes together, and its `maximumVolumeSize` for a single volume.
+Several reports can select one Node. A claim is charged to the first of them, by name, that has enough left. A report
+has two limits: its `capacity` for all volumes together, and its `maximumVolumeSize` for a single volume.
 
 `ClassCapacity` does the check. Two functions serve other callers: `no_longer_new` says when a new volume stops being
 subtracted, and `replica_reports` gives a Node that a simulation adds the reports of the Node that it copies.

@@ -1,7 +1,7 @@
 """Finds the volumes that count against a CSI driver's attach limit, as kube-scheduler's NodeVolumeLimits does.
 
 A driver can attach only so many volumes to a Node. Each distinct volume counts once, however many Pods use it. An
-unbound claim counts as the volume that it will get. An *in-tree* volume, such as `awsElasticBlockStore`, counts against
+unbound claim counts as the volume that it will get. An in-tree volume, such as `awsElasticBlockStore`, counts against
 the CSI driver that replaces its plugin.
 """
 

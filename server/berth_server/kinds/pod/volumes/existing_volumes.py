@@ -4,9 +4,9 @@ The answer differs between Nodes, because a volume's node affinity, its *site*, 
 A class's free volumes are sorted by size, and a volume's *position* is its index in that order. So the smallest of
 several volumes is the one with the lowest position.
 
-Each site *offers* its smallest suitable volume to each row that reaches the site, and a row takes its smallest offer.
-For example, site "zone a" has the positions 1 and 4, and site "Node n" has position 2. On Node n in zone a, a Pod's
-first claim is offered 1 and 2, and takes 1. Its second claim is offered 4 and 2, and takes 2.
+Each site offers its smallest suitable volume to each row that reaches the site, and a row takes its smallest offer. For
+example, site "zone a" has the positions 1 and 4, and site "Node n" has position 2. On Node n in zone a, a Pod's first
+claim is offered 1 and 2, and takes 1. Its second claim is offered 4 and 2, and takes 2.
 
 A claim that is tied to one volume already skips this search: see `only_volume` and `pre_bound_volume`.
 """

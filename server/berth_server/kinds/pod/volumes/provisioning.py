@@ -1,7 +1,7 @@
 """Charges a Pod's claims to the free capacity that a CSI driver has reported for their StorageClass.
 
 A driver's report, a CSIStorageCapacity, lags behind. If another Pod got 60 GiB a second ago, the report still shows
-that storage as free. This module collects such *unreported* storage, so that it is not given away twice.
+that storage as free. This module collects such unreported storage, so that it is not given away twice.
 """
 
 from collections.abc import Collection, Iterator

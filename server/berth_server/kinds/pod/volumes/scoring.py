@@ -1,6 +1,6 @@
 """Scores Nodes by how much of the storage a Pod's claims would use there, as kube-scheduler's VolumeBinding does.
 
-Each StorageClass has a *utilization* on each row: the bytes that the claims request, as a percentage of the bytes that
+Each StorageClass has a utilization on each row: the bytes that the claims request, as a percentage of the bytes that
 are on offer. The plugin's configuration maps that percentage to a score. A row gets the mean score of its classes.
 """
 

@@ -1,7 +1,7 @@
 """Keeps the number of volumes that each CSI driver has on each Node, for the attach limits in `limits`.
 
 Counting a Node means looking up the claims and volumes of all its Pods. So the result is cached at two levels: a
-`_NodeCount` for each Node, and for each driver an array with the counts of all rows. Three things make a Node *stale*,
+`_NodeCount` for each Node, and for each driver an array with the counts of all rows. Three things make a Node stale,
 which means that its entries in the arrays may be wrong:
 
 - A storage object changes that the Node's count has read. The state calls `apply`, which also drops that count.

@@ -1,8 +1,7 @@
 """Compares the loads of Runtime Pods as Fractions, where int64 would overflow or floats are too close to tell apart.
 
-A Pod's *load* is the pair (largest utilization, sum of utilizations) over the resources for which it has capacity. A
-Pod that uses 1 of 2 `runs` and 1 of 3 GPUs has the load (1/2, 5/6). Fractions are slow, so a load is computed only once
-for all Pods with the same use and capacity, such as the idle Pods of a Deployment.
+A Pod that uses 1 of 2 `runs` and 1 of 3 GPUs has the load (1/2, 5/6). Fractions are slow, so a load is computed only
+once for all Pods with the same use and capacity, such as the idle Pods of a Deployment.
 """
 
 from fractions import Fraction

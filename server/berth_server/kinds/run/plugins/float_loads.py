@@ -1,7 +1,7 @@
 """Orders the loads of Runtime Pods as floats, for a pool whose capacities have no small common denominator.
 
-A *load* is the pair (largest utilization, sum of utilizations) of a Pod. Rounding can split equal loads or merge
-different ones. So rows whose largest utilizations are nearly equal are compared again as Fractions.
+Rounding can split equal loads or merge different ones. So rows whose largest utilizations are nearly equal are compared
+again as Fractions.
 """
 
 import math

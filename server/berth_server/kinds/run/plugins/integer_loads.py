@@ -1,7 +1,7 @@
 """Orders the loads of Runtime Pods as exact integers, by scaling all utilizations to a common denominator.
 
-A *load* is the pair (largest utilization, sum of utilizations) of a Pod. A Pod that uses 1 of 2 `runs` and 1 of 3 GPUs
-has the load (1/2, 5/6). If all capacities of the pool divide 6, that load is measured as (3, 5).
+A Pod that uses 1 of 2 `runs` and 1 of 3 GPUs has the load (1/2, 5/6). If all capacities of the pool divide 6, that load
+is measured as (3, 5).
 
 Two measures are special, and sort after all others:
 

@@ -1,7 +1,6 @@
 """Orders Runtime Pods exactly by their load, for the score LeastLoaded.
 
-A Pod's *load* is the pair (largest utilization, sum of utilizations) over the resources for which it has capacity. A
-Pod that uses 1 of 2 `runs` and 1 of 3 GPUs has the load (1/2, 5/6). Floats could split equal loads or merge different
+A Pod that uses 1 of 2 `runs` and 1 of 3 GPUs has the load (1/2, 5/6). Floats could split equal loads or merge different
 ones, and Fractions are slow. So the rows are first ordered by *measures*, which are loads as numpy numbers. Only the
 rows that the measures cannot tell apart are then compared as Fractions.
 

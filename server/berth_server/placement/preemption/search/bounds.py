@@ -2,8 +2,8 @@
 
 `ItemSearch` reads the candidates in the order of these lower bounds. The three parts of a `Cost` are found in turn:
 
-1. Violations: how many items that a spent budget *protects* must go, even if all unprotected ones do.
-2. Priority: the lowest priority up to which victims must be *admitted* for that number of violations to be enough.
+1. Violations: how many items that a spent budget protects must go, even if all unprotected ones do.
+2. Priority: the lowest priority up to which victims must be admitted for that number of violations to be enough.
 3. Items: how many of the admitted items must go, if the largest go first.
 
 For example, a Node lacks 4 cpu. It runs two Pods of priority 0 with 1 cpu each, one of priority 10 with 3 cpu, and one

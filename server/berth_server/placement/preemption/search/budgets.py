@@ -1,6 +1,6 @@
 """Counts evictions against PodDisruptionBudgets.
 
-An eviction beyond what a budget allows is a *violation*. For example, a budget allows one eviction and covers three
+An eviction beyond what a budget allows is a violation. For example, a budget allows one eviction and covers three
 victims. The first victim uses the allowance up, and the other two are violations.
 """
 

@@ -4,8 +4,8 @@ The bounds assume that every victim is as large as the largest item of its candi
 each, and a Node has 3 cpu free and four evictable Pods of 1 cpu. One member fits now, and at most three after
 evictions. Each member beyond the first costs at least one victim. `Prospects` has these three numbers.
 
-A *row* is one candidate, and arrays of amounts are indexed by [resource, row]. Amounts are float64, which is exact up
-to 2^53; the real filters confirm every result.
+Arrays of amounts are indexed by [resource, row]. Amounts are float64, which is exact up to 2^53; the real filters
+confirm every result.
 
 The *level* of a victim unit says what is evicted: 0 for a single item, 1 for a PodGroup, 2 for a CompositePodGroup.
 Among equal costs a lower level wins, so this module also estimates which level each row or domain must lose.
@@ -69,7 +69,7 @@ class FreeCapacity:
 
     Every bound depends on two pieces of state:
 
-    - The *admitted* items, which the bounds may treat as victims. Call `switch_admitted_to` before asking for a bound.
+    - The admitted items, which the bounds may treat as victims. Call `switch_admitted_to` before asking for a bound.
     - The members and victims of the search's current branch, which `place` adds and `unplace` takes back.
     """
 

@@ -6,8 +6,6 @@
    optimal, kube-scheduler's algorithm (`upstream`) runs too, so that Berth's result costs no more than that one.
 4. Confirm the result with the real filters, spare the victims that it does not need, and find the leaving items that it
    must wait for.
-
-The *members* are the pending items of the preemptor. A *unit* is one victim, or a group that is evicted whole.
 """
 
 from collections import Counter

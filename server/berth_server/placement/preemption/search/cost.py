@@ -2,7 +2,7 @@
 
 Costs compare as tuples, and the lowest is best: first the evictions beyond a PodDisruptionBudget, then the highest
 priority of a victim, then the number of victims. So two Pods of priority 0, `Cost(0, 0, 2)`, are cheaper than one Pod
-of priority 100, `Cost(0, 100, 1)`. A *unit* is one item, or a group of disruption mode `all`, which goes whole.
+of priority 100, `Cost(0, 100, 1)`.
 """
 
 from collections import Counter

@@ -1,4 +1,4 @@
-"""Lists the *covers* of one candidate: the minimal sets of victim units that free enough capacity there.
+"""Lists the covers of one candidate: the minimal sets of victim units that free enough capacity there.
 
 For example, a Node lacks 4 cpu, its *deficit*. Pods a, b, c and d would free 4, 2, 2 and 1 cpu. The covers are {a} and
 {b, c}. The set {b, c, d} is none, because d is not needed.

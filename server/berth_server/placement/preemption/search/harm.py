@@ -1,7 +1,7 @@
 """Decides between sets of victims that cost the same.
 
 For example, either of two Pods of priority 0 would free enough. One serves traffic and the other is not ready. Both
-have the same `Cost`, but evicting the second does less *harm*. The fields of `Harm` are the criteria, in their order.
+have the same `Cost`, but evicting the second does less harm. The fields of `Harm` are the criteria, in their order.
 """
 
 from collections.abc import Collection, Sequence

@@ -4,7 +4,7 @@ Reading all items of 5,000 Nodes for each preemption would be too slow. So the f
 index, and later ones read only the rows (candidates) that have changed. This module finds those rows, and writes each
 of their items to a position in the `ItemArrays`, with the item's priority and requests.
 
-`refresh` first marks rows as *stale*, and then reads them. A row is stale if:
+`refresh` first marks rows as stale, and then reads them. A row is stale if:
 
 - the pool's log of changes names it, such as after a bind;
 - one of its items has been chosen as a victim, or has stopped being a victim;

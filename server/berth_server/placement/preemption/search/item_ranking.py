@@ -6,7 +6,7 @@ bounds that come from the index of the pool, so no real victim is read.
 Among equal bounds, a row that can lose single items goes before one that must lose a whole group. Then the lower *need*
 goes first, which is the estimated number of victims before it is rounded up.
 
-`problem.capacity` estimates with the *admitted* items as possible victims: those up to a priority, which
+`problem.capacity` estimates with the admitted items as possible victims: those up to a priority, which
 `switch_admitted_to` sets for all later estimates.
 """
 

@@ -3,10 +3,9 @@
 A `Cost` is the tuple (evictions beyond a budget, highest priority of a victim, number of victims). The lowest is best.
 
 1. Arithmetic gives every row (candidate) a lower *bound* on its cost, and the rows are sorted by that bound.
-2. On each row in turn, the search lists the *covers*: the minimal sets of victims that free enough. The real filters
-   check only a cover that would be the best so far.
+2. On each row in turn, the search lists the covers. The real filters check only a cover that would be the best so far.
 3. If no cover reaches the row's bound, kube-scheduler's victims are tried there too, so Berth is never worse on a row.
-   It finds them by removing all units, and then *sparing* one by one those that can stay.
+   It finds them by removing all units, and then sparing one by one those that can stay.
 4. The search stops at the first row whose bound cannot beat the best solution. `Harm` decides between equal costs.
 
 Ties get a limited amount of *work*, in which reading one unit of victims counts 1. The search adds its work to

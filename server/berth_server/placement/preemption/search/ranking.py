@@ -42,7 +42,7 @@ class _Domains(NamedTuple):
 class NeedRanking:
     """Computes needs at the current point of a search.
 
-    A need depends on which items may be victims (the *admitted* ones), on what the search has placed in the shared
+    A need depends on which items may be victims (the admitted ones), on what the search has placed in the shared
     `FreeCapacity`, and on the `region` that the search has chosen for each scope.
 
     `FreeCapacity` does the arithmetic. Its *prospects* say for each row how many members fit now, how many fit once all

@@ -1,7 +1,7 @@
 """Chooses the victims for an assigned item whose resize is deferred, because its candidate lacks the capacity.
 
 For example, a running Pod grows from 2 to 4 cpu on a Node with 1 cpu free, so the victims must free 1 cpu there. The
-search lists the *covers*, the minimal sets of victims that do, and takes the cheapest.
+search lists the covers, and takes the cheapest.
 
 The item stays where it is, so no filter runs. Only the candidate's own count of its resources decides.
 """

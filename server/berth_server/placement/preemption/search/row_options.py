@@ -1,8 +1,8 @@
 """Proposes rows (candidates) and victims for the next member of a group, for the two passes of a search.
 
 The ranking of the rows comes from arithmetic that ignores budgets and the size of groups, so a row near the top may
-turn out to be expensive. Only its *covers*, the minimal sets of victims that free enough, show a row's real cost.
-Listing covers is slow, so both classes here do that for a few rows at a time.
+turn out to be expensive. Only its covers show a row's real cost. Listing covers is slow, so both classes here do that
+for a few rows at a time.
 """
 
 from collections import Counter

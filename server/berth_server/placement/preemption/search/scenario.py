@@ -2,7 +2,7 @@
 
 A search works on requests alone, so it can be wrong. For example, two victims free enough CPU, but a third Pod has the
 host port that the preemptor needs, or a victim was the target of the preemptor's affinity. A `Scenario` removes the
-victims from a *trial*, an overlay of the state, places the preemptor's *members* there, and runs the filters.
+victims from a trial, an overlay of the state, places the preemptor's members there, and runs the filters.
 
 A scenario starts from the cluster without the preemptor's own nominations and without the items that are leaving
 anyway. All questions share one trial. A method that is given victims first calls `switch_trial_to`, and does not switch

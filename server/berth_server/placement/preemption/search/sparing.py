@@ -1,4 +1,4 @@
-"""Finds the victims that a placement does not need, so that they are *spared* and keep running.
+"""Finds the victims that a placement does not need, so that they are spared and keep running.
 
 As in kube-scheduler, the victims are put back one after another, and each one stays if the preemptor still fits.
 `find_needed` asks a costly question, such as a run of all filters, as seldom as it can. `Slack` answers by arithmetic

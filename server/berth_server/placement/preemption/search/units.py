@@ -1,6 +1,6 @@
 """Finds the victim units that a preemptor may evict.
 
-A *unit* is a set of victims that can only go together. There are three sorts:
+A unit is a set of victims that can only go together. There are three sorts:
 
 - A single item.
 - All assigned or reserved members below the highest group whose disruption mode is `all`. For example, evicting one

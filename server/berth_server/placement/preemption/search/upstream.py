@@ -1,10 +1,10 @@
 """kube-scheduler 1.38's choice of victims for a group. Berth keeps it whenever its own search finds nothing cheaper.
 
-1. Remove every *unit* (an item, or a group that is evicted whole) that may be evicted, in the whole pool.
+1. Remove every unit that may be evicted, in the whole pool.
 2. Evaluate the tree on that emptied cluster, which chooses its topology domains.
 3. Place the members again in those domains, each on the candidate whose units cost least. Those units are then
    *condemned*: they cost nothing more for later members.
-4. Put back, or *spare*, every unit that the placement does not need. The others are the victims.
+4. Put back, or spare, every unit that the placement does not need. The others are the victims.
 
 It differs from kube-scheduler in two ways: terminating items count as gone, and every filter runs again when a unit is
 spared.

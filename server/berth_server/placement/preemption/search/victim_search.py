@@ -1,8 +1,8 @@
 """Searches for a group's victims and placement together, by branch and bound.
 
-The search takes the steps of its `Problem` in order. A step chooses a topology domain for a group, or, for one member,
-a row (candidate) and a *cover* (a minimal set of further victims that frees enough there). A branch is cut off when its
-cost so far, plus a lower bound for the remaining members, cannot beat the best solution.
+The search takes the steps of its `Problem` in order. A step chooses a topology domain for a group, or a row and a cover
+for one member. A branch is cut off when its cost so far, plus a lower bound for the remaining members, cannot beat the
+best solution.
 
 1. Find the lowest priority whose victims could free enough.
 2. A *round* admits the victims up to one priority. In each round, from the lowest up, a greedy pass gives each member

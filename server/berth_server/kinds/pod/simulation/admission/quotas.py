@@ -1,6 +1,6 @@
 """Predicts what the ResourceQuota admission plugin does with a Pod. It answers three questions.
 
-1. `quotas_covering`: which quotas apply? A quota can have *scopes*, such as "BestEffort", which must all match.
+1. `quotas_covering`: which quotas apply? A quota can have scopes, such as "BestEffort", which must all match.
    `covers_claim` answers the same for a claim.
 2. `violations`: is the Pod refused, however much is left? A quota on `limits.cpu` makes each container set that limit.
 3. `charges`: what does the Pod add to each limit, such as 2 cpu to `requests.cpu`? The caller sums the charges of all
