@@ -1,4 +1,4 @@
-"""Finds the PodGroups of a tree of groups that may be incomplete or invalid, because its objects arrive in any order."""
+"""Finds the PodGroups of a tree that may be incomplete or invalid, because its objects arrive in any order."""
 
 from berth_server.groups.model.relatives import all_below
 from berth_server.objects.group import POD_GROUP, Group
