@@ -39,6 +39,7 @@ from berth_server.observability.tracing import NoTracer, Tracer
 from berth_server.placement.context.parts import Dependencies
 from berth_server.placement.context.replica import Replica
 from berth_server.placement.service import PlacementService
+from berth_server.queue.wait import WAIT_REASONS
 from berth_server.state.reservation_records import Reservation
 from testkit.builders import KINDS, NOW
 from testkit.calls.listing import listed
@@ -60,7 +61,7 @@ def new_metrics(kinds: Kinds = KINDS, *profiles: Profile) -> Metrics:
     """Return new metrics. Tests that build thousands of harnesses share one, as it costs more than a harness."""
     resources = {name: followed.api.plural or name for name, followed in kinds.followed.items()}
     rejections = [pair for profile in (PROFILE, *profiles) for pair in profile.reasons]
-    return Metrics(CollectorRegistry(), rejections=rejections, resources=resources)
+    return Metrics(CollectorRegistry(), rejections=rejections, resources=resources, wait_reasons=WAIT_REASONS)
 
 
 class Harness:

@@ -31,6 +31,7 @@ from berth_server.objects.followed import Api, Followed
 from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import Tracer
+from berth_server.queue.wait import WAIT_REASONS
 
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
@@ -155,7 +156,13 @@ def build_metrics(registry: "CollectorRegistry | None", kinds: Kinds, engines: E
         rejections.update(profile.reasons)
     resource_labels = {kind: _resource_label(kind, followed.api) for kind, followed in kinds.followed.items()}
     plugin_names = custom_plugin_names(engines)
-    return Metrics(registry, rejections=sorted(rejections), resources=resource_labels, plugins=sorted(plugin_names))
+    return Metrics(
+        registry,
+        rejections=sorted(rejections),
+        resources=resource_labels,
+        plugins=sorted(plugin_names),
+        wait_reasons=WAIT_REASONS,
+    )
 
 
 def _resource_label(kind: str, api: Api) -> str:

@@ -142,3 +142,8 @@ def _decode_conditions(raw: bytes) -> list[dict[str, Any]]:
     if not raw:
         return []
     return msgspec.json.decode(raw) or []
+
+
+def says_no_caller(message: str) -> bool:
+    """Whether a condition's message says that no caller waits in line for the item."""
+    return message.endswith(NO_CALLER)

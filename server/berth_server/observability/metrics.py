@@ -39,12 +39,6 @@ ACTIVATION_CAUSES: Final = (
 STANDING_CHANGES: Final = ("created", "moved", "ended", "displaced", "given_up")
 PREEMPTION_RESULTS: Final = ("scheduled", "displaced", "timed_out", "cancelled", "failed")
 CYCLE_PHASES: Final = ("decide", "pre_bind", "bind")
-WAIT_REASONS: Final = (
-    *("Unschedulable", "NotJudged", "Preempting", "Nominated"),
-    *("PreemptionLimited", "PreemptionContested", "PreemptionBlocked"),
-    *("BindRefused", "PreBindFailed", "PluginFailed", "Error"),
-    *("NotEligible", "ReservedForOther", "RetryDelay", "WarmingUp", "HeadStart", "StaleView", "Brake"),
-)
 QUEUES: Final = ("active", "backoff", "unschedulable", "gated")
 WATCH_RESTART_CAUSES: Final = ("gone", "error", "closed")
 EVENT_RESULTS: Final = ("sent", "dropped", "failed")
@@ -121,11 +115,13 @@ class Metrics:
         rejections: Iterable[tuple[str, str]] = (),
         resources: Mapping[str, str] = NOTHING,
         plugins: Sequence[str] = (),
+        wait_reasons: Sequence[str] = (),
     ) -> None:
         """Register all metrics. Without a registry, they drop their values.
 
         `rejections` lists every (plugin, reason) pair that a filter can report. `resources` maps the kind of each
         watched resource to its plural name, such as `Pod` to `pods`. `plugins` are the names of the custom plugins.
+        `wait_reasons` are the label values of `berth_waiting`.
         """
         self._registry = registry
         self._new_counter: Callable[..., Counter] = _factory("Counter", registry)
@@ -136,7 +132,7 @@ class Metrics:
         self._add_calls()
         self._add_scheduling(rejections)
         self._add_plugins(plugins)
-        self._add_state()
+        self._add_state(wait_reasons)
         self._add_preemption()
         self._add_watches()
         self._add_extender()
@@ -253,7 +249,7 @@ class Metrics:
             plugins,
         )
 
-    def _add_state(self) -> None:
+    def _add_state(self, wait_reasons: Sequence[str]) -> None:
         self.pending = self._labelled_gauge(
             "berth_pending",
             "Pending Runs, Pods and groups, by queue. `gated` counts Pods that wait for their scheduling gates.",
@@ -264,7 +260,7 @@ class Metrics:
             "berth_waiting",
             "Runs, Pods and groups that wait in the queue, by what holds them back.",
             "reason",
-            WAIT_REASONS,
+            wait_reasons,
         )
         self.assumed = self._gauge("berth_assumed", "Reservations whose assignment the watch has not shown yet.")
         self.assumed_oldest_age = self._gauge(

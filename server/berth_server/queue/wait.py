@@ -75,6 +75,8 @@ FAILED: Final = frozenset(
 """The attempt ended in an error. The key waits for its whole backoff, even if the queue is idle."""
 IMMEDIATE: Final = frozenset({WaitReason.CONFLICT, WaitReason.POSTPONED, WaitReason.MORE_MEMBERS})
 """The key is active again at once, and keeps its position in the queue."""
+WAIT_REASONS: Final = tuple(reason.value for reason in WaitReason if reason not in IMMEDIATE)
+"""The reasons that listings and metrics show."""
 
 PREEMPTION_LEAD: Final = "preemption: "
 """In a preemptor's message, this text separates the filters' rejections from the result of preemption."""

@@ -30,8 +30,7 @@ from berth_server.kinds.run.messages import INVALID_RESOURCES, INVALID_WORKSPACE
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.faults import INVALID_AFFINITY, UNSUPPORTED_FIELD
 from berth_server.objects.reports import CORE_EVENTS, INTERMEDIATE_APIS, KUEUE_WORKLOADS, LIMITATIONS, WORKLOAD_APIS
-from berth_server.observability.metrics import WAIT_REASONS
-from berth_server.queue.wait import IMMEDIATE, WaitReason
+from berth_server.queue.wait import WaitReason
 from berth_server.rpc.errors import TABLE
 from berth_server.rpc.method_rights import RIGHTS
 from berth_server.state.reservation_records import State
@@ -114,10 +113,9 @@ def test_every_word_about_a_pod_itself_is_described() -> None:
     assert {row[0] for row in rows} == OF_PODS
 
 
-def test_every_reason_to_wait_is_described_and_counted() -> None:
+def test_every_reason_to_wait_is_described() -> None:
     rows = markdown.table(_read(DOCS / "design" / "queue.md"), "reason", "the key waits because", "it ends")
     assert [row[0] for row in rows] == [reason.value for reason in WaitReason]
-    assert list(WAIT_REASONS) == [reason.value for reason in WaitReason if reason not in IMMEDIATE]
 
 
 def test_every_error_is_described_with_its_code() -> None:

@@ -6,6 +6,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from berth_server.observability.metrics import Metrics
+from berth_server.queue.wait import WAIT_REASONS
 
 WANT_FAMILIES = {
     "grpc_server_handled": "counter",
@@ -68,7 +69,9 @@ def registry() -> CollectorRegistry:
 def metrics(registry: CollectorRegistry) -> Metrics:
     """Build metrics with one plugin's reasons and the build info set."""
     rejections = [("LeastLoaded", "Full"), ("LeastLoaded", "Stale")]
-    metrics = Metrics(registry, rejections=rejections, resources={"Run": "runs", "Pod": "pods"})
+    metrics = Metrics(
+        registry, rejections=rejections, resources={"Run": "runs", "Pod": "pods"}, wait_reasons=WAIT_REASONS
+    )
     metrics.create_all_series()
     metrics.set_build("1.2.3", "abc")
     return metrics

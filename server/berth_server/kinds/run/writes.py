@@ -11,7 +11,7 @@ from typing_extensions import override
 from berth_server.framework.kind import KindWrites
 from berth_server.kinds.run.messages import MESSAGES, WAITING_SUFFIX
 from berth_server.objects.candidate import Candidate
-from berth_server.objects.conditions import NO_CALLER, OwnCondition
+from berth_server.objects.conditions import NO_CALLER, OwnCondition, says_no_caller
 from berth_server.objects.writes import NOW, StatusPatch
 
 _MAX_MESSAGE_BYTES: Final = 1024
@@ -35,7 +35,7 @@ class RunWrites(KindWrites):
         """Writes only the message. `reason` and `nominated` are for Pods: a Run's status has no place for them."""
         # Other code looks for the endings of the message, so a long message is shortened before them.
         ending = ""
-        if message.endswith(NO_CALLER):
+        if says_no_caller(message):
             ending = NO_CALLER  # a new leader learns from it that no caller waited in line for this Run
         text = message.removesuffix(ending)
         if _DIAGNOSIS.match(text):

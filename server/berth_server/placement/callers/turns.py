@@ -20,7 +20,7 @@ from typing import Final
 
 from berth_server.groups.model.outcome import Placed
 from berth_server.kinds.pod.writes import shows_rejection
-from berth_server.objects.conditions import NO_CALLER
+from berth_server.objects.conditions import says_no_caller
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.callers.inheritance import RETURN_SECONDS
 from berth_server.placement.context.parts import ContextParts
@@ -196,7 +196,7 @@ class Turns:
         rejected = [item for item in labelled if shows_rejection(item)]
         if not rejected:
             return False
-        return all(item.message.endswith(NO_CALLER) for item in rejected)
+        return all(says_no_caller(item.message) for item in rejected)
 
     def _update_statuses(self, uid: str) -> None:
         """Add or remove the words NO_CALLER in the status of the key's items."""

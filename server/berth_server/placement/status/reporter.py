@@ -25,7 +25,7 @@ from typing import Final
 
 from berth_server.kinds.pod.eligibility import why_declined
 from berth_server.kinds.pod.writes import shows_rejection
-from berth_server.objects.conditions import NO_CALLER, SCHEDULER_ERROR
+from berth_server.objects.conditions import NO_CALLER, SCHEDULER_ERROR, says_no_caller
 from berth_server.objects.item import Item, Stage, is_waiting
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
@@ -144,7 +144,7 @@ class Reporter:
         """Whether the item shows a rejection that this replica must correct by adding or removing NO_CALLER."""
         if not item.message:
             return False
-        has_ending = item.message.endswith(NO_CALLER)
+        has_ending = says_no_caller(item.message)
         needs_ending = self._comparer.lacks_caller(item)
         if has_ending == needs_ending:
             return False

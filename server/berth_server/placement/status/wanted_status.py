@@ -11,7 +11,7 @@ from berth_server.groups.model.assembly import IncompleteReason
 from berth_server.kinds.pod.devices.reasons import WORDS, DeviceReason
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.writes import shows_reason
-from berth_server.objects.conditions import NO_CALLER, without_counts
+from berth_server.objects.conditions import NO_CALLER, says_no_caller, without_counts
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
@@ -83,8 +83,8 @@ class StatusComparer:
             return True
 
         # The ending NO_CALLER tells a new leader that no caller waits in line for the item.
-        shows_no_caller = item.message.endswith(NO_CALLER)
-        will_show_no_caller = self.full_message(item, wanted).endswith(NO_CALLER)
+        shows_no_caller = says_no_caller(item.message)
+        will_show_no_caller = says_no_caller(self.full_message(item, wanted))
         return shows_no_caller != will_show_no_caller
 
     def reports_other_availability(self, item: Item, wanted: WantedStatus) -> bool:
