@@ -2,8 +2,8 @@
 
 An urgent change goes before other texts, and waits only a second after the item's last write. Any other message is
 written at most once a minute per item, unless a Runtime Pod has become unavailable or available. Much can happen during
-that time: the item may be reserved or bound. So before each try,
-`needed_write` checks that the status is still true and still new.
+that time: the item may be reserved or bound. So before each try, `needed_write` checks that the status is still true
+and still new.
 """
 
 from dataclasses import replace
