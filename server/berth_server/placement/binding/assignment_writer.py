@@ -241,7 +241,8 @@ class AssignmentWriter:
         if error.is_unreachable:
             return UNREACHABLE
         rights = self._reader.kind(item).messages.rights
-        return BindFailure(status_of(error), f"the rights on {rights} and the admission policies and webhooks")
+        remedy = f"the rights on {rights} and the admission policies and webhooks"
+        return BindFailure(status_of(error), remedy, is_final=not is_transient(error))
 
     def _count_refusal(self, reservation: Reservation, cause: BindFailure, error: KubeError) -> None:
         """Count a bind toward the brake, which pauses the item's workload.

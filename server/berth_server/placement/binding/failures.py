@@ -35,6 +35,8 @@ class BindFailure(Frozen):
     """The result of `status_of`."""
     remedy: str
     """What to check."""
+    is_final: bool = False
+    """Whether the API server has denied the bind itself. A 500 or an expired token is no such answer."""
 
 
 UNREACHABLE: Final = BindFailure("Unreachable", "the connection to the API server")

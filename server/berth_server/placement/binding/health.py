@@ -101,6 +101,7 @@ class BindHealth:
         record.count = 1 if self._has_expired(record) else record.count + 1
         record.in_pre_bind = in_pre_bind
         record.status = ""
+        record.is_final = False
         record.at = self._clock.monotonic()
         record.reservation_id = reservation.id
         return record
@@ -123,6 +124,7 @@ class BindHealth:
             self._records.add_refusal(workload, item.uid)
         failures.refused_in_workload = workload
         failures.status = cause.status
+        failures.is_final = cause.is_final
         self._lines.end_probe(workload)
 
         tenant_record = self._records.add_refusal(workload.tenant, item.uid)

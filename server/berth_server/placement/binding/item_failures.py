@@ -31,6 +31,8 @@ class ItemFailures(Mutable):
     """The workload under which the item's refusal is recorded, or None if it was never refused."""
     status: str = ""
     """How the API server has refused the last bind, such as `403 Forbidden`. Empty after another failure."""
+    is_final: bool = False
+    """The `BindFailure.is_final` of the last failure."""
 
     @property
     def has_used_up_retries(self) -> bool:

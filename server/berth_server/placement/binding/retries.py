@@ -17,7 +17,6 @@ In the last two cases, an item that may find no other place keeps its own.
 from typing import Final
 
 from berth_server.objects.item import Item
-from berth_server.placement.binding.failures import UNREACHABLE
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
@@ -39,8 +38,7 @@ def keep_place(reader: Reader, ingest: Ingest, health: BindHealth, reservation: 
 
     failures = health.record_failure(reservation, in_pre_bind=end is End.PRE_BIND_FAILED)
     is_paused = health.brake_cause_for(item) is not None
-    was_refused = failures.status not in ("", UNREACHABLE.status)
-    yields_at_refusal = was_refused and not reader.kind(item).writes.keeps_place_after_refusal
+    yields_at_refusal = failures.is_final and not reader.kind(item).writes.keeps_place_after_refusal
     must_yield_place = (is_paused or yields_at_refusal) and not _may_find_no_other_place(item, reservation)
 
     # The state stores a kept place as a related object. `put_own` adds one that stems from this process and not from a

@@ -45,6 +45,7 @@ async def test_an_invalid_selector_fails_the_run(rule, is_required, written, wan
         pytest.param(400, {"ns/next"}, id="a webhook"),
         pytest.param(403, {"ns/next"}, id="forbidden"),
         pytest.param(0, set(), id="no answer keeps the place"),
+        pytest.param(401, set(), id="an expired token keeps the place"),
     ],
 )
 async def test_a_refused_bind_frees_the_place(code, want_placed):

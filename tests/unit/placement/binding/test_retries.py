@@ -8,9 +8,10 @@ import pytest
 from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError, ThrottledError
 from berth_server.config.queue import QueueConfig
 from berth_server.placement.binding.retries import KEEP_SECONDS
-from testkit.builders import ago, metadata
+from testkit.builders import ago, metadata, run, runtime_pod
 from testkit.calls.replays import check_replay
 from testkit.groups.group_objects import member_pod, pod_group
+from testkit.harness import Harness
 from testkit.invariants import check_nothing_left
 from testkit.objects.devices import device_claim, device_class, device_slice, uses
 from testkit.objects.volumes import HOSTNAME, complete, mounts, waiting_claim
@@ -374,3 +375,16 @@ async def test_a_preemptor_keeps_the_node_of_its_volume_and_not_that_of_its_vict
     state = harness.service.state
     assert [item.name for item in state.kept_places.nominees_on(state.candidates["node/n2"])] == ["a"]
     assert not node_of(harness, "small")
+
+
+@pytest.mark.parametrize("failure", ["webhook error", "timeout", "throttled"])
+async def test_a_run_keeps_its_place_after_a_transient_failure(failure):
+    harness = await Harness(runtime_pod(capacity={"runs": 1}), run("first")).start()
+    settling = asyncio.create_task(harness.service.binding.settler.run())
+    harness.store.failures = [ERRORS[failure]]
+    await harness.driver.step(wait=0)
+    await harness.driver.settle()
+    await harness.clock.run_for(1)  # an unknown outcome is settled meanwhile
+    settling.cancel()
+
+    assert (harness.placements(), harness.service.state.kept_places.is_nominee("ns/first")) == ({}, True)
