@@ -48,7 +48,7 @@ class StandingMaintainer:
         for uid in recipient_uids:
             given_up = await self._maintain(uid, planner)
             if given_up is not None and not given_up.is_soft:
-                self._log.warning("a standing reservation made no progress", recipient=given_up.title)
+                self._log.warning("a standing reservation made no progress", owner=given_up.title)
                 given_up_priorities.append(given_up.priority)
         return given_up_priorities
 

@@ -12,7 +12,7 @@ from testkit.objects.devices import allocated, device_claim, device_class, devic
 from testkit.pods import node_json, pod_json
 from testkit.victims.preempting import Preempting
 
-INHERITED = "id owner attempt_id created_at profile group term fingerprint devices evicted_priority".split()  # noqa: SIM905
+INHERITED = "id owner attempt_id created_at profile group ttl fingerprint devices evicted_priority".split()  # noqa: SIM905
 
 
 def record_of(h, name="mine"):
