@@ -4,12 +4,12 @@
 For example, a LeaderWorkerSet with `startupPolicy: LeaderReady` creates its workers only after the leader is ready. If
 leader and workers are one gang, the leader waits for the workers, and nothing ever starts. A simulation would still say
 that the gang fits. Each such setting is a `_StagedStart`, and is a problem if its first Pods are fewer than the gang's
-minimum. The gang is either *declared* in the Pod templates, or created by the operator.
+minimum. The gang comes either from a declaration in the Pod templates, or from the operator.
 
 `caveats_of_shared_gang_names`: a simulation places all workloads that name one gang together, but a cluster starts
 each of them alone if it has enough Pods for the minimum.
 
-The *members* of a gang are here its Pod sets: the Pods of one template, such as the workers.
+Here a gang's members are given as whole Pod sets, such as the workers.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

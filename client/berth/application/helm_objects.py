@@ -1,7 +1,7 @@
 """What a Helm upgrade would do to one object of the release.
 
 `berth simulate --helm` sends each object to the API server as a dry run. The result says whether the server accepts the
-object, and how the object differs from the *live* one, which is the object as the cluster has it now.
+object, and how the object differs from the live object in the cluster.
 """
 
 from dataclasses import dataclass, field, replace

@@ -15,8 +15,8 @@ For example, a transfer from Pod a to Pod b whose response is lost:
 2. The next renewal of a's ID fails with that cause.
 3. The grant sends the same transfer again. The server answers with b's reservation, which the grant renews from now on.
 
-A *place* is an item's candidate. A *passing* error is a transient one, after which the call may have had its effect.
-The *line* is the server's queue, in which a caller can wait for a reservation and then has a *turn*.
+A call that fails with a transient error (`BerthError.passing`) may still have had its effect. A caller can also wait
+for a reservation in the server's queue, and keeps its turn in that line from one call to the next.
 
 `item_grant` and `group_grant` supply the RPCs for one item and for a group.
 """

@@ -2,9 +2,9 @@
 
 Each call acts on a whole tree: a root group and its descendants. The members of a group are Runs or Pods.
 
-Only `bind_group` takes more than one call. Its response has a result for each member, and a member whose write has
-failed may be *kept*: the server still has its reservation. BindGroup is then repeated until no member is kept, the
-deadline is near, or the reservations turn out to have ended. The caller gets the latest result of each member.
+Only `bind_group` takes more than one call. Its response has a result for each member, and the server may keep the
+reservation of a member whose write has failed. BindGroup is then repeated until no such member is left, the deadline is
+near, or the reservations turn out to have ended. The caller gets the latest result of each member.
 """
 
 import time

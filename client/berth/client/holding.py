@@ -7,7 +7,7 @@
 If the reservation is lost meanwhile, for example to a preemptor, the block is cancelled and raises BerthError.
 
 This module decides when a hold makes its calls, and when the hold is over. `grants` makes the calls, and `renewing`
-sends the routine renewals of all holds. A TTL is the time for which the server keeps a reservation without a renewal;
+sends the routine renewals of all holds. The TTL is the time for which the server keeps a reservation without a renewal;
 the argument `hold` sets it.
 
 Three tasks work on one hold: the caller's block, a task that watches the renewals, and at the end a task that releases.

@@ -2,7 +2,7 @@
 
 The usual order is `plan` (choose a candidate and reserve it), then `bind` or `release`. The methods build requests, and
 `transport` sends them. `_call` sends a read. `_write` sends a call that concerns a reservation, and repeats it after a
-transient error, which the SDK calls *passing*.
+transient error (`BerthError.passing`).
 """
 
 import time

@@ -1,6 +1,6 @@
 """Renews all holds of one client in batches, so that 1,000 holds cost one call a second and not 1,000.
 
-Each hold (`holding.Held`) adds a `RenewalState` to the client's `Renewer`. In each *round*, the renewer sends
+Each hold (`holding.Held`) adds a `RenewalState` to the client's `Renewer`. The renewer regularly sends a round of
 RenewReservations for all holds, and records the result in each state:
 
 - Renewed: the TTL starts again.

@@ -8,7 +8,7 @@ The other files of this package build a request, and pass it to one of three met
   *passing* error. That is a transient error (`BerthError.passing`), such as a lost connection or a rate limit.
 - `_stream` is like `_call`, for an RPC that returns a stream.
 
-All tries of one call share one deadline. The *target* is the address that the user gave. It may lead to any replica.
+All tries of one call share one deadline. The address that the user gave as `target` may lead to any replica.
 
 Every call starts at the target. For example, during a failover:
 

@@ -5,7 +5,7 @@ A file is refused in three cases:
 
 - It is too large. A `Budget` adds up the content of all files of a source, after decompression.
 - It is a decompression bomb: a small file that unpacks to gigabytes. The Budget also compares the content with the
-  *stored* bytes, which are those on disk. For example, 1 GiB of content from a file of 1 MiB is refused.
+  bytes that are stored on disk. For example, 1 GiB of content from a file of 1 MiB is refused.
 - It is too dense: it has so many tiny values that parsing them would take too much memory. See `is_dense`.
 
 Small files of settings are read whole by `read_bytes` and `read_utf8`. Other files are opened with `open_file`. This

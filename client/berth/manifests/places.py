@@ -104,8 +104,8 @@ class _CollectionPosition:
 class _PathTracker:
     """Follows the parser's flat sequence of events, and knows the path of the value that is being read.
 
-    A key or a list entry adds a step to the path, and the end of its value removes that step. A *node* is a key or a
-    value. Either may be a scalar, an alias or a collection.
+    A key or a list entry adds a step to the path, and the end of its value removes that step. Keys and values are both
+    YAML nodes, so either may be a scalar, an alias or a collection.
     """
 
     def __init__(self) -> None:

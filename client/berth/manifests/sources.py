@@ -1,8 +1,8 @@
 """Reads the bytes of the sources named on a command line: files, folders, archives and standard input.
 
 A source is unwrapped layer by layer. For example, `dump.tar.gz` is gzip around a tar archive, whose member
-`pods.json.gz` is gzip again. A *member* is a file in a folder or an archive. It may be compressed with gzip, but an
-archive is not unpacked there.
+`pods.json.gz` is gzip again. Such a member of an archive or a folder may be compressed with gzip, but an archive is not
+unpacked there.
 
 Each content is read twice: first to measure it, and then to load it. So refusing endless input or a zip bomb takes no
 memory. What cannot be rewound cheaply, such as a pipe or a member of a tar archive, is first copied to a temporary

@@ -4,8 +4,8 @@ Open pages refresh themselves, and each read takes the server's time from schedu
 share one call, and a slow call is repeated less often. For example, a list of a large cluster that took 0.5 s is reused
 for 15 s. That time is the *pause*. A small cluster gets a shorter one: see `Source.pause_after`.
 
-The cluster is either *live*, behind a running server, or a *snapshot* that was read once from files or from Kubernetes.
-A snapshot changes only when the user reloads it, which replaces the client and empties the cache.
+The cluster is either read live from a running server, or is a *snapshot* that was read once from files or from
+Kubernetes. A snapshot changes only when the user reloads it, which replaces the client and empties the cache.
 """
 
 import asyncio

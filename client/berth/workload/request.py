@@ -1,8 +1,8 @@
 """Decodes the two objects of a request to `review`, and fills in their defaults.
 
-- The *new* object is the one that was sent. `read_new` finds its kind, and checks that the kind is served.
-- The *old* object is the one that the API server has stored, if any. A caller may have only the manifest from which it
-  was created, so `read_stored` adds what the create would have added, such as a group's priority.
+- `read_new` takes the new object, which was sent. It finds the object's kind, and checks that the kind is served.
+- The API server may have stored an old version of the object. A caller may have only the manifest from which it was
+  created, so `read_stored` adds what the create would have added, such as a group's priority.
 
 A malformed request raises `Refusal`. Values are not validated here.
 """

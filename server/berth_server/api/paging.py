@@ -1,8 +1,8 @@
 """The query of a list call, and the page tokens with which a caller continues a list.
 
-The server stores nothing between two pages. A token is the base64 of two strings: a *scope*, which identifies the list
-and what was selected from it, and the key of the last row that was returned. The next page starts after that key. A
-token with another scope is refused, so a token of namespace `a` cannot continue the list of namespace `b`.
+The server stores nothing between two pages. A token is the base64 of two strings: `scope` identifies the list and what
+was selected from it, and the other string is the key of the last row that was returned. The next page starts after that
+key. A token with another scope is refused, so a token of namespace `a` cannot continue the list of namespace `b`.
 """
 
 import base64

@@ -1,8 +1,8 @@
 """The check of `berth-server doctor` for Nodes and device pools that another scheduler uses too.
 
-Two schedulers do not see each other's reservations, so both can give away the same capacity. The extender is the
-*guard* against that: it checks each bind of kube-scheduler against what Berth holds. This check looks at the running
-Pods, and warns if both schedulers use a Node or a pool without a guard.
+Two schedulers do not see each other's reservations, so both can give away the same capacity. The extender guards
+against that: it checks each bind of kube-scheduler against what Berth holds. This check looks at the running Pods, and
+warns if both schedulers use a Node or a pool without a guard.
 
 If Berth has no Pod yet, nothing is shared so far. The check then warns of all that Berth could come to share: whatever
 the other schedulers use, except the Nodes that Berth's profiles rule out.

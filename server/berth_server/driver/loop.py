@@ -165,7 +165,8 @@ class Driver:
     async def _yield_if_batch_is_slow(self) -> None:
         """Yield to the event loop once the batch has used up TIME_SLICE_SECONDS.
 
-        The queue order is kept, because this plan has the lock of `_plan_order`, and later plans wait for it to end.
+        The queue order is kept, because this plan has acquired the lock of `_plan_order`, and later plans wait for it
+        to end.
         """
         if not self._pipelined and self._monotonic() >= self._time_slice_end:
             await asyncio.sleep(0)

@@ -26,7 +26,7 @@ class RowChain(Struct, frozen=True):
     filters: list[tuple[RowFilter, int, Prepared]]
     """Each filter with its offset, and the value that its PreFilter has prepared for the item.
 
-    A filter numbers its own reasons from 1. Adding its offset gives the *code*, which is unique in the profile.
+    A filter numbers its own reasons from 1. Adding its offset makes the number unique in the profile.
     """
 
     def first_rejection(self, view: View, row: int, *, code: int = 0) -> int:

@@ -4,7 +4,7 @@ The scores have one of two forms:
 
 - For Pods, the class keeps the totals: the sum of the scores of each row.
 - For Runs, an `ArgmaxScore` compares loads as exact fractions, which no sum of integer scores can represent. It finds
-  its best row from arrays of its own, the *measures*, and the class keeps these.
+  its best row from the arrays that its method `measure` returns, and the class keeps these.
 
 `compute_class` evaluates all rows once. From then on the pool logs each row whose usage changes, and `update_rows`
 evaluates those rows again, with the same expressions. A change of a capacity, a label or a taint is not in that log,

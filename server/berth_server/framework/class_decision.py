@@ -1,7 +1,7 @@
 """Picks the best row for an item from the cached results of its class, without filtering and scoring all rows again.
 
-A class of Pods has the total score of each row. A class of Runs has *measures* instead: the arrays from which an
-ArgmaxScore, such as LeastLoaded, finds its best row. There are four cases:
+A class of Pods has the total score of each row. A class of Runs has the arrays of `ArgmaxScore.measure` instead, from
+which a plugin such as LeastLoaded finds its best row. There are four cases:
 
 - Measures, and other scores apply too: the cycle computes those scores, and combines them with the measures.
 - Measures alone: the ArgmaxScore picks the row.
@@ -118,7 +118,7 @@ def _apply_steering(cycle: Cycle, best_row: int, totals: Int64s) -> int:
 def decide_on_only_row(cycle: Cycle, fixed_codes: Codes) -> RowAndCounts | None:
     """Decide for an item that can go to only one row, as a Pod of a DaemonSet. Return None if the full path is needed.
 
-    `fixed_codes` are the results of the *fixed* filters, which read only labels and status. They reject all other rows.
+    `fixed_codes` are the results of the filters that read only labels and status. They reject all other rows.
     """
     if cycle.profile.custom:
         return None  # a custom Score runs even on a single row, so that its errors do not depend on the path

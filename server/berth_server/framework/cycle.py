@@ -3,9 +3,7 @@
 The result depends only on the item and on the view, which presents the item's candidates as rows in name order. A
 decision needs only `filter` and `choose`. The other methods check a single row again, or explain a result.
 
-Each filter numbers its own reasons from 1, and returns such a number as its *verdict* on a row. The profile numbers the
-reasons of all filters in one sequence, the *codes*. A verdict plus the filter's offset is the code: after filters with
-three reasons in all, the next filter has the offset 3, and its verdict 1 is the code 4. Both use 0 for "feasible".
+`framework/__init__.py` explains how the verdict of a filter becomes a code.
 
 The best row is usually found by adding up all scores. An `ArgmaxScore`, such as LeastLoaded for Runs, has a shortcut:
 it computes arrays of its own, the measures, and finds the winner from them. It works alone or beside other scores.

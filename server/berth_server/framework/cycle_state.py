@@ -3,10 +3,6 @@
 A plugin whose `prepare` returns None is skipped for the rest of the cycle, as NodePorts is for a Pod without host
 ports. The other plugins are *active*.
 
-The profile numbers all reasons in one sequence. Each filter numbers its own from 1, and returns such a number as its
-*verdict*. A filter's *offset* is the difference: after filters with three reasons in all, the next filter's verdict 1
-is the code 4.
-
 An `ArgmaxScore`, such as LeastLoaded for Runs, can find its best row without ranking all rows. A cycle takes that
 shortcut if exactly one is active, so the CycleState says which, and whether other scores are active beside it.
 

@@ -132,8 +132,8 @@ class Alike(Filter, Protocol):
 class ArgmaxScore(Score, Protocol):
     """A row-local Score that can find its best row without ranking all rows, and can be updated one row at a time.
 
-    LeastLoaded, for Runs, is one. Its *measures* are the values from which the ranking follows, and the *leader* is the
-    row with the highest score. Among tied rows, the candidate whose name sorts first wins.
+    LeastLoaded, for Runs, is one. Its *measures* are the values from which the ranking follows, and the method `leader`
+    returns the row with the highest score. Among tied rows, the candidate whose name sorts first wins.
     """
 
     def measure(

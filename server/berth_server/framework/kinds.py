@@ -1,7 +1,7 @@
 """The registry of the enabled kinds (the adapters for Pods and Runs), and of the resources that they watch.
 
-To *follow* a resource is to list and watch it. Two kinds can follow the same resource in different roles: a Pod is an
-item for the kind Pod, and can be a candidate for the kind Run. The resource is still watched and decoded only once.
+Two kinds can list and watch the same resource in different roles: a Pod is an item for the kind Pod, and can be a
+candidate for the kind Run. The resource is still watched and decoded only once.
 """
 
 from collections.abc import Iterator, Sequence

@@ -1,8 +1,8 @@
 """Combines the results of filters that run at different times, as if they had all run in the order of the profile.
 
-The class cache runs the *fixed* filters, which read only labels and status, once. It runs the others later, although
-they may come earlier in the profile. Codes ascend in profile order, so the first rejection is the smallest nonzero
-code. For example, the codes [0, 5, 5] and [0, 0, 2] of three rows merge to [0, 5, 2].
+The class cache runs a filter just once if the filter reads only labels and status. It runs the other filters later,
+although they may come earlier in the profile. Codes ascend in profile order, so the first rejection is the smallest
+nonzero code. For example, the codes [0, 5, 5] and [0, 0, 2] of three rows merge to [0, 5, 2].
 """
 
 from collections.abc import Container, Sequence

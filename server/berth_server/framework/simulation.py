@@ -1,7 +1,7 @@
 """The part of a `Kind` that only simulations and questions about manifests use.
 
 A simulation asks, for example, what happens if a Node is drained or two Nodes are added. It must then imitate what the
-cluster would do: admit a manifest, recreate an evicted item, or start a *replica*, which is a new copy of a candidate.
+cluster would do: admit a manifest, recreate an evicted item, or start a new copy of a candidate (`replica`).
 """
 
 from collections.abc import Iterable, Mapping

@@ -72,7 +72,8 @@ class StandingReservations(Alike):
         """Return the fields that decide which reservations apply to an item.
 
         The maximum run time decides on backfill. `passes_kept_capacity` exempts an item, such as a DaemonSet's Pod.
-        Being a recipient is not among the fields, because a recipient's results are never cached.
+        The fields omit whether the item has a standing reservation, because the results of such an item are never
+        cached.
         """
         return item.requests, item.priority, item.max_run_time, item.passes_kept_capacity, item.namespace, item.group
 
@@ -94,7 +95,7 @@ class StandingReservations(Alike):
         is_short = np.zeros(row_count, np.bool_)
         for index, amount, kept in prepared.requests:
             free = view.columns.capacity[index, rows] - view.used[index, rows]
-            if view.nominated is not None:  # the capacity that is held for nominated items
+            if view.nominated is not None:  # the capacity that is kept for nominated items
                 free = np.maximum(free, 0) - view.nominated[index, rows]
             kept_on_rows = kept[rows]
             left_for_item = np.maximum(free, 0) - kept_on_rows

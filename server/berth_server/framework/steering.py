@@ -4,9 +4,9 @@ An autoscaler adds four Nodes for a gang, and they become ready one by one. Each
 scores would send the next small Pod there, and the gang would never start. Blocking that Pod is no answer: the
 autoscaler would see room for it, and add no Node. So the Pod goes elsewhere if it can.
 
-Steering rejects no candidate and changes no score. `state.wanted` gives each row (candidate) a *cost*. The item leaves
-its top-scoring row for the cheapest feasible one that meets the preferences of its own spec at least as well. So three
-replicas that prefer to be apart still get three Nodes.
+Steering rejects no candidate and changes no score. `state.wanted` says what it costs the waiting gangs if the item
+takes a row (candidate). The item leaves its top-scoring row for the cheapest feasible one that meets the preferences of
+its own spec at least as well. So three replicas that prefer to be apart still get three Nodes.
 
 There is one exception, or else every Pod with a soft spread would take a Node that was added for the gang. An item that
 does not outrank the gang must avoid the gang's new Nodes, whatever it prefers, if it fits on a row without a cost.

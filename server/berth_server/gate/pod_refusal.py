@@ -4,7 +4,7 @@ Not every refusal makes the upgrade fail. The upgrade itself may lift it, as by 
 workload gets one of three results: a refusal (the upgrade will fail), a doubt (it may fail), or a harmless note.
 
 Admission runs in stages, and stops at the first refusal. If that refusal is harmless, the later stages have still not
-seen the Pod. Such a *gap* is reported too.
+seen the Pod. `unchecked` reports that gap.
 
 `RefusedPod.interpret` tells five cases apart:
 

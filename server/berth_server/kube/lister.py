@@ -1,8 +1,8 @@
 """Lists one resource of a real cluster, page by page, for a `SnapshotStore`.
 
 The user of a command may have fewer rights than a Berth server, and the cluster may lack some resources. So a list that
-is forbidden is tried again in the user's own namespace. A resource that still cannot be listed is *absent*: it counts
-as empty, and `Listed` says why.
+is forbidden is tried again in the user's own namespace. A resource that still cannot be listed counts as empty, and
+`Listed` says why it is absent.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """The model of a PodGroup or CompositePodGroup, independent of the API version that it was read in.
 
 A *derived* group is no object of the Workload API. Berth builds it from the labels and annotations of Pods, or from
-another project's PodGroup. A *run* of such a group is a gang run: the workloads under its name that start together.
+another project's PodGroup. Each such group stands for one gang run (see `groups.model`).
 """
 
 from dataclasses import field

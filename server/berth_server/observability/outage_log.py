@@ -15,8 +15,8 @@ SAY_AGAIN_SECONDS: Final = 60.0
 class OutageLog(Log):
     """Wraps a `Log`, and keeps an outage from filling it with warnings.
 
-    The *witnesses* of an outage are the leader election and the watches. Each reports under its `kind`, such as "Lease"
-    or "Pod", whether the API server answers it. An outage lasts while any witness gets no answer.
+    The leader election and each watch report under their `kind`, such as "Lease" or "Pod", whether the API server
+    answers them. An outage lasts while any of them gets no answer.
 
     While two or more get no answer, other warnings are mostly consequences of the outage, so they get the level info.
     """
@@ -25,7 +25,7 @@ class OutageLog(Log):
         self._log = log
         self._monotonic = monotonic
         self._failing_witnesses: set[str] = set()
-        """The kinds of the witnesses that get no answer."""
+        """The kinds whose requests get no answer."""
         self._outage_began_at = 0.0
         self._logged_at = 0.0
 

@@ -28,5 +28,6 @@ On top of these:
 - `scheduler`, `service`: build all of the above, and implement the API with them.
 - `extender`: keeps kube-scheduler's Pods away from the capacity that Berth holds.
 
-A *tenant* is the items of one kind in one namespace.
+A *tenant* is the items of one kind in one namespace. A *rival* is a pending item that another scheduler will place. A
+*guard* keeps rivals out of a kept place: Berth's extender, or the taint of a preemption.
 """

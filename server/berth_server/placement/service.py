@@ -5,7 +5,7 @@ if the call needs that, and passes the request to the package that does the work
 call.
 
 A request with an `attempt_id` comes from a driver, which has popped the item from the queue. A request without one
-comes from a *caller*, such as a controller, and gets the additional steps of the package `callers`.
+comes from another caller, such as a controller, and gets the additional steps of the package `callers`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

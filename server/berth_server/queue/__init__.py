@@ -19,4 +19,11 @@ reasons are opaque strings here. docs/design/queue.md has the design. In reading
 - `backoff`: how long a key pauses after a failed attempt.
 - `hint_table`: looks up the queueing hints of rejection reasons.
 - `listing`: lists the keys with their positions.
+
+A key's *level* is its priority, with a boost for groups that are below their minimum. To *activate* a key is to end its
+wait for an event, but not its backoff. A key is *woken* if it was rejected, and an event may since have made it
+schedulable.
+
+Keys with the same signature (all the fields that filters read) form a class. A class is *blocked* when the filters
+reject a member, and *cleared* by an event that matches its queueing hints.
 """

@@ -4,8 +4,7 @@ A class is a set of keys that look the same to the filters, such as the replicas
 equal Pods wait, and a Node for three is added. Three Pods are tried and reserved, and the fourth is rejected. The other
 996 are not tried at all.
 
-A class is *blocked* when the filters reject a member, and *cleared* by an event that matches its queueing hints. The
-members of a cleared class probe for a place one by one, in queue order. A probe ends when the member is reserved,
+The members of a cleared class are tried one by one, in queue order. Each such probe ends when the member is reserved,
 finishes its attempt, is removed, changes, or times out.
 
 The member that probes leaves the unschedulable pool, and passes through the other sub-queues like any key:
@@ -150,7 +149,7 @@ class ClassProbe:
         return self._start_next_probe(key_class, now)
 
     def _start_next_probe(self, key_class: KeyClass, now: float) -> bool:
-        """Start the probe of the first member of a cleared class, unless one runs. Return whether it began."""
+        """Start a probe with a cleared class's first member, unless a probe is running. Return whether one began."""
         if key_class.probing_uid != NOBODY:
             return False
         first_in_line = key_class.line.head()

@@ -1,7 +1,6 @@
 """The queue's record of one key: a Pod, a Run or a tree of groups. Only `PendingQueue` and its parts change it.
 
-Keys with the same signature (all the fields that filters read) form a class, and share the result of one attempt. To
-*activate* a key is to end its wait, so that it is tried again once its backoff is over.
+The keys of a class share the result of one attempt.
 
 The wait with which an attempt ends decides where `begin_wait` sends the key:
 

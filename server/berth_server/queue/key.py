@@ -1,7 +1,7 @@
 """Queue keys, and the values that the queue returns about them.
 
-A key identifies what is scheduled in one attempt: an item or a whole tree of groups. Keys are ordered by *level* (the
-priority, with a boost for some groups), then by seniority (a custom plugin's sort key, then the creation time).
+A key identifies what is scheduled in one attempt: an item or a whole tree of groups. Keys are ordered by level, then by
+seniority (a custom plugin's sort key, then the creation time).
 """
 
 from dataclasses import replace

@@ -3,11 +3,10 @@
 Time passes between the Pop of a key and its Plan. For example, a small Pod is popped, and then a Node is freed for
 which an urgent Pod waits. If the small Pod were planned now, it would take that Node. So its attempt is postponed.
 
-A key is *woken* if it was rejected, and an event may since have made it schedulable. Only woken keys outrank others.
-Priorities are compared as `QueueKey.level`, which includes a boost for some groups.
+Only woken keys outrank others. Priorities are compared as `QueueKey.level`, which includes a boost for some groups.
 
-Nothing is postponed while the queue's *allowance* is spent: the work that postponed and failed early attempts
-may take. Otherwise urgent keys that never fit could keep all others waiting.
+Nothing is postponed while the queue's `allowance` for postponed and failed early attempts is spent. Otherwise urgent
+keys that never fit could keep all others waiting.
 """
 
 from collections.abc import Callable

@@ -11,14 +11,13 @@ The cluster goes on changing between steps 2 and 4. For example, the plan finds 
 flight cannot be moved, so such an event is logged, and a change of the item is noted in its entry. `done` looks at
 both, and activates the key at once if its result is outdated.
 
-To *activate* or *wake* a key is to end its wait for an event, but not its backoff. Otherwise a stream of events would
-retry every key at full speed. But a later key could take the freed capacity during that backoff. So a woken key is
-listed in `precedence` until it is planned or waits again, and its backoff is cut short when a later key is due.
+Activating or waking a key does not end its backoff. Otherwise a stream of events would retry every key at full speed.
+But a later key could take the freed capacity during that backoff. So a woken key is listed in `precedence` until it is
+planned or waits again, and its backoff is cut short when a later key is due.
 
-Keys with the same signature (all the fields that filters read) wait together as a class. A matching event *clears* the
-class, and its members then probe one by one: one is activated, and the next follows as soon as that one is reserved,
-until the filters reject a member. A member that cannot be tried now is skipped. A key whose wait says nothing about
-equal keys, such as a gated Pod, is `in_own_class`.
+The keys of a class wait together. After a matching event, the members of the class are tried one by one: one is
+activated, and the next follows as soon as that one is reserved, until the filters reject a member. A member that cannot
+be tried now is skipped. A key whose wait says nothing about equal keys, such as a gated Pod, is `in_own_class`.
 
 `now` is always monotonic seconds from the caller, so a jump of the wall clock neither delays nor releases a key.
 """

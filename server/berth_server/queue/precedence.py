@@ -1,12 +1,11 @@
 """Offers freed capacity in queue order, even to keys that are in backoff.
 
-A key is a queue entry: a Pod, a Run or a tree of groups. A *woken* key was rejected earlier, and an event may since
-have made it schedulable. For example, a Node is freed for a gang that has 8 s of backoff left. If a younger Pod of the
-same pool were tried meanwhile, it could take that Node. Two things prevent that:
+A key is a queue entry: a Pod, a Run or a tree of groups. Suppose that a freed Node wakes a gang that has 8 s of backoff
+left. If a younger Pod of the same pool were tried meanwhile, it could take that Node. Two things prevent that:
 
 - `ahead_of`: when a key is about to be popped, a woken key that is earlier in queue order ends its backoff early.
-- `above`: an attempt that was already popped is postponed, but only for a woken key of a higher *level*. The level is
-  the priority, with a boost for groups that are below their minimum. Queue order is by level, and then by seniority.
+- `above`: an attempt that was already popped is postponed, but only for a woken key of a higher level. Queue order is
+  by level, and then by seniority.
 
 Early attempts that fail, and postponed attempts, are wasted work. `queue.allowance` limits that work.
 """

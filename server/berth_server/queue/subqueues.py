@@ -5,8 +5,8 @@ equal filter inputs wait together as a class.
 
 Two structures lie across the sub-queues, and each move keeps them up to date:
 
-- `precedence` has the *woken* keys: those that were unschedulable once, and need no further event to be tried. A key
-  is added as it becomes active or backs off, except after an error, and stays until it is planned or waits again.
+- `precedence` has the keys that were unschedulable once, and need no further event to be tried. A key is added as it
+  becomes active or backs off, except after an error, and stays until it is planned or waits again.
 - `log` collects the cluster events for each key in flight.
 
 To move a key, call `leave` and then `enter`. `take_next` takes the place of `leave` for the key that it returns.
@@ -99,7 +99,7 @@ class SubQueues:
         """Call `notify` for a key that needs no further event to be tried, and give it precedence if it was woken."""
         is_woken_after_rejection = entry.was_ever_unschedulable and not entry.errors
         if is_woken_after_rejection:
-            # A preemptor already has a candidate held for it, so it needs to go only before lower priorities.
+            # A preemptor already has a candidate kept for it, so it needs to go only before lower priorities.
             self.precedence.add(entry.key.last_of_level() if entry.is_preempting else entry.key)
         self._notify()
 

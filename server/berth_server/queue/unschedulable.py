@@ -4,9 +4,8 @@ A key is a queue entry: an item or a tree of groups. Its `pool` of candidates is
 `UnschedulablePool`.
 
 Keys of one class, such as the replicas of a Deployment, are equal in every field that filters read, so they all get the
-same result. A class is *blocked* after a rejection. An event only marks it as *clear*, without touching its members,
-and `queue.class_probe` then tries one member for all. The event costs the same whether ten items or a hundred thousand
-wait for it.
+same result. An event only marks a blocked class as cleared, without touching its members, and `queue.class_probe` then
+tries one member for all. The event costs the same whether ten items or a hundred thousand wait for it.
 
 `_WakeIndex` finds the classes of an event in three steps. For example, capacity is released in one pool:
 

@@ -27,9 +27,9 @@ What is kept for items that are not assigned yet:
 - `reservation_ids`: the format of a reservation's ID.
 - `assumed`: the volumes and devices that reservations have chosen.
 - `kept_places`: the records of nominations, retries and standing reservations. `kept_place_table` indexes them.
-- `nominees`: the waiting items for which one candidate is held.
+- `nominees`: the waiting items for which one candidate is kept.
 - `wanted`: the capacity that other items should use last, because standing reservations want it.
-- `held_amounts`: adds up held capacity as arrays.
+- `held_amounts`: adds up the capacity of kept places as arrays.
 - `refusals`: the candidates on which a bind has failed, which similar items avoid.
 
 Indexes for affinity, topology spread and related objects:

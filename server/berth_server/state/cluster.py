@@ -7,8 +7,7 @@ A change does three things. It records the old value in the journal, it updates 
 waiting item may now fit. For example, `remove_item` of a running Pod lowers the usage of its Node and emits
 CAPACITY_RELEASED. `placement` collects the events with `take_events`, and passes them to the queue.
 
-A candidate's *availability* is 0 if it accepts items, and otherwise a code for the reason. A *nominee* is a waiting
-item for which a candidate is kept; see `state.kept_places`.
+A candidate's *availability* is 0 if it accepts items, and otherwise a code for the reason.
 
 Three sorts of change take a less direct way:
 
@@ -429,7 +428,7 @@ class ClusterState:
             self.occupancy.place(self.items[uid], self.reserved_on(uid))
 
     def _apply_kept_place(self, record: Related, *, is_removed: bool) -> None:
-        """Update the table of kept places, and wake the items that may use what is no longer held."""
+        """Update the table of kept places, and wake the items that may use what is no longer kept."""
         if record.kind == STANDING:
             before = self.kept_places.standing(record.uid)
             self.kept_places.apply(record, is_removed=is_removed)

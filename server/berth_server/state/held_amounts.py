@@ -23,7 +23,7 @@ def zero_amounts(columns: Columns) -> Int64s:
 
 
 def sum_requests(columns: Columns, held_rows: Iterable[KeptRow]) -> Int64s:
-    """Add up the requests of waiting items on the rows that are held for them. The result is read-only."""
+    """Add up the requests of waiting items on the rows that are kept for them. The result is read-only."""
     held = zero_amounts(columns)
     for row, item in held_rows:
         add_to_row(held, columns, row, item.requests)

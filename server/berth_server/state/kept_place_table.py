@@ -5,7 +5,7 @@ questions:
 
 - Which standing reservations go before an item? Each keeps capacity on one or more candidates for its recipient, an
   item or a tree of groups. A soft one blocks no item, and only makes others use that capacity last.
-- Which nominees count against an item? A nominee is a waiting item for which one candidate is held.
+- Which nominees count against an item? A nominee is a waiting item for which one candidate is kept.
 - To which candidate is an item nominated? A record overrides the item's status, which lags behind Berth's writes.
 
 Records and nominees are stored apart, because neither implies the other. An item is a nominee without a record if
@@ -209,7 +209,7 @@ class KeptPlaceTable:
     # --- nominees -------------------------------------------------------------------------------------------------
 
     def update_nominee(self, item: Item) -> Named | None:
-        """Make the item a nominee of the candidate that is now held for it, if any.
+        """Make the item a nominee of the candidate that is now kept for it, if any.
 
         Return the candidate that was held before, because other items may fit there now. Return None if there was none,
         or if the kept place is unchanged.
@@ -241,7 +241,7 @@ class KeptPlaceTable:
         return kept_for_retry.candidate
 
     def remove_nominee(self, uid: str) -> Named | None:
-        """End an item's time as a nominee, but keep its records. Return the candidate that was held for it, or None."""
+        """End an item's time as a nominee, but keep its records. Return the candidate that was kept for it, or None."""
         return self._nominees.remove(uid)
 
     def nominees_against(self, columns: Columns, item: Item, besides: AbstractSet[str]) -> Nominees:

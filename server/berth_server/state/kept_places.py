@@ -17,7 +17,7 @@ A nomination is shown as the Pod's `nominatedNodeName`. Each record is a related
 and simulations. `state.kept_place_table` indexes the records, and filters read them as `View.kept_places`. Scores
 ignore kept places, and so does required affinity: the recipient may never come.
 
-A standing reservation also has a *soft* form, which no filter reads. It only changes the order of the feasible
+A standing reservation may also be soft, and then no filter reads it. It only changes the order of the feasible
 candidates: see `framework.steering`. So does a `WaitingGang`, which names no candidate at all.
 """
 
@@ -141,7 +141,7 @@ class WaitingGang(Frozen):
     examples: tuple[tuple[str, int], ...]
     """For each set of equal members: the UID of one, and their number."""
     new_after: int
-    """A Node is *new* for the gang if it was created after this time, in wall microseconds."""
+    """The gang wants the Nodes that were created after this time, in wall microseconds."""
 
     @property
     def related(self) -> Related:

@@ -68,7 +68,7 @@ class NomineeIndex:
         self._update_cached_sums(item.uid, candidate)
 
     def remove(self, uid: str) -> Named | None:
-        """Remove an item. Return the candidate that was held for it, or None if the item was no nominee."""
+        """Remove an item. Return the candidate that was kept for it, or None if the item was no nominee."""
         candidate = self.candidate_of.pop(uid, None)
         if candidate is None:
             return None

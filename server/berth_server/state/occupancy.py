@@ -1,8 +1,7 @@
 """Tracks which candidates each item occupies, and derives resource usage and affinity targets from that.
 
 An item occupies the candidate that it is assigned to and the one that it is reserved on. If they are the same
-candidate, the item counts once, so usage does not change when the watch shows a reserved Pod as bound. A *target* is
-the labels and effects of a placed item, which the affinity of other items can match.
+candidate, the item counts once, so usage does not change when the watch shows a reserved Pod as bound.
 
 `place` and `vacate` work out an item's *presences*, one for each candidate that it occupies. `occupy` stores them, and
 applies each difference to the ledger, the targets and the priorities, before it reports the difference to `on_change`.

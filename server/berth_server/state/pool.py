@@ -127,9 +127,9 @@ class Pool(Mutable):
     has_had_blocking_standing: bool = False
     """Whether the pool has ever had a blocking standing reservation.
 
-    Items that look the same to the filters form a *class*, and share cached results. Once this flag is set, they must
-    also agree in what decides whether such a reservation blocks them, such as the maximum run time. The flag is never
-    reset, so that the classes stay valid while reservations come and go.
+    The items of a class (see `framework.classes`) share cached results. Once this flag is set, they must also agree in
+    what decides whether such a reservation blocks them, such as the maximum run time. The flag is never reset, so that
+    the classes stay valid while reservations come and go.
     """
     _image_facets: dict[tuple[str, tuple[str, ...]], Any] = msgspec.field(default_factory=dict)
     """The results of `image_facet`, by its arguments `name` and `images`."""

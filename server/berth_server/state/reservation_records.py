@@ -5,8 +5,8 @@ is the request that binds the item. `state.reservations` moves reservations betw
 
 A reservation has one of three sorts of owner:
 
-- A *driver* reserves within an attempt of the queue, and binds at once.
-- A *caller* reserves through the API, and renews the reservation for a TTL of some seconds at a time.
+- A driver reserves within an attempt of the queue, and binds at once.
+- A caller of the API reserves for some seconds, and renews the reservation before that TTL ends.
 - EXTENDER reserves for another scheduler's item, which the HTTP extender binds.
 
 PreBind is the step before the write, which writes the item's claims and waits until they are ready.

@@ -63,7 +63,7 @@ class View:
         used: The resource usage, without the item's own.
         nominees: The waiting items, each with its row, whose nomination or retry counts against the item.
             Filters read `kept_places`, which adds the members of standing reservations.
-        nominated: The capacity held for the nominees, or None if there is none.
+        nominated: The capacity kept for the nominees, or None if there is none.
         standings: The standing reservations that block the item.
         is_recipient: Whether a standing reservation blocks other items for this one.
         steers: Whether the item may have to use some candidates last. See `framework.steering`.
@@ -149,7 +149,7 @@ class View:
     # --- capacity and kept places ---------------------------------------------------------------------------------
 
     def free(self) -> Int64s:
-        """Return the capacity that is neither used nor held for nominated items, as int64[R, N]."""
+        """Return the capacity that is neither used nor kept for nominated items, as int64[R, N]."""
         free = self.columns.capacity - self.used
         return free if self.nominated is None else free - self.nominated
 

@@ -6,8 +6,9 @@ should stay off that Node. `framework.steering` ranks the candidates accordingly
 Three sorts of places are wanted:
 
 - the planned ones (`Standing.assignments`), where the members are to run in the end;
-- the *gathered* ones (`Standing.gathered`), where the gang's latest attempt has found room for some members;
-- those on *new* Nodes, which follow from a `WaitingGang` and the Node alone, and so need no attempt.
+- those in `Standing.gathered`, where the gang's latest attempt has found room for some members;
+- those on Nodes that were added while the gang waited, which follow from a `WaitingGang` and the Node alone, and so
+  need no attempt.
 
 An item that is in the way of a member has a *cost* on that row. The better the place is for the gang, the higher it is.
 """

@@ -23,7 +23,7 @@ def single_items(application: "Application") -> "list[pb.Item] | None":
     That is the case for:
 
     - Objects that create no Pods but affect placement, such as claims (`application.applied`).
-    - A *translated* workload: one that is sent to the server as other manifests, such as a JobSet.
+    - A workload that is translated into other manifests for the server, such as a JobSet.
     - A group beside another workload.
     """
     from berth.items import manifest  # noqa: PLC0415 - imports protobuf

@@ -1,7 +1,8 @@
 """What `explain`, `filter` and `score` share: they answer about one Pod or Run, given by name or as a manifest.
 
-A verb builds a `OneItem` from its arguments, and passes its own call and its own printing to `ask`. A *bare* name,
-such as `web-1`, means the Run of that name, or else the Pod. Only the server knows which exists, so `ask` tries both.
+A verb builds a `OneItem` from its arguments, and passes its own call and its own printing to `ask`. A name without a
+kind, such as `web-1`, means the Run of that name, or else the Pod. Only the server knows which exists, so `ask` tries
+both.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -67,7 +68,7 @@ class OneItem:
     ) -> None:
         """Make the call, show its answer, and exit with the code of its verdict.
 
-        For a bare name, `call` gets the Run and, if there is none, runs again for the Pod.
+        Without a kind, `call` gets the Run and, if there is none, runs again for the Pod.
         """
         from berth.cli.wording.verdicts import verdict_of, verdict_of_item  # noqa: PLC0415 - imports gRPC
 

@@ -1,6 +1,6 @@
 """Makes the PreviewPreemption calls behind `berth preempt` and `berth why`.
 
-A *preview* says which items would be evicted so that a *preemptor* fits. It is used in three ways:
+A *preview* says which items would be evicted so that a waiting item or group fits. It is used in three ways:
 
 - `berth preempt` prints it as the whole answer: `preview_of`, or `preview_of_simulation` for larger manifests.
 - `berth why` adds it to the explanation of one item or tree: `summary`.

@@ -1,7 +1,7 @@
 """Builds the requests of a simulation from parsed arguments, and makes the Simulate calls.
 
-`berth simulate` uses a `Scenario`, as do the other verbs for larger manifests, and the what-if page. A request has
-*steps*, which the server places in order: first one for each existing object that the user has named, then those of the
+`berth simulate` uses a `Scenario`, as do the other verbs for larger manifests, and the what-if page. The server places
+the steps of a request in order: first one for each existing object that the user has named, then those of the
 manifests. Most workloads are one step. A *translated* workload, such as a JobSet, is sent as other manifests, such as
 Jobs and a PodGroup for their gang, and may take several steps.
 
@@ -9,13 +9,12 @@ Usually a scenario takes one Simulate call. There are further calls in these cas
 
 - `--add nodes=auto` tries several numbers of Nodes.
 - If the server does not watch PodGroups, it refuses the request. Translated gangs are then simulated as single Pods.
-- If something does not fit, *follow-up* scenarios look for the reason. One finds out whether tolerating the taints of
-  GPU Nodes would help. Others find which Pod sets of a gang fail. A Pod set is the Pods of one template, such as the
-  workers of a RayCluster.
+- If something does not fit, further scenarios follow up and look for the reason. One finds out whether tolerating the
+  taints of GPU Nodes would help. Others find which Pod sets of a gang fail, such as the workers of a RayCluster.
 
 Each manifest that is sent is an *entry* of the `Application`, and has an *origin*: the object in the user's files that
-it was made from. The origin keeps the *caveats*, which name what the simulation has not evaluated. A report reads the
-caveats from its application only when it is formatted.
+it was made from. The origin keeps the caveats about what the simulation has not evaluated. A report reads the caveats
+from its application only when it is formatted.
 """
 
 import math

@@ -1,18 +1,19 @@
 """Reports a simulation by workload, as text and as JSON. It must not call a server or print.
 
-The server returns one result for each *step*, and one workload may take several steps. `simulation_sums` adds them up,
-so that a report has one *section* for each workload. The sections are always in this order: the objects that were named
-on the command line, the workloads of the manifests, and the owners of the items that a drain evicts.
+The server returns one result for each entry of the request's `steps`, and one workload may take several steps.
+`simulation_sums` adds them up, so that a report has one *section* for each workload. The sections are always in this
+order: the objects that were named on the command line, the workloads of the manifests, and the owners of the items that
+a drain evicts.
 
 The text has these parts:
 
 1. The objects that the API server has refused.
-2. The details of each section. In the *brief* form, for an update or a drain of several workloads, the sections that
-   meet no obstacle share a single line.
+2. The details of each section. An update or a drain of several workloads is reported briefly: the sections that meet no
+   obstacle share a single line.
 3. The objects that were left out, whether a drain completes, and the changes with which everything would fit.
-4. A table, if there are several sections and the form is not brief.
-5. The *last line*, such as `2 of 3 workloads fit (7 of 9 Pods), 1 with caveats`. If a gate fails, these totals
-   are followed by another last line, which names the deciding object.
+4. A table, if there are several sections and the report is not brief.
+5. The totals, such as `2 of 3 workloads fit (7 of 9 Pods), 1 with caveats`. If a gate fails, these totals are followed
+   by one more line, which names the deciding object.
 
 The text for `--count max` ends after the third part.
 """

@@ -1,7 +1,7 @@
 """Adds up the results of a simulation's steps by workload. It must not call a server or print.
 
-The server returns one result for each *step*, but the user thinks in workloads. One workload may take several steps,
-such as a JobSet with a leader and workers. Each such role is a *Pod set*.
+The server returns one result for each entry of the request's `steps`, but the user thinks in workloads. One workload
+may take several steps, such as a JobSet with one Pod set for its leader and one for its workers.
 """
 
 from collections import Counter

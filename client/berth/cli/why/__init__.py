@@ -10,4 +10,7 @@
 - `pending_text`: words all that is Pending.
 - `cause_text`: words one cause of that.
 - `all_clear`: words the case that nothing is Pending.
+
+A *cause* is a reason that several items share, such as "no Node has disktype=ssd". Its *example* is the full
+explanation of its oldest item.
 """

@@ -1,7 +1,6 @@
 """Formats one cause in the overview of `berth why`. It must not call a server or print.
 
-A *cause* is a reason that several items share, such as "no Node has disktype=ssd". Its *example* is the full
-explanation of its oldest item. The paragraph of a cause has a heading, the workloads, and advice about the example.
+The paragraph of a cause has a heading, the workloads, and advice about its oldest item, as an example.
 """
 
 from collections import defaultdict

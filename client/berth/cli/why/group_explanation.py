@@ -1,15 +1,15 @@
 """Makes the calls behind `berth why` for a group, or for a member of a group.
 
-A dry run of PlanGroup, the *plan*, says whether the group fits, but has no cause and no remedies. These are the
-*advice*, whose source depends on the subject:
+A dry run of PlanGroup says whether the group fits, but has no cause and no remedies. The source of that advice depends
+on the subject:
 
 - `explain_group_in_manifests`: from a simulation of the group.
 - `explain_named_group`: from Explain for one waiting member. If no member waits for Berth, it quotes what other
-  programs report about a Pending Pod. It also explains a *stalled* workload, which has yet to create members.
+  programs report about a Pending Pod. It also explains a workload that has yet to create members.
 - `explain_member`: from Explain for that member, and from a simulation if the member is a manifest.
 
-Each of them adds a *preview* of preemption if the group does not fit in full. `_assemble_lines` joins the plan, the
-advice and the preview.
+Each of them adds a preview of preemption if the group does not fit in full. `_assemble_lines` joins the result of
+PlanGroup, the advice and the preview.
 
 This module imports gRPC, so verbs import it only when they are about to call a server.
 """

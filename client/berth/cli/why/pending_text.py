@@ -1,8 +1,8 @@
 """Formats the ExplainPending response as text. It must not call a server or print.
 
-The response groups items by *cause*, such as "no Node has disktype=ssd". Each cause has an *example*: the full
-explanation of its oldest item. A *stalled* entry is a workload that lacks Pods, or a running Pod that waits for a
-resize. `overview` is the output of `berth why` without a name, and `of_workload` that of `berth why deployment/web`.
+The response groups items by cause. An entry of its field `stalled` is a workload that lacks Pods, or a running Pod that
+waits for a resize. `overview` is the output of `berth why` without a name, and `of_workload` that of
+`berth why deployment/web`.
 
 The parameter `preemptions` has the lines about preemption for each of `answer.causes`. The parameter `title` is the
 kind and name of a workload, such as "Deployment/web".

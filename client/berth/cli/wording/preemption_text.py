@@ -1,6 +1,6 @@
 """Formats the preview of a preemption as text. It must not call a server or print.
 
-A preview has the *victims* that would be evicted, the *awaited* items that are already terminating, the
+A preview has the items that would be evicted (`victims`), those that are already terminating (`awaited`), the
 PodDisruptionBudgets that would be broken, and the placement. Each list comes with a count, which is larger than the
 list if the list was cut or the user may not see some entries.
 """

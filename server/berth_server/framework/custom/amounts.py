@@ -1,4 +1,4 @@
-"""Reads the capacities and usages that a custom plugin declares, its *amounts*, from the columns of a pool.
+"""Reads the amounts of capacity and usage that a custom plugin declares, from the columns of a pool.
 
 The capacities come first, then the usages. A plugin with `Reads(candidate_capacity=["cpu"], candidate_used=["cpu"])`
 gets two amounts for each candidate. A resource that a candidate does not have counts as 0.
@@ -16,7 +16,7 @@ class AmountReader:
     """Reads the amounts for one plugin."""
 
     def __init__(self, reads: Reads, *, counts_nominees: bool) -> None:
-        """With `counts_nominees`, usage includes the capacity that is held for nominated items, as filters need."""
+        """With `counts_nominees`, usage includes the capacity that is kept for nominated items, as filters need."""
         self._capacity_resources = reads.candidate_capacity
         self._used_resources = reads.candidate_used
         self._counts_nominees = counts_nominees

@@ -2,7 +2,7 @@
 
 A plugin's Python code is too slow to run on every Node for every Pod. If it reads only the label `zone`, then 5,000
 Nodes in three zones need just three answers. Rows (candidates) that the plugin cannot tell apart are one case. If the
-plugin reads capacity or usage, called *amounts* here, every row is a case of its own.
+plugin reads amounts of capacity or usage, every row is a case of its own.
 
 There are two caches, and neither needs to be notified of changes:
 
@@ -88,7 +88,7 @@ class Answers(ABC):
     ) -> None:
         """`ask` calls the plugin with the views of an item and its candidates, and checks the answer.
 
-        With `counts_nominees`, usage includes the capacity that is held for nominated items, as filters need.
+        With `counts_nominees`, usage includes the capacity that is kept for nominated items, as filters need.
         """
         self._caller = caller
         self._reads = reads

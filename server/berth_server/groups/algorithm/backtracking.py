@@ -4,7 +4,7 @@ A *move* places one member on one candidate. The search makes moves until every 
 move back at a dead end. It moves the most constrained member first, then the largest. A member whose affinity target is
 not placed yet has no feasible candidate, so it follows its target.
 
-Equal members form a *class*. They are interchangeable, so a move always takes the next member of a class.
+The members of one class are equal and interchangeable, so a move always takes the next member of a class.
 """
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence

@@ -97,7 +97,7 @@ def rows_that_may_pass(cycle: Cycle, *, is_monotone: bool) -> Mask:
 async def places_worth_trying(context: PlacementContext, group: Tree, places: Sequence[Region]) -> list[Region]:
     """Return the places in which counting does not rule out the group's minimum. Raises PluginError."""
     members = [item for leaf in leaves(group) for item in leaf.pending]
-    # Capacity that is held for a member is free for that member alone, so a count for its class would be too low.
+    # Capacity that is kept for a member is free for that member alone, so a count for its class would be too low.
     if any(map(context.has_own_preferences, members)):
         return list(places)
     # If no member depends on where the others go, placing a member can only take rows away from the others.

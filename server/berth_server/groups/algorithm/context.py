@@ -2,11 +2,11 @@
 
 Each evaluation has its own `PlacementContext`, through which the other files of this package read the cluster.
 
-- The *trial* overlays tentative placements on the cluster state, so that each member sees the members before it.
-- A *view* presents one pool of candidates as *rows*.
+- Tentative placements go into a `Trial`, on top of the cluster state, so that each member sees the members before it.
+- A `View` has a row for each candidate of one pool.
 - kube-scheduler calls a place a "placement".
-- Two things make a member avoid a candidate that fits. The candidate has *refused* it if a bind has failed there.
-  Steering gives a cost to the candidates that another gang waits for.
+- Two things make a member avoid a candidate that fits. A bind to the candidate may have been refused. And steering
+  gives a cost to the candidates that another gang waits for.
 
 An evaluation may pause between two members to let other tasks run. A view must not be kept across a pause, and the
 cached rows are dropped if the state changed during the pause.
@@ -116,7 +116,7 @@ class PlacementContext:
     def has_own_preferences(self, item: Item) -> bool:
         """Whether a member has preferences of its own, so that it cannot be counted with others that look the same.
 
-        That is so if capacity is held for the member, as after a preemption, or if the member avoids candidates that
+        That is so if capacity is kept for the member, as after a preemption, or if the member avoids candidates that
         have refused it. A kept place counts against the other members only until this member is placed.
         """
         has_kept_place = item.nominated or self._state.kept_places.is_nominee(item.uid)

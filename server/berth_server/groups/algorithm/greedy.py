@@ -8,8 +8,8 @@ The pass does this for each group:
    evaluates its children in order, and each child sees the placements of its earlier siblings.
 4. Among the places in which the group reaches its minimum, take the best.
 
-Placements go into the *trial*, an overlay on the cluster state, and are undone after each place so that the next place
-starts clean. Those of the best place are put back if a later sibling must see them.
+Placements go into a `Trial`, and are undone after each place so that the next place starts clean. Those of the best
+place are put back if a later sibling must see them.
 
 With `skip`, step 3 takes a shortcut where places are tried one after another: it leaves out those that a count of
 capacity rules out, tries the others best first, and stops at one that no later place can beat.

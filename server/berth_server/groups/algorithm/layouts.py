@@ -1,8 +1,8 @@
 """Enumerates the ways to lay a tree of groups out over topology domains, for the search.
 
-A *layout* selects the children that make up each composite's minimum, and a topology domain (a *place*) for each
-selected group. For example, a composite needs 2 of its children a, b and c, each within a rack. One layout is "a in
-rack 1 and c in rack 2". The number of layouts can be huge, so they are produced lazily, and each costs a step.
+A *layout* selects the children that make up each composite's minimum, and a place, such as a rack, for each selected
+group. For example, a composite needs 2 of its children a, b and c, each within a rack. One layout is "a in rack 1 and c
+in rack 2". The number of layouts can be huge, so they are produced lazily, and each costs a step.
 """
 
 from collections.abc import Iterator, Sequence

@@ -11,7 +11,7 @@ The file has three parts:
 3. `waivable_codes_by_member` serves the later checks of those members' reservations. It finds the rejections that the
    members cause each other, which must not end a reservation.
 
-A member's *seat* is the candidate on which it is assigned or reserved.
+`groups.model.seats` says on which candidate each member is assigned or reserved.
 """
 
 from collections import Counter

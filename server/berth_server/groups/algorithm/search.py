@@ -8,7 +8,7 @@ member, of 4 cpu, fits nowhere. The search finds that they fit the other way rou
 2. For each layout, place one member at a time, and backtrack at a dead end (`backtracking`).
 3. Stop at the first placement of the minimum. The caller adds the surplus members afterwards.
 
-Equal members form a *class*, and the search does not try their different orders.
+The search does not try the different orders of a class of equal members.
 """
 
 from collections.abc import Mapping, Sequence

@@ -5,9 +5,9 @@ once for each shape, and not once for each member.
 
 A row is one candidate in the members' pool. Shapes can be used only if placing a member changes the filter results of
 no other row. One plugin call can then evaluate many rows in many topology domains. A member changes its own row in two
-ways: it uses capacity, and it may *repel* its copies, as with anti-affinity by hostname. A filter is
-*predictable* if it normally looks beyond one row, but has said that these members change only their own rows. Only
-InterPodAffinity can say that, through the protocol `Repeatable`.
+ways: it uses capacity, and it may *repel* its copies, as with anti-affinity by hostname. A filter that normally looks
+beyond one row must have said that these members change only their own rows. Only InterPodAffinity can say that, through
+the protocol `Repeatable`.
 
 The shapes of a group share one view, with a private copy of the pool's usage, so they stay valid while other tasks run.
 That view is a scratch pad: `put_members`, `set_members_on_rows` and `clear_rows` write to it, and every later filter or
@@ -86,8 +86,7 @@ class Shape:
 
     def _changes_only_own_row(self) -> bool:
         """Whether placing a member leaves the filter results of all other rows as they are."""
-        # A member's effects, such as an affinity, can reach other rows. A predictable filter has checked that they
-        # don't.
+        # A member's effects, such as an affinity, can reach other rows. `_predictable_plugins` rule that out.
         if self.cycle.item.effects and not self._predictable_plugins:
             return False
         for plugin, _offset, _prepared in self.cycle.cycle_state.filters:
@@ -172,7 +171,7 @@ def _demands_of(cycle: Cycle) -> list[_Demand]:
 
 
 def _predict_repulsions(cycle: Cycle) -> dict[str, tuple[Codes, Codes]]:
-    """Return, for each predictable filter, its code for each row now and once the row has a member."""
+    """Return, for each filter that can predict it, its code for each row now and once the row has a member."""
     repulsions = {}
     for plugin, _offset, prepared in cycle.cycle_state.filters:
         repeatable = cycle.profile.repeatable.get(plugin.NAME)

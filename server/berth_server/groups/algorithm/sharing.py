@@ -4,7 +4,7 @@ The first member that uses a shared claim, the *chooser*, decides its devices or
 members to the candidates that can reach them. For example, the chooser picks a volume in zone a, but only zone b has
 capacity for the whole gang. So if the group does not fit, each other choice that the chooser has is tried, best first.
 
-The volumes and devices that a member would get are its *assumptions* (`assumed`).
+`assumed` has the volumes and devices that a member would get.
 """
 
 from collections.abc import Set as AbstractSet

@@ -9,9 +9,8 @@ depend on its own row alone. A key is a tuple of integers, and the smallest key 
 
 If a filter rejects the row, the first part is INFEASIBLE.
 
-A *scaled* score is normalized by the scores of the other rows, so it has no place in such a key. If members do not
-change that score, the keys omit it, and the caller checks that it is equal on all rows that it compares. Otherwise
-there are no keys.
+A score that is scaled by the scores of the other rows has no place in such a key. If members do not change that score,
+the keys omit it, and the caller checks that it is equal on all rows that it compares. Otherwise there are no keys.
 """
 
 from collections.abc import Container, Iterator

@@ -24,7 +24,7 @@ One gang name can be used many times, as by each Job of a CronJob. These files s
 
 A *run* is a set of controllers whose Pods must start together, such as a launcher Job and its workers' Job. A *start*
 is one execution of a workload, such as one Job of a CronJob, or a JobSet with all its Jobs. A run's *founder* is its
-first start. A *live* member has not ended and is not being deleted. A member is *absent* if nobody will create it, as
-after a scale-down. A gang's *source* says how its Pods declare it: with Berth's label, or with the PodGroup of a
-certain project.
+first start. A *part* is one start, described as if it were a run by itself. A *live* member has not ended and is not
+being deleted. A member is *absent* if nobody will create it, as after a scale-down. A gang's *source* says how its Pods
+declare it: with Berth's label, or with the PodGroup of a certain project.
 """

@@ -1,9 +1,8 @@
 """Builds the Group for one run of a *declared* gang: a gang that does not use the Workload API. Pure.
 
 Pods declare such a gang with Berth's label and annotations, or by naming a PodGroup of another project (Volcano or
-coscheduling). Which of these they use is the gang's *source*. For example, four Pods with the same label and
-`min-count: "4"` become a Group with the minimum 4, although no PodGroup exists. The rest of the scheduler treats that
-Group as a PodGroup without a parent.
+coscheduling). For example, four Pods with the same label and `min-count: "4"` become a Group with the minimum 4,
+although no PodGroup exists. The rest of the scheduler treats that Group as a PodGroup without a parent.
 
 The settings (minimum, topology key and disruption mode) come from the members and from the PodGroup, if there is one.
 If Berth cannot honour them, the Group gets a *refusal*: a message that names the fix. The gang then waits, and is not

@@ -9,8 +9,8 @@ minimum by itself. `waves_of` does this:
 3. Count each run's wave: its live members, its finished work, and the members that nobody will create.
 4. Sort the waves into the order in which they are tried.
 
-A PodGroup keeps a *record* of its succeeded members, which outlasts their deletion. Last night's four successes must
-not let tonight's first Pod start, so the record counts only for the run that it is about (`owns_record`).
+A PodGroup records its succeeded members beyond their deletion (see `succeeded`). Last night's four successes must not
+let tonight's first Pod start, so the record counts only for the run that it is about (`owns_record`).
 
 The cases are in tests/unit/placement/context: test_gang_runs.py, test_operator_runs.py and test_run_identity.py.
 """
@@ -213,7 +213,7 @@ def _wave_of_run(
     if not absent:
         return wave
 
-    # A member is *excused* if the minimum does without it, usually because it has finished its work. This run has lost
+    # Usually the minimum does without a member only because that member has finished its work. This run has lost
     # members for good, so each task (such as "worker") is excused all that it lacks.
     excused_by_task = wave.excused_by_task | lacking_members_by_task(group, pods.live)  # the larger count of each task
     absent_beyond_excused = max(absent - wave.excused, 0)  # a member that is done must not count as absent too
@@ -234,7 +234,7 @@ class _WaveSortKey(NamedTuple):
     is_incomplete: bool
     """Whether the wave still waits for members to be created."""
     is_not_nominated: bool
-    """Whether no candidate is held for any of the unassigned members."""
+    """Whether no candidate is kept for any of the unassigned members."""
     missing: int
     """How many more members the wave must place to have its minimum, but at least 1."""
     has_minimum: bool

@@ -1,7 +1,7 @@
 """Decides whether a workload that uses a gang's name joins the gang's latest run, or begins a new run.
 
-A *part* is one execution of a workload, such as one Job of a CronJob, described as if it were a run by itself. A
-*custom* workload is of a kind that Berth does not watch, such as a RayCluster, so only its Pods show how large it is.
+Berth does not watch workloads of custom kinds, such as a RayCluster, so only the Pods of such a workload show how large
+it is.
 
 The first row that applies decides. In the examples, the minimum is 4. A StatefulSet with `OrderedReady` creates one Pod
 at a time, so it never has the minimum at once, whatever its `replicas`.

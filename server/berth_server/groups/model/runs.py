@@ -3,9 +3,9 @@
 All Jobs of a CronJob come from one template, and so use one gang name. Yet each Job needs its own minimum: tonight's
 first Pod must not start alone because last night's Pods still exist. So Berth divides the controllers into runs.
 
-`runs_of` first describes each start as if it were a run by itself, called a *part*. It then takes the parts in order of
-age, and each either joins the latest run or begins a new one, by the rules in `joining`. Above all, a part stays apart
-from the latest run if each has its minimum by itself, or if their Pods run in different topology domains.
+`runs_of` first describes each start as if it were a run by itself. It then takes these parts in order of age, and each
+either joins the latest run or begins a new one, by the rules in `joining`. Above all, a part stays apart from the
+latest run if each has its minimum by itself, or if their Pods run in different topology domains.
 
 One controller can also have several runs, such as the steps of a workflow: see `leftovers`. The cases are in
 tests/unit/groups/model and tests/unit/placement/context, and testkit/lives generates more.

@@ -3,9 +3,9 @@
 A gang with the minimum 4 does not always have four Pods to start. If three have succeeded and one is retried, the retry
 must start alone. So members that are *done* (have finished their work) *excuse* members of the minimum.
 
-But done work never excuses a Pod that a Job *owes*, which is a Pod that the Job will run at the same time as the
-others. A Job with 8 completions and a parallelism of 4 owes four Pods after the first four have succeeded. Its
-controller creates them in batches, and the first batch must wait for the others.
+But done work never excuses a Pod that a Job has yet to run at the same time as the others. A Job with 8 completions and
+a parallelism of 4 still owes four Pods after the first four have succeeded. Its controller creates them in batches, and
+the first batch must wait for the others.
 
 This module counts the wave of one gang run. `find_waves` says which members belong to which run.
 """

@@ -1,9 +1,9 @@
 """Estimates when an item that waits for capacity will start, using only declared maximum run times.
 
 The estimate is a range. It begins when the running items, each ending at its maximum run time, have freed enough
-capacity on one candidate. From then on, the item waits only while *rivals* (other waiting items) fill every candidate
-with enough capacity. The rivals' total run time is finite, and the range ends when it is used up. This upper bound
-holds in whatever order the rivals start, so the queue need not be simulated.
+capacity on one candidate. From then on, the item waits only while other waiting items fill every candidate with enough
+capacity. These rivals' total run time is finite, and the range ends when it is used up. This upper bound holds in
+whatever order the rivals start, so the queue need not be simulated.
 
 The fewer rivals run at once, the longer their total run time lasts. So the end of the range assumes that only as many
 run as it takes to keep the item out. For example, an item of 1 cpu waits for the only candidate, whose 2 cpu are freed

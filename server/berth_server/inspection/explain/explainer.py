@@ -1,7 +1,7 @@
 """Builds the answer of Explain for one item: its verdict, its reason and its queue position. It changes nothing.
 
-The placement in the answer is a dry run of Plan, so Explain and Plan always agree. The item is either *stored*, which
-means that it exists in the cluster, or a manifest in the request.
+The placement in the answer is a dry run of Plan, so Explain and Plan always agree. The item is either stored in the
+cluster, or a manifest in the request.
 
 The *reason* is the answer's headline: a word and a sentence, such as "fits on 0 of 3 Nodes: ...". The *cause* goes
 deeper, with a clause such as "it needs 3 cpu, more than is free". It is returned beside the answer, because an

@@ -1,7 +1,7 @@
 """The cause of an item that fits, and is pending all the same.
 
-It may wait for a volume, for another scheduler or for Berth's queue. Or it is *unjudged*: it has a constraint that
-Berth cannot evaluate, so Berth will not place it.
+It may wait for a volume, for another scheduler or for Berth's queue. Or it has a constraint that Berth cannot evaluate,
+so Berth leaves it unjudged and will not place it.
 """
 
 from berth_server.api.verdict import FITS, Verdict

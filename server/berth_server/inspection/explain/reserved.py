@@ -3,7 +3,7 @@
 kubectl shows neither. If a caller has reserved the last 4 cpu of Node n1, that Node looks free, and "insufficient cpu"
 would seem wrong. So the item is filtered again without the reservations. If it then fits, they are the cause.
 
-Only *unsent* reservations count here: those whose bind has not been sent.
+A reservation counts here only while its bind has not been sent.
 """
 
 from collections.abc import Sequence

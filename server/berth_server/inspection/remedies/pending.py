@@ -3,10 +3,10 @@
 There are three searches: for terminating items to wait for (`find_waiting`), for changes to the item or the cluster
 (`find_changes`), and for a way to finish a rollout that a volume blocks (`find_end_of_rollout`). Each has three steps:
 
-1. Collect the item's *pending set*: all items that wait together with it, and that a remedy must place too.
+1. Collect all items that wait together with the item, because a remedy must place them too (see `pending_set`).
 2. Propose changes.
 3. Prove the proposals by simulation, from the least harmful one on. If the item's controller would react to a change by
-   creating or deleting Pods, the proof is a *rehearsal*, which plays that controller on a copy of the cluster.
+   creating or deleting Pods, the proof plays that controller on a copy of the cluster (see `rehearsals`).
 
 The finder also words two kinds of facts that go with the remedies: what the item's controller has to do with its wait,
 and what an autoscaler will do for a group with a topology key.
@@ -220,7 +220,7 @@ def _can_only_go_where_cluster_changes(pending_set: PendingSet, cycle: Cycle) ->
     are_candidates_independent = cycle.cycle_state.row_local
     if not are_candidates_independent or not pending_set.is_uniform:
         return False
-    # Capacity that is held for other waiting items links the candidates too.
+    # Capacity that is kept for other waiting items links the candidates too.
     return not cycle.view.kept_places
 
 

@@ -1,8 +1,8 @@
 """The state of a Deployment's or a StatefulSet's rollout, as far as remedies depend on it.
 
 That the Pending Pods would fit after a change proves little if their controller then creates or deletes Pods. For
-example, lower requests start a rollout, in which new Pods must fit beside the old ones. A change of that sort needs a
-*rehearsal*, which plays the controller on a copy of the cluster: see `CurrentRollout.needs_rehearsal`.
+example, lower requests start a rollout, in which new Pods must fit beside the old ones. For a change of that sort, the
+controller must be played on a copy of the cluster: see `CurrentRollout.needs_rehearsal`.
 """
 
 from collections.abc import Iterator

@@ -12,8 +12,8 @@ out those whose controller it has a model of. For the others, such as gangs, eac
 Before all that, added Nodes get a Pod of each of the cluster's DaemonSets that the request does not update.
 
 A step is identified by its `field`, which is its path in the request. A step with `per_candidate` is a DaemonSet.
-A result *fits* if its items are placed in the end. It *passes* if, in addition, its rollout or drain is not known to
-get stuck on the way.
+A result's `fits` is true if its items are placed in the end. Its `passes` is true if, in addition, its rollout or drain
+is not known to get stuck on the way.
 """
 
 from collections.abc import Sequence

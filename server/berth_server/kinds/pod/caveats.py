@@ -2,9 +2,9 @@
 
 Berth either does not implement such a constraint, or lacks the permission to list the objects that it depends on.
 
-A *blocker* is a caveat with which a Node could look feasible although it is not. For example, Berth may not list
-Namespaces, and the Pod's required anti-affinity selects namespaces by label. The same selector in a preferred term
-affects only the scores, so the Pod is still bound.
+A caveat blocks the Pod's bind if it could make a Node look feasible although the Node is not. For example, Berth may
+not list Namespaces, and the Pod's required anti-affinity selects namespaces by label. The same selector in a preferred
+term affects only the scores, so the Pod is still bound.
 """
 
 from typing import Final

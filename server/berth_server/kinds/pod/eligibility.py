@@ -7,7 +7,7 @@ The checks run in this order:
 3. Scheduling gates, and membership of a group. A member is placed only together with its group.
 
 `needs_of` returns a Pod's parsed spec. `routing_of` returns its `Item.status`: its scheduler, its gates and what Berth
-reads of its status. Despite the name, that is not the *routing policy*, which gives new Pods a scheduler (`Router`).
+reads of its status. Despite the name, that is not the admission policy that gives new Pods a scheduler (`Router`).
 `PodEligibility` also answers the other questions of `KindEligibility`.
 """
 

@@ -2,8 +2,8 @@
 
 The first functions say whether an eviction may help a pending Pod, and what follows the eviction.
 
-The others find the placed Pods that *block* a pending one, which means that they keep it away by something other than
-their requests. For example, a Pod on another Node of the zone blocks a Pod that has an anti-affinity to it by zone.
+The others find the placed Pods that block a pending one by something other than their requests. For example, a Pod on
+another Node of the zone blocks a Pod that has an anti-affinity to it by zone.
 """
 
 from collections.abc import Iterator, Sequence

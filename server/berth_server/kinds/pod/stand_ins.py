@@ -1,4 +1,4 @@
-"""Replaces an object that cannot be decoded with a *stand-in*, so that what it holds is not given to another Pod.
+"""Builds an object to stand in for one that cannot be decoded, so that what it holds is not given to another Pod.
 
 A stand-in is built from the fields that are readable. If a lost field says how much the object holds, the stand-in
 holds all that it could. For example, a bound Pod whose containers are unreadable takes its whole Node, and a

@@ -3,8 +3,8 @@
 It uses aiohttp directly, which is several times cheaper than the typed calls of kubernetes-asyncio. It never retries a
 write that may have been applied, and leaves the meaning of status codes to the caller.
 
-A *session* is a set of connection pools with the credentials that they use. A `SessionKeeper` replaces the session when
-the credentials change or the API server stops answering.
+A `SessionKeeper` has the connection pools and their credentials (see `sessions`). It replaces them when the credentials
+change or the API server stops answering.
 
 Three things can interrupt a request:
 

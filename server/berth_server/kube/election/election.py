@@ -12,8 +12,8 @@ For example, with the default times a leader renews every 2 s, and the Lease sta
 1 s is kept as a margin. So writes may start until 5 s after the last confirmed renewal was sent. The leader gives up
 after 10 s, and another replica takes over after 15 s at the earliest.
 
-A *proposal* is a Lease that this replica wants to write, to acquire the Lease or to renew it. Any other *write* is one
-of the scheduler, such as a bind. Its *extra* seconds are what it gets beyond the usual 9 s while a webhook is slow.
+A *proposal* is a Lease that this replica wants to write, to acquire the Lease or to renew it. The other writes are
+those of the scheduler, such as binds. While a webhook is slow, such a write gets extra seconds beyond the usual 9 s.
 
 In each step, `elector` asks for a `proposal`, calls `record_proposal` before it sends that, and `record_lease` with
 every Lease that the API server returns. The connection calls `admit_write` before each write. The state changes so:

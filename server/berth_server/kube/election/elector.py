@@ -6,8 +6,8 @@ Every request has a timeout, so that a hanging request cannot stop a leader from
 A replica uses its `Elector` in this order:
 
 1. `read_before_listing`, so that it can tell later whether another leader may have written after the lists.
-2. `run`, which repeats a *step* and a pause. In a step, a standby reads the Lease, and acquires it if it is free. A
-   leader renews the Lease, and reads it first only after a failure or a conflict.
+2. `run`, which works in steps with pauses between them. Each time, a standby reads the Lease, and acquires it if it is
+   free. A leader renews the Lease, and reads it first only after a failure or a conflict.
 3. `release`, so that the next leader need not wait for the Lease to expire.
 
 A conflict means that the Lease has changed unseen, so the next step follows at once. A second conflict before a step

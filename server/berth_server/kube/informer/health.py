@@ -11,8 +11,8 @@ follows, in which the failures of this resource are not logged.
 | another error, while others report an outage | one quiet time, then it is logged |
 | another error otherwise | it is logged, and again when its text changes or a minute has passed |
 
-A success ends the quiet time. Apart from failures, one line is logged whenever the resource becomes *absent*, which
-means that it counts as empty, or stops being absent.
+A success ends the quiet time. Apart from failures, one line is logged whenever the resource starts or stops counting as
+empty because it is absent.
 """
 
 from typing import Final

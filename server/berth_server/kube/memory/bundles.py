@@ -1,12 +1,12 @@
 """Finds the objects in the files that people have: `kubectl get` and `cluster-info dump` output, and support bundles.
 
-A file that the user named must consist of objects. A *member*, which is a file in a folder or an archive, may be
-something else, and is then skipped. A damaged document is skipped only if it cannot have had an object that Berth
-needs. The user gets a note about whatever was skipped.
+A file that the user named must consist of objects. A member of a folder or an archive may be something else, and is
+then skipped. A damaged document is skipped only if it cannot have had an object that Berth needs. The user gets a note
+about whatever was skipped.
 
 A file first goes to `split`, which is fast but knows only the layouts that programs write, and otherwise to the full
-parser. `Unpacker` then finds the objects in each document. Where objects omit their kind, the *implied type* from the
-file's path supplies it: `{"kind": "Node"}` for `cluster-resources/nodes.json`, and `{}` for most files.
+parser. `Unpacker` then finds the objects in each document. Where objects omit their kind, the file's path implies it:
+`{"kind": "Node"}` for `cluster-resources/nodes.json`, and `{}` for most files.
 
 The search for files, the `Unpacker` and this module all add what they skip to one `_Skipped`, which is reported at the
 end of each source.

@@ -28,4 +28,7 @@ After a failed bind:
 - `scope_records`: counts such binds by workload, by namespace and by kind.
 - `brake_lines`: keeps the paused keys, and activates them again.
 - `failures`: classifies the errors, and has the messages for them.
+
+A bind has *stalled* if it takes long, or if its outcome is unknown. A bind is *refused* if the API server answers with
+an error that is likely to repeat, such as a 403. The *brake* pauses a workload whose binds keep failing.
 """

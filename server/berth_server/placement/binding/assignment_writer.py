@@ -11,8 +11,8 @@ The outcome also goes to three others:
 
 - The client of Bind gets the answer in the task's `WriteResult`.
 - The queue learns how the key waits, because the same result is recorded on the driver's attempt, if there is one.
-- `health` counts the binds that were refused, or have *stalled*: they are slow, or their outcome is unknown. If there
-  are too many, its brake pauses the item's workload.
+- `health` counts the binds that were refused or have stalled. If there are too many, its brake pauses the item's
+  workload.
 
 A 500 counts as both. The write may have been applied, but the API server is also likely to answer so again.
 """

@@ -1,10 +1,10 @@
 """Keeps the queue keys that are held back because binds keep failing, and activates them again.
 
-`health` pauses a workload for one of two reasons. Too many binds have *stalled*, which means that they hang. Or binds
-keep being refused, and have engaged the brake of the workload's tenant.
+`health` pauses a workload for one of two reasons. Too many binds have stalled. Or binds keep being refused, and have
+engaged the brake of the workload's tenant.
 
-Each paused workload has a *line* of keys. While any line has keys, a timer runs *rounds*. A round treats a line in the
-first of these ways that applies:
+Each paused workload has its keys lined up. While any line has keys, a timer goes through the lines again and again.
+Each round treats a line in the first of these ways that applies:
 
 1. Too many binds are still stalled: no key is activated.
 2. The tenant's brake is not engaged: the pause is over, and the keys are activated.

@@ -1,7 +1,7 @@
 """Sends the writes of PreBind plugins, and keeps their volumes and devices taken until the watch shows the outcome.
 
-An *assumption* is a volume or device that Berth has chosen for a claim. It counts as taken, although the *view*,
-Berth's copy of the cluster, does not show that yet. A reservation keeps its assumptions, but that is not enough:
+A volume or device that Berth has chosen for a claim is assumed to be taken, although the watch does not show that yet.
+A reservation keeps these assumptions, but that is not enough:
 
 1. Berth reserves a GPU for a Pod, and sends the allocation of the Pod's claim.
 2. The reservation ends, while the write is in flight or before the watch shows it.

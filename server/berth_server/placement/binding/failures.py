@@ -1,7 +1,7 @@
 """Classifies the errors of binds, and builds the messages about them for an item's status and for the brake.
 
 A message names the webhook, the policy or the right that is at fault. It omits the rest of the API server's text, which
-may name objects of other tenants. The *brake* pauses a workload whose binds keep failing: see `health`.
+may name objects of other tenants.
 """
 
 import re

@@ -1,19 +1,18 @@
-"""Records how binds go, and pauses the workloads whose binds keep failing. This pause is the *brake*.
+"""The brake: records how binds go, and pauses the workloads whose binds keep failing.
 
 For example, a webhook denies every bind of a Deployment with 1,000 Pods. Trying them all again and again would only add
 load. But the API server does not say what else it would refuse, so only what has failed is held back.
 
 Two things pause a workload:
 
-- Too many binds have *stalled*: they take long, or their outcome is unknown. Then no key of the workload is tried,
-  because each stalled bind holds capacity, and maybe a connection.
-- Binds keep being *refused*: the API server answers with an error that is likely to repeat. Then one key is tried every
-  few seconds, as a probe. A probe that is bound ends the pause.
+- Too many binds have stalled. Then no key of the workload is tried, because each stalled bind holds capacity, and maybe
+  a connection.
+- Binds keep being refused. Then one key is tried every few seconds, as a probe. A probe that is bound ends the pause.
 
 Otherwise all keys are tried, because a partial limit would let lower priorities take the capacity.
 
-Troubled binds are added up in three *scopes*: the item's workload, its tenant, and its kind, such as "Pod". A stall
-counts in all three, and each has a limit on stalls. For refusals, each scope has its own part in the brake:
+`scope_records` adds up troubled binds by the item's workload, by its tenant, and by its kind, such as "Pod". A stall
+counts in all three scopes, and each has a limit on stalls. For refusals, each scope has its own part in the brake:
 
 - The tenant has the brake. That engages at MOST_FAILURES failures of at least DIFFERENT_ITEMS items, and is released
   when something that was failing is bound, or no refused item is left.

@@ -17,7 +17,7 @@ With the usual backoff, these take 35 s. An item that still fails then must let 
 
 
 class ItemFailures(Mutable):
-    """The failed binds of one item. A *refusal* is a failure that the API server is likely to repeat, such as a 403."""
+    """The failed binds of one item."""
 
     count: int = 0
     """How many binds have failed, by a refusal or otherwise. It starts again after a long time without a failure."""

@@ -1,8 +1,8 @@
 """Asks the PreBind plugins what must happen to an item's claims before the item can be bound, or after it was not.
 
 The plugins do no I/O. Each answers with its next step: `Send` these writes, `Await` a change of these objects, or
-`Fail`. A plugin is asked only about its own *assumptions*, which are the volumes or devices that it chose when the item
-was reserved. `pre_bind` carries the steps out.
+`Fail`. A plugin is asked only about the volumes or devices that it chose itself when the item was reserved. `pre_bind`
+carries the steps out.
 """
 
 from collections.abc import Iterator, Sequence

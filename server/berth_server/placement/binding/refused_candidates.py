@@ -5,8 +5,8 @@ retry would choose it again. `state.refusals` has the records that move it to th
 decides when to publish one there:
 
 - The candidate is unusable: a provisioner, a device driver or a kubelet has failed. That concerns one candidate, so the
-  record is published at once. There is one record for each candidate and *revision*, which is the items of one direct
-  owner, such as a ReplicaSet.
+  record is published at once. There is one record for each candidate and each direct owner of items, such as the
+  ReplicaSet of one revision.
 - The API server has refused a bind. That can have any reason, so only several refusals in a row suggest a policy that
   guards the candidate. There is one record for each candidate and tenant.
 

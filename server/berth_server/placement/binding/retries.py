@@ -3,8 +3,8 @@
 Otherwise one error of a webhook would give the place to the next item in the queue. A gang would then stay partly
 bound, and a Pod whose volume was made for one Node would lose that Node.
 
-So when the reservation ends, Berth keeps the place for the item. Each failed retry extends that time. The item must
-give the place up in three cases:
+So when the reservation ends, Berth keeps the place for the item. After each failed retry, Berth keeps the place for
+longer. The item must give the place up in three cases:
 
 - It has used up its retries.
 - Its workload is paused, because its binds keep being refused. Another of its items is then tried each time, so the

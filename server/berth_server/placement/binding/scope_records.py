@@ -1,6 +1,6 @@
 """Adds up the binds that were refused or have stalled, so that `health` can tell how far a problem reaches.
 
-A bind has stalled if it takes long, or if its outcome is unknown. Each bind is recorded in three *scopes*:
+Each bind is recorded in three *scopes*:
 
 - the item's workload, such as the Pods of one ReplicaSet;
 - its tenant, which is all items of its kind in its namespace. This catches many Jobs of one Pod each;

@@ -35,4 +35,7 @@ Through a change of leader:
 - `inheritance`: restores them.
 
 `parts` builds all of these.
+
+A *stand-in* is a Pod that a caller reserves for and never binds. The *subject* of a call is what the call waits for: an
+item, or the root group of a tree.
 """

@@ -93,8 +93,8 @@ class Inheritance:
         Suppose that a hold of 4 has only 3 records. If the fourth member is bound, the bind has removed its record, and
         the 3 are restored. If not, the previous leader has crashed while it stored the hold, and the 3 are no gang.
 
-        To tell these apart, each record has the number of the tree's *placed* members, which are assigned or reserved.
-        A bind leaves that number unchanged, so a complete hold must reach it again once it is restored.
+        To tell these apart, each record has the number of the tree's members that are assigned or reserved. A bind
+        leaves that number unchanged, so a complete hold must reach it again once it is restored.
         """
         record_count = len(hold.pods)
         hold_size = max(pod.record.members for pod in hold.pods)

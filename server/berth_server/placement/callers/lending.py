@@ -1,8 +1,8 @@
 """Keeps a transfer from lending the priority of one item to another.
 
-A *stand-in* is a Pod that a caller reserves for and never binds. The caller later transfers the reservation to the real
-Pod, and deletes the stand-in. Kubernetes limits the use of a PriorityClass with a ResourceQuota, and a deleted stand-in
-uses none. So without this check, one permitted stand-in could win places for any number of Pods of low priority.
+A caller reserves for a stand-in, later transfers the reservation to the real Pod, and deletes the stand-in. Kubernetes
+limits the use of a PriorityClass with a ResourceQuota, and a deleted stand-in uses none. So without this check, one
+permitted stand-in could win places for any number of Pods of low priority.
 
 A transfer to a lower priority is refused if that priority could not have won the place:
 

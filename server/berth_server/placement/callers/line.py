@@ -5,7 +5,7 @@ instead. Its item or tree has a key in the queue already, which the driver leave
 the driver's attempts treat that key like any other, and reserve for the caller: see `cycle.left_to_callers`.
 
 This module checks a call, and sleeps until an attempt has reserved or the time is up. `turns` keeps the turn between
-two calls. The *subject* of a call is what it waits for: an item, or the root group of a tree.
+two calls.
 
 Each call has a `Waiter`, through which other tasks wake it. How the call ends decides what becomes of the turn:
 

@@ -4,7 +4,7 @@ A renewal extends a hold. It also tells the caller if the place no longer fits. 
 for that.
 
 The SDK renews thousands of holds each second in batches, which is too many to filter. A batch therefore checks only the
-*suspects*, which `suspects` has marked after a change of the cluster, and one other hold in turn.
+holds that `suspects` has marked after a change of the cluster, and one other hold in turn.
 
 Both choices read `Reservation.checked_generation`, the count of the state's changes at which the hold was last checked.
 A suspect has the negative value UNCHECKED there. Of the other holds, that with the lowest value has its turn.

@@ -1,7 +1,7 @@
 """Implements TransferReservation, which passes a reservation to another item of its owner.
 
-A caller uses it to secure capacity before the real Pod exists. It reserves for a *stand-in*, a Pod that it never binds,
-and later transfers the place. Below, `old` is the stand-in's reservation, and `item` is the real Pod.
+A caller uses it to secure capacity before the real Pod exists. It reserves for a stand-in, and later transfers the
+place. Below, `old` is the stand-in's reservation, and `item` is the real Pod.
 
 The item must pass the filters without the stand-in, and its priority must have been able to win the place (see
 `lending`). No await lies between the end of `old` and the start of the new reservation, so no other item can get in.

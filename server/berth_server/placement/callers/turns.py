@@ -160,8 +160,7 @@ class Turns:
         if standing is not None:
             state.remove_related(standing.related.key)
         for item in self._waiting_items(uid):
-            # The state stores a kept place as a related object. Its key does not depend on the candidate, so any name
-            # does.
+            # The state stores a kept place as a related object. The candidate is no part of its key.
             key_of_place = KeptPlace("").related(item).key
             state.remove_related(key_of_place)
         self._context.ingest.flush_events()

@@ -1,8 +1,7 @@
 """Looks up what a WaitForReservation waits for, and whether the caller already has it. Changes nothing.
 
-The *subject* of a call is an item, or the root group of a tree. A caller may name a tree by one of its members. That
-matters if several gang runs overlap in one PodGroup, such as two Jobs of a CronJob: the call is then only for the run
-of the named member.
+A caller may name a tree by one of its members. That matters if several gang runs overlap in one PodGroup, such as two
+Jobs of a CronJob: the call is then only for the run of the named member.
 """
 
 from collections.abc import Sequence

@@ -34,5 +34,6 @@ Tools:
 - `telemetry`: metrics, logs, traces and Events in one value.
 - `parts`: builds all of the above. The other packages get its `ContextParts`.
 
-Here a *kind* is any watched resource, such as Pod, Node or ResourceClaim.
+Here a *kind* is any watched resource, such as Pod, Node or ResourceClaim. A kind is *absent* if Berth cannot know its
+objects, for example because the cluster lacks the API, or Berth lacks the right to list it.
 """

@@ -1,8 +1,8 @@
 """Finds out whether the view of a kind is up to date, for the calls that need to know. `Reader` uses it.
 
 A watch without events may be healthy, or may lag. For example, a caller accepts a view that is at most 5 s old, and the
-watch of Nodes has been silent for 20 s. Before refusing the call, Berth asks the API server which version the view must
-have, and waits briefly until the view has reached it. That is a *confirmation*.
+watch of Nodes has been silent for 20 s. Before refusing the call, Berth tries to confirm the view. It asks the API
+server which version the view must have, and waits briefly until the view has reached it.
 """
 
 import asyncio

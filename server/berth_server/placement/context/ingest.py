@@ -10,7 +10,7 @@ on what they receive:
 
 Four things can disturb that course:
 
-- A list finds the API missing or forbidden. The kind is then *absent*: Berth cannot know its objects.
+- A list finds the API missing or forbidden. The kind is then absent.
 - The list of an *optional* kind hangs. After OPTIONAL_SECONDS without progress it is *overdue*: the server goes on, and
   the kind is absent too until the list succeeds.
 - A view has to reach a version, but its watch is silent. `catch_up` then aborts the watch, which causes a new list.
@@ -116,8 +116,8 @@ class Ingest(Timed):
     async def wait_for_optional(self, updates: Mapping[str, asyncio.Task[object]]) -> None:
         """Wait for tasks that each bring an optional kind up to date, for as long as they make progress.
 
-        A task that is still running then is *overdue*. Until it succeeds, its kind is absent, which holds back
-        what depends on that kind.
+        If a task is still running then, its kind is absent until the task succeeds, which holds back what depends on
+        that kind.
         """
         self._tasks += updates.values()
         await self._wait_while_progressing(updates)

@@ -1,8 +1,4 @@
-"""What `Ingest` knows of each watched resource: which objects exist, and how far its list and watch have got.
-
-A kind is *absent* if Berth cannot know its objects, for example because the cluster lacks the API, or Berth lacks the
-right to list it.
-"""
+"""What `Ingest` knows of each watched resource: which objects exist, and how far its list and watch have got."""
 
 import msgspec
 

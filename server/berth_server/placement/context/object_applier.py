@@ -8,8 +8,8 @@ Each object takes these steps, without an await:
 3. The translation is stored in the state.
 4. The subscribers get an `Update`.
 
-An object that cannot be decoded may still use capacity. So a *stand-in*, built from the readable fields, is stored in
-its place. If there is no stand-in, the last good version stays.
+An object that cannot be decoded may still use capacity. So an object that is built from the readable fields stands in
+for it. If there is no stand-in, the last good version stays.
 
 In this module, `resource` is the name of a watched type, such as "Node", and `observed` is an object of that type.
 """

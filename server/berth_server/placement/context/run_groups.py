@@ -3,7 +3,7 @@
 Several runs can share one gang name, such as two Jobs of a CronJob. `groups.model.runs` decides which Pods form a run.
 Each run is a group of its own, which exists while it has a member:
 
-- The group's UID is derived from the run's *founder*, the workload that started the run. The UID never changes.
+- The group's UID is derived from the workload that founded the run. The UID never changes.
 - The latest run has the gang's name. When a newer run appears, the earlier one is renamed, and so is the `group` of its
   members in the state.
 - If a PodGroup of the Workload API has the gang's name, no group is derived, and all members belong to that PodGroup.
@@ -44,7 +44,7 @@ class RunGroups:
     def find_runs(self, previous_runs: dict[WorkloadStart, GangRun]) -> dict[WorkloadStart, GangRun]:
         """Divide the members into runs, and return those by their founders.
 
-        The runs depend only on a *sample*: the oldest and the newest of each set of members that are alike.
+        The runs depend only on the oldest and the newest of each set of members that are alike (see `gang_members`).
         """
         sample = self._members.take_sample()  # also resets `has_new_sample`, by which the caller sees an update is due
         return by_founder(self._divide_into_runs(sample), previous_runs)

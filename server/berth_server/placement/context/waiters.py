@@ -1,8 +1,9 @@
 """The table of the callers that wait in the queue. `placement.callers.turns` writes it, and the cycles read it.
 
 A controller that calls WaitForReservation gets a turn for its item or tree. When the driver's attempt on that key finds
-a place, it reserves the place for the controller and wakes the call. The turn is *present* while the call is open.
-After a call that ended without reservations, the caller is *expected* back for some seconds.
+a place, it reserves the place for the controller and wakes the call. The turn lasts while the call is open, and for
+some seconds after a call that ended without reservations. `callers.turns` explains these two states, present and
+expected.
 """
 
 import asyncio

@@ -1,7 +1,6 @@
 """The scheduling cycle of one item, and the steps that the cycle of a tree of groups shares with it.
 
-Here a *row* is the index of a candidate in the item's pool, and a *code* is the number of a rejection reason. Code 0
-means that the candidate is feasible.
+Candidates are given as rows, and rejection reasons as codes: see `framework`.
 
 Choosing and reserving a candidate:
 

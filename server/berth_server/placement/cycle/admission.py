@@ -1,9 +1,8 @@
 """Predicts whether the API server would refuse to create items that exist only as manifests.
 
 Dry runs and simulations use this. Each manifest comes with its `Admitted`, which has a refusal that concerns it alone,
-and its *charges*: what it would count against each key of a ResourceQuota. This module adds the charges up. For
-example, a quota has 10 cpu left, and a request simulates three Pods of 4 cpu. Each Pod alone would be admitted, but the
-third is refused.
+and what it would be charged for each key of a ResourceQuota. This module adds the charges up. For example, a quota has
+10 cpu left, and a request simulates three Pods of 4 cpu. Each Pod alone would be admitted, but the third is refused.
 
 A simulated rollout also deletes Pods, which `release` takes out of the usage. The state has only the requests of these
 Pods, so what their containers' limits and their claims free is an estimate, made from the Pods that replace them.

@@ -1,7 +1,7 @@
 """What a driver's attempt does with an item or a tree that has the label `berth.dev/placed-by`.
 
-The label says that a controller, the *caller*, places the item through the API. The cycles of items and of trees use
-these functions. The result depends on the caller's turn in the queue (see `context.waiters`):
+The label says that a caller, such as a controller, places the item through the API. The cycles of items and of trees
+use these functions. The result depends on the caller's turn in the queue (see `context.waiters`):
 
 - No caller waits: the attempt leaves the key alone. See `why_left_to_caller`.
 - A caller has a call open: the attempt reserves for that caller, and binds nothing. See `hand_over_to_caller`.

@@ -1,8 +1,8 @@
 """Limits the capacity that one caller may reserve without binding it, so that the caller cannot starve others.
 
-Here a *hold* is the reservation of an item or a tree whose bind has not begun. There are two limits: on the number of
-holds, and on their share of each resource of a pool. For example, with a share of 50 % and 8 GPUs, a caller that holds
-4 GPUs must bind or release some before it gets more. This has nothing to do with a ResourceQuota.
+The hold of an item or a tree counts only until its bind begins. There are two limits: on the number of holds, and on
+their share of each resource of a pool. For example, with a share of 50 % and 8 GPUs, a caller that holds 4 GPUs must
+bind or release some before it gets more. This has nothing to do with a ResourceQuota.
 
 The quota applies to the caller's identity, across all its owner tokens. A driver's attempts have no quota: the queue
 chose them, and their holds end with their lease. Neither has an unauthenticated listener (a Unix socket or a port),

@@ -1,4 +1,4 @@
-"""Stores the pending items of other schedulers, the *rivals*, by their template.
+"""Stores the pending items of other schedulers by their template, for `rivals`.
 
 A Deployment may have 1,000 pending Pods. They all fit alike, so if one does not fit, `Rivals` can skip the rest.
 """

@@ -1,11 +1,10 @@
-"""Follows the *rivals*: pending items of other schedulers, which compete with Berth for capacity as it is freed.
+"""Follows the pending items of other schedulers, which compete with Berth for capacity as it is freed.
 
 For example, a Pod ends and frees 4 cpu on a Node. One Pod of Berth and one of kube-scheduler each wait for 4 cpu. The
 same event wakes both schedulers, and the API server accepts both binds, so the Node is overcommitted.
 
-Another scheduler ignores Berth's kept places unless a *guard* keeps it away: the extender, or the taint of a
-preemption. So without a guard, the rival gets a *head start*: Berth puts its own key back for a few seconds, and then
-sees whether the capacity is still free.
+Another scheduler ignores Berth's kept places unless a guard keeps it away. So without a guard, Berth lets the rival go
+first: it puts its own key back for a few seconds, and then sees whether the capacity is still free.
 
 A key is put back only if all of this holds:
 
@@ -48,7 +47,7 @@ HEAD_START_SECONDS: Final = 3.0
 LOOK_AGAIN_SECONDS: Final = 0.5
 """How often a key that gives way is tried again."""
 MAX_YIELD_SECONDS: Final = 10.0
-"""How long one key gives way in all. On a busy candidate, one head start follows another."""
+"""How long one key gives way in all. On a busy candidate, the key gives way to one rival after another."""
 MAX_CYCLES: Final = 64
 """The most cycles that one attempt runs for rivals, one for each, without a pause. Beyond that, it assumes a race."""
 _SCORE_MARGIN: Final = 10

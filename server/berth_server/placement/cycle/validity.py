@@ -264,7 +264,7 @@ def _cause_of_crowding(reader: Reader, reservation: Reservation, item: Item, los
     """Return the cause of a rejection for which other items can be to blame. It is the first of these that applies.
 
     1. The item itself has changed.
-    2. *Newcomers* have taken the place: items that have arrived since the last check, and without which it would fit.
+    2. Items that have arrived since the last check have taken the place, and the item would fit without them.
     3. Supply was lost: a device or some capacity of the candidate has gone.
     4. The candidate is just crowded.
     """

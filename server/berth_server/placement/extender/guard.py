@@ -1,11 +1,10 @@
-"""Finds the candidates on which another scheduler's item would take what Berth holds.
+"""Finds the candidates on which another scheduler's item would take a place that Berth keeps.
 
 For example, a caller has reserved 6 of the 8 cpu of a Node. kube-scheduler sees 8 cpu free, and offers that Node for a
-Pod of 4 cpu. The guard rejects it. A kept place is a reservation, or one of the records of `state.kept_places`.
+Pod of 4 cpu. The guard rejects the Node. The guard treats a reservation like the kept places of `state.kept_places`.
 
 The other scheduler has run its own filters, and remains the authority on them. It only lacks Berth's kept places. So
-the guard runs the filters through which a kept place can reject, and keeps only the rejections that a kept place
-explains:
+the guard runs the filters that read kept places, and reports only the rejections that a kept place explains:
 
 - `_rejected_only_by_kept_places` proves that, by running the filters again without the kept places.
 - On a row with a kept place, a shortage needs no proof. A preemption may have evicted a victim there for the kept
@@ -40,7 +39,7 @@ CONFLICTS: Final = "node(s) had a host port or affinity conflict with a Pod rese
 
 
 class GuardFilters(Frozen):
-    """The built-in filters through which a kept place can reject.
+    """The built-in filters that can reject an item because of a kept place.
 
     `capacity` compares resources, `claims` devices and volumes, and `conflicts` host ports and affinity.
     """
@@ -166,7 +165,7 @@ def _rows_with_kept_place(view: View, rows: Rows, kept_places: list[KeptRow]) ->
 
 
 def _uids_of_recipients_and_victims(view: View, kept_places: list[KeptRow]) -> set[str]:
-    """Return the items that the kept places are for, and the terminating items on the held rows."""
+    """Return the items that the kept places are for, and the terminating items on their rows."""
     uids = {recipient.uid for _row, recipient in kept_places}
     held_rows = {row for row, _recipient in kept_places}
     for row in held_rows:

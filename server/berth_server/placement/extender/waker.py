@@ -6,8 +6,8 @@ cannot change the Pod's spec.
 
 A Pod is woken in three cases:
 
-- The cluster has changed. `Waker.updated` only notes the change. A *review* in the background then checks the rejected
-  Pods again, each on those of its Nodes that the changes may affect.
+- The cluster has changed. `Waker.updated` only notes the change. A task in the background then reviews the rejected
+  Pods, each on those of its Nodes that the changes may affect.
 - kube-scheduler has offered only a sample of the Nodes, and one outside the sample would pass.
 - This replica has become the leader, and the Pod's status shows a rejection by Berth.
 """

@@ -10,8 +10,8 @@ A hold goes through these stages:
 
 1. ReserveGroup has made it. Its owner can renew, release or bind it.
 2. BindGroup waits for the claims of some members. The state of all is then PRE_BINDING. Binding has begun.
-3. BindGroup has *committed* it to be written. From then on `Reservations.of_group` does not list the reservations, but
-   each still exists by itself. `GroupHolds.unbound` finds those that are still to be written.
+3. BindGroup has committed itself to writing it. From then on `Reservations.of_group` does not list the reservations,
+   but each still exists by itself. `GroupHolds.unbound` finds those that are still to be written.
 """
 
 from collections.abc import Iterable, Sequence

@@ -1,6 +1,6 @@
 """Builds the tree of groups that would exist if some manifests were applied. It must not change the real state.
 
-PlanGroup uses this to say whether a gang would fit before it is created. The manifests are *inline* in the request, and
+PlanGroup uses this to say whether a gang would fit before it is created. The request itself contains the manifests, and
 the state with them laid over it is a *draft*. They can form a new tree, add members to an existing one, or replace a
 group or pending member of the same name. A member that is already assigned or reserved is not replaced.
 

@@ -8,8 +8,8 @@ For example, a Pod needs a Node on which two victims run:
 3. `stop_awaiting` is called as each victim goes. The last one wakes the Pod, and its next attempt places it as usual.
 4. `PreemptionWatcher` sees the bind, and calls `end`.
 
-A preemption *awaits* its victims, and also the items that are leaving anyway, such as the victims of an earlier plan.
-Three more things can happen:
+A preemption waits for its victims, and also for the items that are leaving anyway, such as the victims of an earlier
+plan. Three more things can happen:
 
 - Two preemptions count on the same victims. If the lower priority calls its evictions off, both must plan again. The
   lower one may then have to pause its preemptions for a while, so that the higher one plans first.
@@ -165,7 +165,7 @@ class Actuator:
     def _drop_place_kept_for_caller(self, item: Item) -> None:
         """Drop the place that was kept for an item between two calls of its caller. The new plan replaces it.
 
-        If the kept place stayed, it would outlive a plan that is called off, and take the place from the other plans
+        If the kept place stayed, it would outlive a plan that is called off, and withhold capacity from the other plans
         that count on the same victims. Those would be called off too, and all would start again for ever.
         """
         kept_for_retry = KeptPlace(candidate="", cause=KeepCause.RETRY)  # the candidate is no part of the key

@@ -6,8 +6,8 @@ before it evicts. For a gang, one member stands for all.
 A dry run of a binding passes through authorization and admission, so a webhook can make it hang. It must never be
 awaited in a scheduling cycle. So there are two ways in:
 
-- Usually the preemption starts, holds its capacity, and awaits `dry_run` in the background. If that fails, or is
-  *overdue* after KEEP_SECONDS, the preemption is called off.
+- Usually the preemption starts, holds its capacity, and awaits `dry_run` in the background. If that fails, or has no
+  answer after KEEP_SECONDS, the preemption is called off.
 - From then on, `objection` stops the preemptors of that namespace before they start, and only reads stored results.
   It sends a preemptor's own dry run in the background, whose success clears that preemptor and wakes it.
 """

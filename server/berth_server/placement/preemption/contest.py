@@ -3,14 +3,13 @@
 kube-scheduler ignores Berth's nominations. For example, Berth evicts a Pod of a Deployment, and kube-scheduler binds
 its replacement to the freed place before the preemptor gets there. That eviction was in vain.
 
-A *rival* is a Pod that another scheduler will place, and one that would take a part of the preemptor's place is an
-*intruder*. A *guard* keeps rivals away: Berth's extender, or the taint of a preemption. The planner repeats these
-steps:
+The planner repeats these steps:
 
 1. It searches for a plan among the victims that `Contest.allows`.
 2. `Contest.rule_out_if_lost` plays the plan on a trial. It removes the victims, and places the rivals that are being
    bound, the victims' replacements, and the pending rivals. Then it checks that the preemptor still fits.
-3. If it does not, the plan is *lost*, and `allows` rules out those victims or candidates from then on.
+3. If it does not, the place would be lost to the rivals, and `allows` rules out those victims or candidates from then
+   on.
 
 A plan is also lost if a replacement would land on a candidate to which another item of Berth is nominated, or if it
 evicts where a place was really taken lately (`lost_places`). This module only reads the state.
@@ -152,7 +151,7 @@ class Contest:
         does not count, because it will be filtered again.
         """
         state = self._reader.state
-        # With the extender, Berth itself binds the other scheduler's Pods, and keeps them out of held capacity.
+        # With the extender, Berth itself binds the other scheduler's Pods, and keeps them out of kept places.
         if has_extender(state, plan.placed[0].item.kind):
             return []
 
@@ -318,7 +317,7 @@ class Contest:
     def _is_unguarded(self, rival: Item) -> bool:
         """Whether neither the extender nor the taint would keep a rival away."""
         state = self._reader.state
-        # The extender keeps held capacity only from rivals that do not outrank the preemptor.
+        # The extender protects a kept place only from rivals that do not outrank the preemptor.
         if has_extender(state, rival.kind) and state.groups.priority_of(rival) <= self._priority:
             return False
         return not self._will_taint or tolerates_taint(rival, self._reader.kind(rival).schedulers)

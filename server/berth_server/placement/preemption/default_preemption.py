@@ -156,7 +156,7 @@ class DefaultPreemption(PostFilter):
     # --- planning -------------------------------------------------------------------------------------------------
 
     async def _replace_preemption(self, request: PostFilterRequest) -> PreemptionWait | None:
-        """Plan, and only then end the preemptor's earlier preemption, if any, so that its kept place has no gap.
+        """Plan, and only then end the preemptor's earlier preemption, if any, so that it is never without a place.
 
         The new plan often has the same place, from which the victims of a later preemptor have yet to go.
         """

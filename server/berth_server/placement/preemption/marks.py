@@ -4,8 +4,8 @@ Such a group, a unit, must be evicted whole. Every member gets a mark in its sta
 mark has the time and a digest of all members' UIDs.
 
 For example, Pods a, b and c are marked, and the leader crashes after deleting a. The new leader finds b and c, whose
-digest differs from the mark. So the unit is *split*, and it deletes them too. Had it found all three, it would withdraw
-the marks.
+digest differs from the mark. So the unit has lost a member, and the leader deletes b and c too. Had it found all three,
+it would withdraw the marks.
 """
 
 from collections import defaultdict

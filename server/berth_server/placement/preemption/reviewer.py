@@ -1,10 +1,11 @@
 """Finds the preemptors that have lost their place while they wait for their victims to go.
 
 For example, a Pod of higher priority is bound to the Node that a preemption is freeing. The preemptor would wait in
-vain. So changes of the cluster start a *review*, which ends such preemptions and lets their preemptors plan again.
+vain. So changes of the cluster make this module review the preemptions. It ends those that have become useless, and
+lets their preemptors plan again.
 
-An *intruder* is an item that another scheduler has bound to a place that is held for a preemptor. If intruders have
-taken the place, evicting there again would probably be in vain too, so preemption is paused on that candidate.
+If intruders have taken the place, evicting there again would probably be in vain too, so preemption is paused on that
+candidate.
 """
 
 from collections.abc import Callable
@@ -97,7 +98,7 @@ class PlaceReviewer:
     # --- intruders ------------------------------------------------------------------------------------------------
 
     def note_if_intruder(self, item: Item) -> None:
-        """Take an item that another scheduler has bound, and record it if its candidate is held for a preemptor."""
+        """Take an item that another scheduler has bound, and record it if its candidate is kept for a preemptor."""
         state = self._reader.state
         candidate = state.candidate_named(item.pool, item.assigned_name)
         if candidate is None:

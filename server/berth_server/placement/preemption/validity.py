@@ -14,8 +14,8 @@ The first two return a reason in words, or "" if all is well.
 A plan has three sets of items. The members (`placed`) get a place. The victims are evicted: `victims` has them as
 units, and `items` one by one. The `awaited` items free capacity without an eviction.
 
-Besides victims, reservations can be in a plan's way. Those yield: they end, and nobody is evicted. To end the
-reservation of a caller is to *revoke* it, which needs the same checks as an eviction.
+Besides victims, reservations can be in a plan's way. Those yield: they end, and nobody is evicted. But revoking the
+reservation of a caller needs the same checks as an eviction.
 """
 
 from collections import Counter

@@ -38,7 +38,7 @@ class PreemptionWatcher:
             self._remove_member(before.uid, after)
 
         was_assigned = before is not None and before.assigned
-        # If another scheduler has just bound the item, it may have taken a place that is held for a preemptor.
+        # If another scheduler has just bound the item, it may have taken a place that is kept for a preemptor.
         if self._actuator.ongoing and after and not was_assigned and is_foreign(self._reader, after):
             self._actuator.reviewer.note_if_intruder(after)
 

@@ -5,7 +5,7 @@ It also counts as incomplete for a few seconds while its members change one at a
 together. There are two such cases:
 
 - Scheduling gates are removed from one Pod at a time.
-- An *operator*, which is any controller of Pods other than a Job, creates and deletes one Pod at a time.
+- An operator, like every controller of Pods other than a Job, creates and deletes one Pod at a time.
 """
 
 from collections.abc import Callable
@@ -122,8 +122,8 @@ class TreeCompleteness:
     def _may_have_absent_members(self, leaf: Group) -> bool:
         """Whether the gang may have started, and then been scaled down by an operator.
 
-        The members that nobody will create are then *absent*, and count toward the minimum. For example, a gang of 4
-        that was scaled down to 2 loses a Pod. Its replacement must not wait for two more.
+        The members that nobody will create then count toward the minimum although they are absent. For example, a gang
+        of 4 that was scaled down to 2 loses a Pod. Its replacement must not wait for two more.
         """
         waiting_uids = self._waiting.uids_in(leaf)
         waits_in_part = 0 < len(waiting_uids) < self._state.groups.size(leaf)

@@ -12,8 +12,8 @@ A key has the UID of the tree's top.
 A tree can also change without any event of its own members or groups:
 
 - A member's retry delay ends, or one of the short waits of `completeness` does. A timer then marks the PodGroup.
-- A candidate is added or removed. A placed member counts only while its candidate exists, so `flush` compares each
-  waiting tree's *leaving* members (terminating, cancelled or without their candidate) with those of its last update.
+- A candidate is added or removed. A placed member counts only while its candidate exists, so `flush` checks for each
+  waiting tree whether the same members are leaving as at its last update (see `groups.model.headcount`).
 """
 
 from collections.abc import Collection, Sequence

@@ -44,7 +44,7 @@ def _can_share_verdict(reader: Reader, top: Group, waiting: Sequence[Item]) -> b
     if not 0 < len(waiting) <= MOST_MEMBERS:
         return False
     if any(reader.state.kept_places.is_nominee(item.uid) for item in waiting):
-        return False  # capacity is held for this tree, which an equal tree could not use
+        return False  # capacity is kept for this tree, which an equal tree could not use
     if len(waiting) < _member_count(reader, top):
         return False  # some members are placed or have finished
     return not top.tasks  # equal members may differ in their task

@@ -72,7 +72,7 @@ class WorkQueue:
     def _brake(self, key: QueueKey) -> Wait | None:
         """Return why a key must not be tried now, or None.
 
-        The *brake* is a circuit breaker: it pauses a workload whose binds are refused or stall.
+        The brake (`binding.health`) pauses a workload whose binds are refused or stall.
         """
         members = self.groups.waiting(key.uid) if key.is_group else [self._reader.state.items[key.uid]]
         if not members:

@@ -1,4 +1,4 @@
-"""Unassigns items whose candidate disappeared or ended before they started. Such an assignment is called *lost*.
+"""Unassigns items that have lost their candidate, because it disappeared or ended before they started.
 
 For example, a Run is assigned to a Runtime Pod, and that Pod is deleted or evicted before it has claimed the Run.
 Without this module, the Run would stay assigned forever.

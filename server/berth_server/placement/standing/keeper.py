@@ -8,9 +8,8 @@ reservation has two forms:
 - The soft form only steers other items away. A gang has it whenever it cannot have the hard form. So has any other
   recipient that only the Pods of services keep from the hard form.
 
-Both count towards `maxReservations`, and a soft one always gives way to a hard one. A reservation has a *plan*: where
-the whole recipient is expected to fit soonest. A gang also has *gathered* places: where some of its members fit right
-now.
+Both count towards `maxReservations`, and a soft one always gives way to a hard one. A reservation is planned where the
+whole recipient is expected to fit soonest. A gang also has *gathered* places: where some of its members fit right now.
 
 For example, a gang needs four whole Nodes, and small Pods keep arriving:
 
@@ -19,7 +18,7 @@ For example, a gang needs four whole Nodes, and small Pods keep arriving:
 2. After `reserveAfter`, `check` plans the four Nodes that should be empty soonest, and makes the reservation hard.
 3. Each further `check` updates the expected start. Every REVIEW_SECONDS it moves the plan if other Nodes are better.
 4. The gang is placed, and the state ends the reservation. But if there is no progress for `giveUpAfter`, `check` gives
-   the reservation up, and those Nodes are *closed* to new reservations for a while (see `patience`).
+   the reservation up, and those Nodes take no new reservations for a while (see `patience`).
 
 Nothing is stored in the cluster: a new leader derives the reservations again, in `take_over`. Planning yields to the
 event loop, so every step checks afterwards that the recipient still waits. docs/design/queue.md has the whole policy.

@@ -1,7 +1,7 @@
 """Keeps the existing standing reservations up to date, and ends those that no longer help their recipient.
 
 Each check updates a reservation's expected start, or gives the reservation up after `giveUpAfter` without progress.
-Every REVIEW_SECONDS there is also a *review*, which plans again and moves the reservation if other candidates are
+Every REVIEW_SECONDS the check also reviews the plan: it plans again, and moves the reservation if other candidates are
 better. For example, the kept Node still runs a long Job, while another Node has become almost empty.
 
 Any `await` here may pause, and the reservation may end meanwhile because its recipient is placed.
@@ -74,7 +74,7 @@ class StandingMaintainer:
     async def _update_or_give_up(
         self, uid: str, progress: StandingProgress, planner: StandingPlanner
     ) -> Standing | None:
-        """Store how near the start is (the *outlook*), or else give the reservation up and return it."""
+        """Store how near the start is, or else give the reservation up and return it."""
         outlook = await planner.outlook_of(progress.plan)
         standing = self._standing_unless_replaced(uid, progress)  # a review may have stored a new version
         if standing is None:
@@ -145,7 +145,7 @@ class StandingMaintainer:
         return True
 
     async def _find_recipient(self, uid: str, planner: StandingPlanner, *, is_soft: bool) -> Recipient | None:
-        """Return the recipient as it is now, or None if it has left the queue or can no longer be a recipient."""
+        """Return the recipient as it is now, or None if it has left the queue or no longer qualifies."""
         key = self._queue.key(uid)
         if key is None:
             return None

@@ -10,7 +10,7 @@ The recipient is the waiting item or tree of groups. `soonest_plan` finds its pl
 For example, a Pod needs a whole Node. The Pods on Node a end in 1 and in 60 minutes, and those on Node b in 10 and in
 20 minutes. The Pod first fits after 20 minutes, so the plan is Node b.
 
-A *closed* candidate is one that the keeper does not allow for this reservation.
+The argument `closed` has the candidates that the keeper does not allow for this reservation.
 """
 
 from collections import Counter

@@ -1,7 +1,7 @@
 """Finds out what a key of the queue has to place, and whether the key may own a standing reservation.
 
-Keeping capacity helps only a key that would start once the capacity is free. So a key is no recipient if, for example,
-its tree is incomplete, its binds keep failing, or it has a constraint that Berth cannot evaluate.
+Keeping capacity helps only a key that would start once the capacity is free. So a key gets no standing reservation if,
+for example, its tree is incomplete, its binds keep failing, or it has a constraint that Berth cannot evaluate.
 """
 
 from berth_server.groups.algorithm.context import Pause

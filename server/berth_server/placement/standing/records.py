@@ -141,8 +141,7 @@ class StandingRecords:
             if progress.is_soft:
                 continue
             # A candidate on which a member was placed was not kept in vain, so its time without progress returns to 0.
-            # The others keep theirs. Otherwise recipients that are deleted and created again could keep a Node for
-            # ever.
+            # The others keep theirs. Otherwise a recipient could keep a Node for ever by being recreated.
             started_on = self._candidates_of_placed_members(progress.plan)
             self._rules.patience.renew(started_on, progress.priority)
             self.note_capacity_released("ended")

@@ -3,11 +3,11 @@
 Each change of a group or member, and each attempt, schedules a reconcile of the tree: one pass that computes the
 conditions of all its groups. `group_conditions` then writes those that differ.
 
-A reconcile starts at the *top*, the highest group that exists. The top is also the *root*, unless it names a parent:
-then that parent is missing, or the parents form a cycle.
+A reconcile starts at the topmost group that exists. That group is the tree's root, unless it names a parent: then that
+parent is missing, or the parents form a cycle.
 
-A member that has succeeded counts toward its gang's minimum even after its deletion. So one condition of the PodGroup,
-the *record*, lists the names of such members.
+A member that has succeeded counts toward its gang's minimum even after its deletion. So one condition of the PodGroup
+records the names of such members.
 
 Only failures, which come from the scheduling cycle, and names that the record still lacks are kept in memory. The rest
 is derived from the observed objects, so it is correct after a restart too. Groups of other schedulers are left alone.

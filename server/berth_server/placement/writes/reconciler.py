@@ -4,8 +4,8 @@ The sender names a key and gives a function, `desired`, that returns the write w
 function is called again before every try, so a retry never writes what has become outdated. For example, the write of
 "no Node fits" fails, and the Pod is bound during the backoff. `desired` then returns None, and the key is done.
 
-A key waits in the *line* of its lane until it is due, and has at most one write in flight. The reconciler has no task
-of its own: `Timers` calls `pass_time`, which starts the writes that are due.
+A key lines up in its lane until it is due, and has at most one write in flight. The reconciler has no task of its own:
+`Timers` calls `pass_time`, which starts the writes that are due.
 
 A try starts as a task, which may first have to wait for a slot of its lane. Three calls can meet such a try:
 

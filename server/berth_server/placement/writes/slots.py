@@ -1,6 +1,6 @@
 """Limits the writes in flight, without letting those that hang in an admission webhook block the others.
 
-A write needs one of `size` shared slots. If it has no answer after STALL_SECONDS, it has *stalled*: it stays in flight,
+A write needs one of `size` shared slots. If it has no answer after STALL_SECONDS, the stalled write stays in flight,
 but gives its shared slot to the next write.
 
 Two more limits keep the stalled writes from growing without end. A tenant may have twice `size` writes in flight. And

@@ -1,8 +1,7 @@
 """Decodes the manifests of an inline group into the groups and members that applying the manifests would create.
 
-An *inline group* is a tree of groups that a request gives as manifests, and that need not exist in the cluster. This
-module does not read the cluster. Whether the objects form one tree of groups is checked later, together with the
-existing groups.
+The request itself contains the manifests of the tree, so the groups need not exist in the cluster. This module does not
+read the cluster. Whether the objects form one tree of groups is checked later, together with the existing groups.
 """
 
 from typing import Final

@@ -62,7 +62,7 @@ class _ObjectLimits:
             raise invalid_field(field, f"{problem}: leave out those that the workloads do not use")
 
     def _shared_rules_in(self, manifest: JSON) -> int:
-        """Return what one object counts toward MAX_SHARED. A rule is *shared* if it applies to several Nodes."""
+        """Return what one object counts toward MAX_SHARED, the limit on rules that apply to several Nodes."""
         spec = at(manifest, "spec")
         match manifest.get("kind"):
             case "PersistentVolume":

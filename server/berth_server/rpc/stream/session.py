@@ -154,7 +154,7 @@ class StreamSession:
     def _start_task(self, calls: Sequence[Call]) -> None:
         """Start one task for `calls`. The task first waits for the earlier calls about the same items.
 
-        The *subjects* of a call are the identifiers of its item, such as the UID and the attempt ID.
+        `call_ordering` recognizes a call's item by its identifiers, such as the UID and the attempt ID.
         """
         subjects = self._ordering.subjects_of(calls)
         earlier_tasks = self._ordering.tasks_to_wait_for(subjects)

@@ -137,7 +137,7 @@ class RehearsedPods:
 
         self.volumes.waiting_pods.pop(pod, None)
         await self._retry_attaching()
-        # A Pending Pod frees the capacity that was held for it on its nominated Node.
+        # A Pending Pod frees the capacity that was kept for it on its nominated Node.
         await self._retry_unschedulable(freed_node=pod.node or pod.item.nominated)
 
     def _set_uid(self, pod: OwnedPod, uid: str) -> None:

@@ -1,7 +1,7 @@
 """Gives a workload's controller its new spec in a rehearsal, as `kubectl apply` would.
 
-The main question is whether the manifest brings a new Pod template, because only then are the Pods replaced. A
-*revision* names one version of the template, and NEW stands for a template that the cluster has not seen.
+The main question is whether the manifest brings a new Pod template, because only then are the Pods replaced. The
+revision NEW stands for a template that the cluster has not seen.
 
 Berth cannot always tell. It then asks `Chance.assumes`, which answers True in some rehearsals and False in others.
 """

@@ -1,7 +1,8 @@
 """Puts into words the cause for which a Pod fits on no Node.
 
 `obstacles` has ruled out the Nodes reason by reason. The reason that rules out the last Nodes is the cause, and one of
-those Nodes is the *example*, which the functions here get as `row`. A cause has these texts, in which "it" is the Pod:
+those Nodes serves as an example. The functions here get that Node as `row`. A cause has these texts, in which "it" is
+the Pod:
 
 - the message: "it needs 3 cpu, more than is free on any of the 2 Nodes with GPUs";
 - the summary, which has no amounts: "insufficient cpu";

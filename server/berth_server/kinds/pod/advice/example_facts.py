@@ -1,7 +1,7 @@
 """Writes the sentences that follow the message of a cause, such as "gpu-1 comes nearest, with 2 cpu free.".
 
-Many Nodes may be ruled out for the same reason, so the sentences describe one of them, the *example*. The functions
-here get the example as its `row`.
+Many Nodes may be ruled out for the same reason, so the sentences describe one of them as an example. The functions here
+get that Node as its `row`.
 """
 
 from collections.abc import Iterator

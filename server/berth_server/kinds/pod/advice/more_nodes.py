@@ -1,6 +1,6 @@
 """Proposes to add copies of existing Nodes, such as "2 more Nodes in node group gpu".
 
-The Node that is copied is called the *model*. A cluster has many equal Nodes, so only a few different models are tried:
+Each new Node is modelled on an existing one. A cluster has many equal Nodes, so only a few different models are tried:
 
 1. Leave out the Nodes whose copy would reject the Pod too, for example by a label, a lasting taint or its size.
 2. Sort the others: first those in the group's domain, and then those that only capacity keeps the Pod from.

@@ -1,7 +1,7 @@
 """Helps to propose more Nodes: says which Nodes are no use as a model, and describes the copies of a Node.
 
-A node group is a set of Nodes that a cloud or an autoscaler creates from one template. A *defect* is a taint that says
-that a Node does not work, such as `node.kubernetes.io/not-ready`.
+A node group is a set of Nodes that a cloud or an autoscaler creates from one template. Some taints say that a Node does
+not work, such as `node.kubernetes.io/not-ready`. A whole node group can have such a defect.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

@@ -3,7 +3,7 @@
 A filter's reason is often too coarse for a user. `UntoleratedTaint` can mean a dedicated Node, a control-plane Node or
 a broken one, and each needs other advice. The rest of this package works with the sets of `NodeRejections`.
 
-A set of Nodes is a `Mask`, with one boolean for each Node. A *code* is the number of a reason in the profile.
+A set of Nodes is a `Mask`, with one boolean for each Node. Reasons are given as codes, by their number in the profile.
 """
 
 from collections.abc import Callable, Collection, Iterable

@@ -3,9 +3,10 @@
 A sync first gives each Node the Pods that it should have. Only then does a rolling update take its next step: with a
 surge it starts new Pods beside old ones, and without one it deletes old Pods, which a later sync replaces.
 
-An *old* Pod has another revision than the target. It is *working* if it is available, and otherwise *broken*. A Node is
-*unsettled* if its Pod is missing, unavailable or unwanted, or if it has two. It is *outdated* if its only Pod is a
-working old one. `IndexedModel` keeps both sets of indexes up to date, and a sync looks at no other Node.
+An *old* Pod has another revision than the target. It is *working* if it is available, and otherwise *broken*. A sync
+must look at a Node whose Pod is missing, unavailable or unwanted, or that has two Pods (`_unsettled_indexes`). It must
+also look at a Node whose only Pod is a working old one (`_outdated_indexes`). `IndexedModel` keeps both sets up to
+date, and a sync looks at no other Node.
 
 "Follows" names the function of Kubernetes that a rule follows.
 """

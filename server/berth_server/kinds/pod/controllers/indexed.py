@@ -4,12 +4,12 @@ An index is an ordinal of a StatefulSet, or the row of a DaemonSet's Node. Such 
 Pods one at a time, so a sync must not look at every index. It looks only at the *unsettled* and the *outdated* ones.
 For example, a StatefulSet with 4 replicas has a new template:
 
-    index its Pod                      the index is
-    0     available, old template      outdated: the Pod is to be replaced
-    1     none                         unsettled
-    2     not ready                    unsettled
-    3     available, new template      neither: it needs nothing
-    4     left over from a scale-down  unsettled
+    index  its Pod                      the index is
+    0      available, old template      outdated: the Pod is to be replaced
+    1      none                         unsettled
+    2      not ready                    unsettled
+    3      available, new template      neither: it needs nothing
+    4      left over from a scale-down  unsettled
 """
 
 from abc import abstractmethod

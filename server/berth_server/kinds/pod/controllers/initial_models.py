@@ -1,7 +1,6 @@
 """Builds the model of a running workload's controller, from the Pods and the stored controllers that Berth sees.
 
-It does not always have the whole spec, so the rest is inferred from the Pods. The *target* is the revision that new
-Pods get.
+It does not always have the whole spec, so the rest is inferred from the Pods. New Pods get the revision `target`.
 
 Both public functions get the stored controllers by revision, and the Pods that are not being deleted, the oldest first.
 """

@@ -11,8 +11,8 @@ There are two special cases:
   Parallel, the real controller deletes that Pod at once and creates it again, without end. The model does not create
   such a Pod, and `is_looping` reports the case.
 
-An index is *unsettled* if its Pod is missing, unavailable or surplus. It is *outdated* if its Pod is available, but is
-to be replaced. `IndexedModel._classify` sorts indexes into these two sets.
+A sync looks at the ordinals whose Pod is missing, unavailable or surplus (`_unsettled_indexes`), and at those whose Pod
+is available but is to be replaced (`_outdated_indexes`). `IndexedModel._classify` fills these two sets.
 
 "Follows" names the function of Kubernetes that a rule follows.
 """

@@ -59,5 +59,7 @@ Reporting:
 - `caveats`: what Berth could not evaluate.
 - `conflicts`: devices that were allocated twice.
 
-An *option* is a request, or one entry of a request's prioritized list (`firstAvailable`).
+An *option* is a request, or one entry of a request's prioritized list (`firstAvailable`). A *share* is what an option
+consumes of a device that several claims can use at once. *Counters* are amounts that several devices of a pool draw on,
+such as the memory of a partitioned GPU.
 """

@@ -1,8 +1,8 @@
 """Searches the devices of one Node for an allocation of a Pod's claims.
 
-The search is depth first. It takes the requests in order. For each request it tries the *options* (the entries of a
-prioritized list, or else the request itself), and for each option the devices. If a later request cannot be satisfied,
-the search puts the last device back and tries the next one. That is one backtracking *step*.
+The search is depth first. It takes the requests in order. For each request it tries the options, and for each option
+the devices. If a later request cannot be satisfied, the search puts the last device back and tries the next one. Each
+such retreat counts as one step.
 
 This is kube-scheduler's order, and the first solution wins. The search therefore picks the same devices and reaches the
 same selector errors. It leaves out only branches that have neither a solution nor an error, which `pruning` finds.

@@ -1,7 +1,7 @@
 """Finds what keeps Berth from evaluating or allocating the devices of a Pod, and words it as caveats.
 
-A *blocker* keeps Berth from binding the Pod, as when Berth may not list ResourceSlices. Any other caveat only warns
-that Berth may reject a Node that kube-scheduler would accept. `kinds.pod.caveats` collects both.
+Some caveats block the Pod's bind, as when Berth may not list ResourceSlices. Any other caveat only warns that Berth may
+reject a Node that kube-scheduler would accept. `kinds.pod.caveats` collects both.
 
 The functions named `_why_...` return a reason, or "" if there is none.
 """

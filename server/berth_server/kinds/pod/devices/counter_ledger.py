@@ -3,7 +3,7 @@
 For example, each partition of a GPU consumes some of a counter for the GPU's memory. Once the whole GPU is allocated,
 that counter is used up, and no partition of the GPU can be allocated.
 
-A whole pool is *blocked*, so that no further device gets counters from it, in two cases: a counter is overcommitted
+In two cases the ledger blocks a whole pool from giving counters to any further device: a counter is overcommitted
 already, or Berth does not know what an allocated device consumes.
 """
 

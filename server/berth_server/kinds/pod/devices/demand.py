@@ -3,7 +3,7 @@
 `pre_filter` builds a `Demand` for each cycle, and the DynamicResources plugin passes its calls on to it. On each Node:
 
 1. A claim that is allocated already must be usable there.
-2. For the other claims, which are called *pending*, the search must find devices among those that the Node can reach.
+2. For a claim whose allocation is pending, the search must find devices among those that the Node can reach.
 
 A Pod usually has the same claims on all Nodes. The exception is an extended resource such as `example.com/gpu`. A Node
 that advertises the resource serves it without a claim, and the other Nodes need one. Each case is a `Variant`.

@@ -4,8 +4,8 @@
 
 Devices can overlap in two ways:
 
-- *Counters* are shared by several devices. For example, each partition of a GPU consumes some of the GPU's memory.
-- A shareable device (`allowMultipleAllocations`) serves several claims. Each gets a *share* of its capacities.
+- Several devices can consume the same counters, as the partitions of a GPU consume its memory.
+- A shareable device (`allowMultipleAllocations`) divides its capacities among several claims.
 """
 
 from collections.abc import Hashable, Iterable, Mapping

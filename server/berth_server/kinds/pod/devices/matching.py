@@ -1,7 +1,4 @@
-"""Decides whether a device suits a request: whether the selectors accept the device, and whether it is large enough.
-
-A *share* is what an option consumes of a device that several claims can use at once.
-"""
+"""Decides whether a device suits a request: whether the selectors accept the device, and whether it is large enough."""
 
 from collections.abc import Mapping, Sequence
 

@@ -2,7 +2,7 @@
 
 An entry names either a claim or a template. For a template, Kubernetes' resourceclaim controller creates a claim and
 names it in the Pod's status. A Pod that does not exist, as in a dry run of a manifest, has no such claim. Berth then
-evaluates an *imagined* claim: one that it builds from the template and never writes.
+builds the claim from the template, and evaluates it without ever writing it.
 """
 
 from collections.abc import Collection, Mapping
@@ -88,7 +88,7 @@ def freed_by(index: DeviceIndex, removed: Collection[str]) -> frozenset[ClaimKey
 
 
 def unused_name(item: Item, suffix: str, assumed: Mapping[ClaimKey, Assumption]) -> str:
-    """Return a name for an imagined claim of the Pod. Copies of a Pod have the same name, so it includes a number."""
+    """Return a name for a hypothetical claim. Copies of a Pod have the same name, so it includes a number."""
     # Start at the number of assumptions, where the first try is nearly always unused.
     number = len(assumed)
     while True:
@@ -123,8 +123,8 @@ class _TemplateEntry(Frozen):
     def find_claim(self) -> Claim | DeviceRefusal | None:
         """Return the entry's claim, or why the Pod cannot be placed yet.
 
-        Return None if the Pod's status says that the entry needs no claim, or if the claim would have to be imagined
-        from a template that Berth may not read.
+        Return None if the Pod's status says that the entry needs no claim, or if the claim would have to be built from
+        a template that Berth may not read.
         """
         claim_names_in_status = dict(routing_of(self.item).made_claims)
         created_claim = None  # until the controller has answered
@@ -177,7 +177,7 @@ class _TemplateEntry(Frozen):
         for claim in self.index.claims_owned_or_used_by(self.group.uid):
             if claim.stored.controller == self.group.uid and claim.stored.entry == self.entry.name:
                 return claim
-        # All members get the same made-up name, so that they share one imagined claim. The prefix OF_GROUP has a
+        # All members get the same made-up name, so that they share one claim. The prefix OF_GROUP has a
         # slash, which no real name has.
         name = f"{OF_GROUP}{self.group.name}/{self.entry.name}"
         return Claim(self.item.namespace, name, requests, origin=origin)

@@ -2,8 +2,6 @@
 
 A driver publishes a pool, such as the GPUs of one Node, in one or more slices. `index` calls `build_pool` after a slice
 or a rule has changed. The result is parsed and validated, so the search in `allocator` need not parse anything.
-
-*Counters* are amounts that several devices of a pool share, such as the memory of a partitioned GPU.
 """
 
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,8 +1,8 @@
 """Evaluates the CEL selectors of DeviceClasses and claims on devices, and caches the results.
 
-A selector is an expression such as `device.attributes["gpu.example.com"].model == "a100"`. Its result on a device is a
-*verdict*: True, False, or the message of an error. Devices that are equal in the attributes that the expression reads
-share one evaluation, so 8,000 GPUs of two models need two.
+A selector is an expression such as `device.attributes["gpu.example.com"].model == "a100"`. Its verdict on a device is
+True, False, or the message of an error. Devices that are equal in the attributes that the expression reads share one
+evaluation, so 8,000 GPUs of two models need two.
 
 The CEL library is optional. Only `cel` and `cel_functions` import it, and they are loaded on first use. Nothing here
 limits the cost of an evaluation. Callers first ask `cost_limit` about a claim's selectors.

@@ -1,9 +1,9 @@
-"""Sorts the claims that a Pod has on a set of Nodes into those that are allocated, and those that are still *pending*.
+"""Sorts the claims that a Pod has on a set of Nodes into the allocated ones, and those whose allocation is pending.
 
 A Pod usually has the same claims on all Nodes. The exception is an extended resource such as `example.com/gpu`. A Node
 that advertises the resource serves it without a claim, and the other Nodes need one. Each case is a `Variant`.
 
-An *assumption* records the devices that a reservation has chosen for a claim, until the watch shows the allocation.
+Until the watch shows an allocation, the claim is assumed to have the devices that a reservation has chosen for it.
 
 `VariantBuilder` does the sorting, before the search for devices. After the search, `assumptions_for` turns a variant
 and the devices that were picked into the assumptions of the Pod's own reservation.

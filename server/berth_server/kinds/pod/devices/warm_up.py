@@ -4,8 +4,8 @@ A cycle cannot yield to the event loop, and on a large cluster a new selector ta
 caches of `selectors`: the cycle reaches the same result without it.
 
 The work is done for each Site, which is the list of devices that a Node reaches. The search stops at the first free
-devices that suffice, so the warm-up usually stops there too. The layout remembers how far each Site has got for these
-requests, as its *warmth*:
+devices that suffice, so the warm-up usually stops there too. The layout's array `warmth` remembers how far each Site
+has got for these requests:
 
 - COLD: no device has been evaluated. Only such Sites are worked on.
 - FIRST_FREE: the first free devices have been. The Site turns COLD again when its allocations change.

@@ -38,8 +38,8 @@ from berth_server.objects.workload import direct_owner
 GROUP_EVICTION: Final = "berth.dev/GroupEviction"
 """The condition that says that a Pod's whole group is being evicted. See `placement.preemption.marks`.
 
-Its message ends with a *mark*: the time, and a digest of the members. The condition DisruptionTarget cannot carry the
-mark, because Kubernetes resets it after two minutes.
+Its message ends with the time and a digest of the members (see `placement.preemption.marks`). The condition
+DisruptionTarget cannot carry that mark, because Kubernetes resets it after two minutes.
 """
 _MARK: Final = re.compile(r".*\((?P<mark>[0-9]{1,12}-[0-9a-f]{16})\)")
 

@@ -1,9 +1,10 @@
 """The filter of NodeResourcesFit: compares a Pod's requests with the free capacity of the Nodes.
 
-A Node's free capacity is its capacity, minus its usage, minus what is held there for nominated Pods.
+A Node's free capacity is its capacity, minus its usage, minus what is kept there for nominated Pods.
 
-An extended resource such as a GPU can also come from the devices of a DeviceClass. Such a request is *delegated*: this
-filter checks it only on the Nodes that advertise the resource, and DynamicResources checks it on the others.
+An extended resource such as a GPU can also come from the devices of a DeviceClass. `delegated_names` has such
+resources. This filter checks each of them only on the Nodes that advertise the resource, and DynamicResources checks it
+on the others.
 """
 
 from collections.abc import Collection, Iterable

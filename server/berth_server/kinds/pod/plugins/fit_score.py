@@ -3,8 +3,8 @@
 The default strategy, LeastAllocated, scores the mean percentage of cpu and memory that stays free: a Node with 50 % of
 its cpu and 70 % of its memory left scores 60. It has a fast path in float64. All else is computed in integers.
 
-Scores use *assumed* requests, in which a container that requests no cpu or memory counts with a small default amount.
-Otherwise any number of such Pods would go to the same Node.
+For scores, a container that requests no cpu or memory is assumed to request a small default amount. Otherwise any
+number of such Pods would go to the same Node.
 """
 
 from typing import Final

@@ -2,7 +2,7 @@
 
 - "What if this manifest were applied?" `admit` predicts what the API server would store.
 - "What if two Nodes were added?" `replica_rank` says which existing Node is the best model, and `replica` copies it.
-  Here a *replica* is always such a copy of a Node, and never a Pod of a Deployment.
+  Neither name refers to the Pods of a Deployment.
 - "What if this Node were drained?" `cordoned` closes the Node, and `recreated` gives the successor of each of its Pods.
 
 All methods return new objects, and none changes the state.

@@ -1,7 +1,7 @@
 """Decides where a Pod's volumes let it run, and chooses the volumes of claims that wait for their first consumer.
 
 The plugins that call this package are `plugins.node_volumes` and `plugins.volume_binding`. Here a *claim* is a
-PersistentVolumeClaim, and a *row* is the index of a Node.
+PersistentVolumeClaim. Each Node is one row of the arrays.
 
 The storage objects:
 

@@ -1,8 +1,7 @@
 """Finds the existing PersistentVolume that an unbound claim would get, on every Node at once.
 
 The answer differs between Nodes, because a volume's node affinity, its *site*, may select only one zone or one Node.
-A class's free volumes are sorted by size, and a volume's *position* is its index in that order. So the smallest of
-several volumes is the one with the lowest position.
+A class's free volumes are sorted by size, so the smallest of several volumes is the one with the lowest position.
 
 Each site offers its smallest suitable volume to each row that reaches the site, and a row takes its smallest offer. For
 example, site "zone a" has the positions 1 and 4, and site "Node n" has position 2. On Node n in zone a, a Pod's first

@@ -52,7 +52,7 @@ def plan_volumes(item: Item, view: View) -> "VolumePlan | None":
     """Plan a Pod's waiting claims, or return None if it has no such claim.
 
     The Pod cannot get a volume that was chosen for a reserved Pod. Nor can it get a volume that a Pod with a kept
-    place, such as a nominated preemptor, will need on the held Node.
+    place, such as a nominated preemptor, will need on the Node of that place.
     """
     claims = waiting_claims(item, view)
     if not claims:

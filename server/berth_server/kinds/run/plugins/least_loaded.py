@@ -5,8 +5,8 @@ resources. As in kruntimes, scores are ranks and not ratios: two Pods at 50.0 % 
 equal loads get equal scores.
 
 `score` and `normalize` define the result, but must sort all rows. The methods from `measure` on are the shortcuts of
-`framework.fast_paths`, which give the same winner without a sort. They work on *measures*: two arrays with the largest
-utilization and the sum of utilizations of each row.
+`framework.fast_paths`, which give the same winner without a sort. They work on the two arrays that `measure` returns,
+with the largest utilization and the sum of utilizations of each row.
 
 - `measure` computes them for many rows, and `measure_row` for a single one.
 - `leader` picks the best row by this score alone, and `leader_beside` the best row if other scores are added.

@@ -1,8 +1,8 @@
 """Orders Runtime Pods exactly by their load, for the score LeastLoaded.
 
 A Pod that uses 1 of 2 `runs` and 1 of 3 GPUs has the load (1/2, 5/6). Floats could split equal loads or merge different
-ones, and Fractions are slow. So the rows are first ordered by *measures*, which are loads as numpy numbers. Only the
-rows that the measures cannot tell apart are then compared as Fractions.
+ones, and Fractions are slow. So the rows are first ordered by their loads as numpy numbers, from `measure`. Only the
+rows that these measures cannot tell apart are then compared as Fractions.
 
 This module has what the two types of measures share. `integer_loads` has the usual type, and `float_loads` the other.
 """

@@ -3,7 +3,7 @@
 Only requested resources are checked, so a Pod that is overcommitted in another resource still accepts the Run.
 
 A row is one Runtime Pod. The filter returns a code for each row: FEASIBLE if the Run fits, or else the position of the
-reason in REASONS, counted from 1. Capacity that is held for nominated Runs does not count as free.
+reason in REASONS, counted from 1. Capacity that is kept for nominated Runs does not count as free.
 """
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
@@ -181,7 +181,7 @@ def _find_lacks(requests: _RunRequests, view: View, row: int) -> Iterator[Lack]:
 
 
 def _taken_amount(view: View, resource_index: int, row: int) -> int:
-    """Return how much of a resource is in use on a row, or is held there for nominated Runs."""
+    """Return how much of a resource is in use on a row, or is kept there for nominated Runs."""
     used: int = view.used.item(resource_index, row)
     if view.nominated is None:
         return used

@@ -7,9 +7,12 @@ The terms:
 
 - A *member* is an item to place. A single Pod is its own only member.
 - A *row* is a candidate, by its position in the arrays of its pool.
-- A *unit* is a set of victims that can only be evicted together: one item, or a group of disruption mode `all`.
-- A *cover* is a minimal set of units whose eviction frees enough for one member on one row.
+- A *blocker* is a placed item that keeps a member away by more than its requests, such as by a host port.
+- A *cover* is a minimal set of units (see `placement.preemption`) whose eviction frees enough for one member on one
+  row.
 - To *admit* a priority is to allow victims up to that priority. To *spare* a unit is to put it back.
+- A row's *deficit* is what the row lacks for a member.
+- A *round* is the part of a group's search that admits the victims up to one priority.
 
 What is chosen:
 

@@ -2,7 +2,7 @@
 
 A lower cost always wins. Between equal costs the lower `Harm` wins, but a uniform cluster has thousands of such ties.
 So a search spends only MAX_TIE_WORK on ties, and starts that count again whenever it finds a cheaper solution.
-*Work* is counted in place of time, so that results are repeatable: reading one unit of victims is a work of 1.
+The module `work` explains how the effort is counted.
 """
 
 from berth_server.placement.preemption.search.cost import Cost, Solution

@@ -1,7 +1,7 @@
 """Finds the victims that may keep an item off a candidate by anti-affinity or topology spread, wherever they run.
 
 Freeing capacity on a Node is not always enough. For example, a Pod on another Node of the same zone may have an
-anti-affinity term that selects the preemptor. Such a Pod is a *blocker* for every Node of that zone.
+anti-affinity term that selects the preemptor. Such a Pod blocks the preemptor on every Node of that zone.
 """
 
 from typing import TYPE_CHECKING

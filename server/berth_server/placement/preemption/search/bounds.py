@@ -10,7 +10,7 @@ For example, a Node lacks 4 cpu. It runs two Pods of priority 0 with 1 cpu each,
 of priority 20 with 4 cpu. Priority 10 is enough, and then two Pods must go, so the bound is `Cost(0, 10, 2)`.
 
 A bound is exact if one resource is short, all items can go singly, and no victims share a budget. Arrays of amounts are
-indexed by [position, row], where a row is a candidate and a position has one of its items.
+indexed by [position, row], where a row is a candidate and each position stands for one of its items.
 """
 
 from collections.abc import Sequence

@@ -7,8 +7,8 @@ evictions. Each member beyond the first costs at least one victim. `Prospects` h
 Arrays of amounts are indexed by [resource, row]. Amounts are float64, which is exact up to 2^53; the real filters
 confirm every result.
 
-The *level* of a victim unit says what is evicted: 0 for a single item, 1 for a PodGroup, 2 for a CompositePodGroup.
-Among equal costs a lower level wins, so this module also estimates which level each row or domain must lose.
+Victim units have levels by what is evicted: 0 for a single item, 1 for a PodGroup, 2 for a CompositePodGroup. Among
+equal costs a lower level wins, so this module also estimates which level each row or domain must lose.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

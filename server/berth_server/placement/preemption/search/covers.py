@@ -1,7 +1,7 @@
 """Lists the covers of one candidate: the minimal sets of victim units that free enough capacity there.
 
-For example, a Node lacks 4 cpu, its *deficit*. Pods a, b, c and d would free 4, 2, 2 and 1 cpu. The covers are {a} and
-{b, c}. The set {b, c, d} is none, because d is not needed.
+For example, a Node lacks 4 cpu. Pods a, b, c and d would free 4, 2, 2 and 1 cpu. The covers are {a} and {b, c}. The set
+{b, c, d} is none, because d is not needed.
 
 The search is depth first. It adds one unit at a time, those that free most first, and ends a branch when the deficit is
 met or can no longer be. The number of sets is exponential, so it stops after MAX_STEPS.

@@ -11,8 +11,8 @@ of their items to a position in the `ItemArrays`, with the item's priority and r
 - a PodGroup with members there has changed its priority, or what is evicted with them;
 - the search needs a resource that the index lacks so far.
 
-The arrays also say whether each item is *protected*: covered by a budget that allows no further eviction. That changes
-with budgets and readiness, so it is marked and read separately, without rewriting the row.
+The arrays also say whether each item is protected by a budget that allows no further eviction. That changes with
+budgets and readiness, so it is marked and read separately, without rewriting the row.
 
 The index ignores the size of groups, and the budgets that still allow an eviction, so it gives only bounds. The search
 reads the real victims of the candidates that it tries.

@@ -3,8 +3,8 @@
 For example, "two Pods of priority 0" on Node a ranks before "one Pod of priority 100" on Node b. These costs are lower
 bounds that come from the index of the pool, so no real victim is read.
 
-Among equal bounds, a row that can lose single items goes before one that must lose a whole group. Then the lower *need*
-goes first, which is the estimated number of victims before it is rounded up.
+Among equal bounds, a row that can lose single items goes before one that must lose a whole group. Then the row that
+needs fewer victims goes first, by the estimate before it is rounded up.
 
 `problem.capacity` estimates with the admitted items as possible victims: those up to a priority, which
 `switch_admitted_to` sets for all later estimates.

@@ -8,15 +8,15 @@ A `Cost` is the tuple (evictions beyond a budget, highest priority of a victim, 
    It finds them by removing all units, and then sparing one by one those that can stay.
 4. The search stops at the first row whose bound cannot beat the best solution. `Harm` decides between equal costs.
 
-Ties get a limited amount of *work*, in which reading one unit of victims counts 1. The search adds its work to
-`BestSoFar.tie_work`. `is_beaten_by` accepts only a lower cost; `can_win` also an equal one, until that work is used up.
+Ties get a limited amount of work (see `work`). The search adds its work to `BestSoFar.tie_work`. `is_beaten_by` accepts
+only a lower cost; `can_win` also an equal one, until that work is used up.
 
 For example, Node a has the bound "two Pods of priority 0", and Node b "one Pod of priority 100". If two such Pods on a
 are really enough, the Pods of b are never read.
 
 Step 2 has two forms. If a row lacks only capacity, arithmetic lists its covers (`RowDeficit`). If something else
-rejects the item too, such as anti-affinity, the filters first find the *blockers* that must go (`CoverFinder`). Every
-set of victims goes to `_offer`, the only method that replaces the best solution.
+rejects the item too, such as anti-affinity, the filters first find the blocking items, which must go (`CoverFinder`).
+Every set of victims goes to `_offer`, the only method that replaces the best solution.
 
 Bounds are too low for groups that go whole, for victims that share a budget, and for victims that a filter requires. So
 if more rows can still win after MAX_SEARCHED, the search only samples the rest, as kube-scheduler does.

@@ -4,10 +4,11 @@ A *need* is a lower bound on the number of evicted items. It comes from arithmet
 victim is read. A need of infinity means that no evictions are enough. For example, a rack that lacks 8 cpu and runs
 only Pods of 1 cpu has a need of 8, and a rack with one Pod of 8 cpu has a need of 1.
 
-A *scope* is the whole pool, or a group with a topology key, with the members to place in it. A *region* selects rows by
-the labels of nested domains, such as (("zone", "b"), ("rack", "b1")). The empty region is the whole pool.
+A *scope* is the whole pool, or a group with a topology key, with the members to place in it. As in `groups.algorithm`,
+a region selects rows by the labels of nested domains, such as (("zone", "b"), ("rack", "b1")). The empty region is the
+whole pool.
 
-Each *step* of a search makes one choice: a `SearchScope` chooses its group's domain, and a `MemberStep` a member's row.
+A search makes one choice at a time: a `SearchScope` chooses its group's domain, and a `MemberStep` a member's row.
 """
 
 from collections.abc import Sequence
@@ -201,9 +202,9 @@ class NeedRanking:
 def _best_first(needs: Floats, unit_levels: UnitLevels, fullness: Floats | None = None) -> Rows:
     """Return the order in which to try rows or domains: by need, then by unit level, then the fullest if that is given.
 
-    The *unit level* estimates what must be evicted there: 0 if single items free enough, 1 for a whole PodGroup, and 2
-    for a CompositePodGroup. Of two solutions that cost the same, the lower level wins. The search compares only a few
-    such solutions before it stops, so the likely winners must come first.
+    `unit_levels` estimates what must be evicted there: 0 if single items free enough, 1 for a whole PodGroup, and 2 for
+    a CompositePodGroup. Of two solutions that cost the same, the lower level wins. The search compares only a few such
+    solutions before it stops, so the likely winners must come first.
     """
     # `lexsort` sorts by its last key first.
     if fullness is None:

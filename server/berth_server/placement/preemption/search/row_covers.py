@@ -1,7 +1,7 @@
 """Reads the real victims of one row (candidate), and finds the sets of them with which a member fits there.
 
-Such a minimal set is a cover. If only capacity can reject the member, arithmetic finds the covers. Otherwise there may
-be *blockers*, which keep the member away by something else, such as a host port or anti-affinity. Then:
+Such a minimal set is a cover. If only capacity can reject the member, arithmetic finds the covers. Otherwise placed
+items may block the member by something else, such as a host port or anti-affinity. Then:
 
 1. Find the blockers that must go.
 2. Subtract what the blockers free from what the row lacks, and list the covers of the rest.

@@ -1,7 +1,7 @@
 """Chooses victims on one row (candidate) by arithmetic alone, for an item without a group.
 
-The *deficit* is what the row lacks for the item. For example, the deficit is 3 cpu, and the evictable Pods have 1, 2
-and 3 cpu. Together they free 3 cpu too much, so the two small Pods can be spared, and the large one is the victim.
+For example, the row lacks 3 cpu, and the evictable Pods have 1, 2 and 3 cpu. Together they free 3 cpu too much, so the
+two small Pods can be spared, and the large one is the victim.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""One *round* of a group's search, in which victims may have at most a certain priority.
+"""Searches for a group's victims up to a certain priority.
 
 The round decides when to give up. It cuts off a branch whose lower bound cannot beat the best solution, and it ends
 when its work is used up. On a large problem the result is therefore the best solution found, which may not be optimal.

@@ -1,7 +1,7 @@
 """Follows the PodDisruptionBudgets that allow no further eviction, for the index of a pool.
 
-Such a budget is *spent*, and *protects* the items that it covers: evicting one of them is certain to be a violation.
-When a budget becomes spent or recovers, only the candidates that run its items must be read again.
+Such a budget is *spent*. Evicting an item that it covers is certain to be a violation. When a budget becomes spent or
+recovers, only the candidates that run its items must be read again.
 """
 
 from berth_server.objects.budget import Budget

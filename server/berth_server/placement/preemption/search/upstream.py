@@ -2,8 +2,8 @@
 
 1. Remove every unit that may be evicted, in the whole pool.
 2. Evaluate the tree on that emptied cluster, which chooses its topology domains.
-3. Place the members again in those domains, each on the candidate whose units cost least. Those units are then
-   *condemned*: they cost nothing more for later members.
+3. Place the members again in those domains, each on the candidate whose units cost least. Those units are then given
+   up, so they cost nothing more for later members.
 4. Put back, or spare, every unit that the placement does not need. The others are the victims.
 
 It differs from kube-scheduler in two ways: terminating items count as gone, and every filter runs again when a unit is
@@ -170,7 +170,7 @@ def _order_for_sparing(by_importance: Iterable[Unit], near: set[Unit], violation
 
 
 class _CandidateCost(NamedTuple):
-    """The cost of the units on one candidate that no earlier member has condemned."""
+    """The cost of the units on one candidate that no earlier member has chosen as victims."""
 
     violations: int
     items_by_priority: tuple[tuple[int, int], ...]
@@ -211,7 +211,7 @@ def _compare_costs(first: _CandidateCost, second: _CandidateCost) -> int:
 
 
 class _CandidateCosts:
-    """The cost of each candidate, computed on first use and again after one of its units is condemned."""
+    """The cost of each candidate, computed on first use and again after one of its units is chosen."""
 
     def __init__(self, scenario: Scenario, violations: _Violations) -> None:
         self._scenario = scenario
@@ -273,7 +273,7 @@ class _CandidateCosts:
         newly_condemned = set(self._scenario.units.on(candidate)) - self._condemned
         self._condemned |= newly_condemned
 
-        # A condemned group also makes its other candidates cheaper, so their costs must be computed again.
+        # Evicting a group also makes its other candidates cheaper, so their costs must be computed again.
         affected: set[str] = set()
         for unit in newly_condemned:
             affected.update(unit.candidates)

@@ -43,7 +43,7 @@ class InFlight(Frozen):
 class VictimRules(Frozen):
     """What limits the choice of victims, besides priority."""
 
-    # A placed item can *block* a pending one from another candidate too, for example by an anti-affinity for a zone.
+    # A placed item can keep a pending one off other candidates too, for example by an anti-affinity for a zone.
     blocking_keys: Callable[[Item, Item], Iterable[str]] = lambda _placed, _pending: ()
     """Returns the topology keys of anti-affinity terms and spread constraints between a placed and a pending item."""
     blocking_candidates: Callable[[Item, View], Iterable[str]] = lambda _pending, view: view.columns.uids

@@ -5,8 +5,8 @@ for one member. A branch is cut off when its cost so far, plus a lower bound for
 best solution.
 
 1. Find the lowest priority whose victims could free enough.
-2. A *round* admits the victims up to one priority. In each round, from the lowest up, a greedy pass gives each member
-   the cheapest row that it finds. That ends with the first solution that breaks no budget.
+2. In each round, from the lowest priority up, a greedy pass gives each member the cheapest row that it finds. That ends
+   with the first solution that breaks no budget.
 3. A full pass backtracks through each round that can still win, from the highest down. The rounds share SEARCH_WORK.
 
 For example, two Pods of 4 cpu must share a rack, and all Nodes have 4 cpu and are full. In rack a each Node runs one

@@ -3,8 +3,8 @@
 A claim comes as a manifest of its own, or from a template in a Pod. Either can keep a workload from starting. For
 example, each Pod of a StatefulSet gets a claim of 100Gi, and a quota allows 250Gi of `requests.storage`.
 
-`claim_usage` computes a claim's *usage*: what it counts against each key of a quota's `spec.hard`. A `Charge` is the
-usage for one key of one quota.
+`claim_usage` computes what a claim counts against each key of a quota's `spec.hard`. A `Charge` is that amount for one
+key of one quota.
 """
 
 from collections import Counter

@@ -2,8 +2,8 @@
 
 The size of a manifest does not bound that time, because some entries are compared with every Node, Pod or policy.
 
-So the constraints of a Pod are weighed in *points*, a measure of the time that they take. `model.points` has the
-weights. These limits are Berth's own, and no rule of the API server.
+So the constraints of a Pod are weighed by the time that they take. `model.points` has the weights. These limits are
+Berth's own, and no rule of the API server.
 """
 
 from collections import Counter

@@ -1,7 +1,8 @@
 """Predicts what the LimitRanger admission plugin does with a manifest.
 
 It gives containers default requests and limits, and refuses amounts outside the bounds of a LimitRange. In all
-functions, `ranges` has the LimitRanges of the namespace as JSON, by name. A *rule* is one entry of `spec.limits`.
+functions, `ranges` has the LimitRanges of the namespace as JSON, by name. Each LimitRange lists its rules in
+`spec.limits`.
 """
 
 from collections.abc import Iterator, Mapping

@@ -2,7 +2,7 @@
 
 They affect only manifests, because stored Pods have passed admission already. So their changes wake no waiting Pod.
 
-This file calls them *policies*. `policy_of` stores each as JSON in a related object, and `Policies` looks them up.
+`policy_of` stores each of these objects as JSON in a related object, and `Policies` looks them up.
 """
 
 from collections.abc import Iterable, Mapping
