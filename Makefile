@@ -286,7 +286,7 @@ test-neighbours: apiserver ## Build Kueue, Karpenter, JobSet, LeaderWorkerSet an
 .PHONY: judge-gate
 judge-gate: apiserver helm ## Compare the gate with 100 real Helm upgrades beside Kueue; SEED draws others, and OTHER is a second berth to ask
 	@$(BIN)/python -c 'from testkit.neighbours.binaries import TOOLS; TOOLS.build()'
-	@unshare --map-root-user --net sh -ec 'ip link set lo up; $(BIN)/python -m testkit.cluster.forecasts $(or $(SEED),73109) 100 build/forecasts helm $(OTHER)'
+	@unshare --map-root-user --net sh -ec 'ip link set lo up; $(BIN)/python -m testkit.cluster.forecasts $(or $(SEED),88417) 100 build/forecasts helm $(OTHER)'
 
 # The batches mostly wait, so each gets a worker, however many cores there are.
 .PHONY: test-upstream
