@@ -179,11 +179,11 @@ class StoreContract:
         run = await subject.store.create(subject.run("a"))
         first = await subject.store.patch_status(
             ref_of(run),
-            {"phase": "Pending", "message": "wait", "conditions": [{"type": "A", "status": "True"}]},
+            {"phase": "Pending", "message": "wait", "conditions": [_condition("A")]},
             version=version(run),
         )
         second = await subject.store.patch_status(
-            ref_of(run), {"message": None, "conditions": [{"type": "B", "status": "True"}]}, version=version_of(first)
+            ref_of(run), {"message": None, "conditions": [_condition("B")]}, version=version_of(first)
         )
         assert isinstance(second, Run)
         assert second.status is not None
@@ -202,12 +202,12 @@ class StoreContract:
     async def test_foreign_conditions_survive(self, subject: Subject) -> None:
         """Conditions that were read as raw JSON can be written back as they are, with one more."""
         run = await subject.store.create(subject.run("a"))
-        foreign = {"type": "Foreign", "status": "True", "reason": "Theirs", "message": "theirs"}
+        foreign = _condition("Foreign")
         first = await subject.store.patch_status(ref_of(run), {"conditions": [foreign]}, version=version(run))
         assert isinstance(first, Run)
         assert first.status is not None
         kept = msgspec.json.decode(first.status.conditions, type=list[msgspec.Raw])
-        ours = {"type": "Scheduled", "status": "True", "reason": "Assigned", "message": ""}
+        ours = _condition("Scheduled")
         second = await subject.store.patch_status(ref_of(run), {"conditions": [*kept, ours]}, version=version_of(first))
         assert isinstance(second, Run)
         assert second.status is not None
@@ -366,3 +366,9 @@ class StoreContract:
         async with following(subject.store, "Run", listing.version) as follower:
             await subject.store.create(subject.run("b"))
             assert told(await follower.take(1)) == [("ADDED", "b")]
+
+
+def _condition(name: str) -> dict[str, str]:
+    """Return a condition with every field that the Run's CRD requires."""
+    since = "2026-01-01T00:00:00Z"
+    return {"type": name, "status": "True", "reason": name, "message": name, "lastTransitionTime": since}

@@ -142,7 +142,7 @@ async def test_foreign_conditions_stay_as_they_are(shared_cluster: Cluster) -> N
     """They survive a waiting message, an assignment, a cancellation and a failure, including unknown keys."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
-        odd: JSON = {"resources": {"requests": {"gpu": "much"}}}
+        odd: JSON = {"resources": {"requests": {"gpu": "500m"}}}
         manifests = [run_manifest(namespace, name) for name in ("waits", "cancelled")]
         for manifest in (*manifests, run_manifest(namespace, "failed", **odd)):
             name = manifest["metadata"]["name"]
