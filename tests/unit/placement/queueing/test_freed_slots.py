@@ -68,14 +68,14 @@ async def _head_in_flight(harness: Harness) -> list[str]:
 
 
 async def _head_refused(harness: Harness) -> list[str]:
-    """A webhook rejects the first bind of the head, which keeps its slot for the retry."""
+    """A webhook rejects the first bind of the head, which gives its slot to the next Run at once."""
     harness.store.failures = [RefusedError("a webhook says no", code=422, reason="Invalid")]
     await end(harness, 0, 1, 2)
     harness.pump()
     await quiet(harness)
-    assert placed(harness) == NAMES[1:SLOTS]
+    assert placed(harness) == NAMES[1 : SLOTS + 1]
     await harness.clock.run_for(5)
-    return NAMES[:SLOTS]
+    return NAMES[1 : SLOTS + 1]
 
 
 async def _head_reserved(harness: Harness) -> list[str]:
