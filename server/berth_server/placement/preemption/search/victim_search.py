@@ -17,6 +17,7 @@ victims in rack a, so rack b is never entered.
 from abc import ABC, abstractmethod
 from bisect import bisect_left
 from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from math import inf
 
 from berth_server.placement.preemption.search.best import BestSoFar
@@ -252,8 +253,7 @@ class _FullPass(_SearchPass):
         if not self._round.is_promising(branch_bound):
             return
         excluded_rows = []
-        options = self._scan.list_options(member)
-        try:
+        async with aclosing(self._scan.list_options(member)) as options:
             async for option in options:
                 for cover in option.covers:
                     if not self._is_worth_evicting(cover, branch_bound):
@@ -264,9 +264,7 @@ class _FullPass(_SearchPass):
                         self._branch.undo()
                 if not self._is_worth_trying(branch_bound):
                     break
-                if self._problem.simple:
+                if self._problem.simple:  # equal members are interchangeable only if capacity alone decides
                     self._scan.exclude_for_equal_members(member, option.row)
                     excluded_rows.append(option.row)
-        finally:
-            await options.aclose()
-            self._scan.include_again(member, excluded_rows)
+        self._scan.include_again(member, excluded_rows)
