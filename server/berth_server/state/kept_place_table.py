@@ -91,9 +91,10 @@ class KeptPlaceTable:
 
     def _apply_waiting_gang(self, record: Related, *, is_removed: bool) -> None:
         old = self.waiting_gangs.pop(record.uid, None)
-        for member in old.standing.members if old else ():
-            if self._gang_of_member.get(member) is old:  # or else it has moved to another gang
-                del self._gang_of_member[member]
+        if old is not None:
+            for member in old.standing.members:
+                if self._gang_of_member.get(member) is old:  # or else it has moved to another gang
+                    del self._gang_of_member[member]
         if not is_removed:
             self.waiting_gangs[record.uid] = record.value
             self._gang_of_member.update(dict.fromkeys(record.value.standing.members, record.value))

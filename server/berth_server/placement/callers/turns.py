@@ -96,7 +96,9 @@ class Turns:
         self._reservations.drop_all(undelivered, End.RELEASED)
 
     def expect_repeat(self, uid: str) -> bool:
-        """Keep a turn, with or without the label, while its caller is told why it waits.
+        """Keep a caller's turn while its call returns to report a new reason for the wait.
+
+        The turn is kept even if the item lacks the label `berth.dev/placed-by`.
 
         Return False if the call must stay open, because evictions are being sent for it.
         """

@@ -133,9 +133,9 @@ class StandingKeeper:
         standing = self._kept_places.standing(key.uid)
         if standing is not None:
             self._records.update_gathered(standing, gathered)
-        elif gathered and self._rules.is_within_limit(
-            key, is_soft=True, has_gathered=True
-        ):  # others may have one by now
+            return
+        # Check the limit again, because other gangs may have got a reservation during the gathering.
+        if gathered and self._rules.is_within_limit(key, is_soft=True, has_gathered=True):
             self._records.begin_without_plan(replace(recipient, key=key), gathered)
 
     # --- a new leader -----------------------------------------------------------------------------------------------
