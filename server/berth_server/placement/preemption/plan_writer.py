@@ -6,8 +6,8 @@
    other preemptions, for example on the capacity that their victims will free. If one of those is called off, its
    victims stay. So `prepare` waits for their dry runs too, and for the current writes of those of lower priority. Then
    it asks for the taints, and ends the drivers' reservations that are in the way.
-2. `try_writes`, once and again for each retry. It writes the nominations and the taints, and announces the eviction in
-   each victim's status. Then it checks the plan again, and only then removes the victims.
+2. `try_writes`, once and again for each retry. It writes the nominations and the taints, checks the plan, and
+   announces the eviction in each victim's status. Then it checks the plan again, and only then removes the victims.
 
 A step begins only if the step before it has succeeded for all victims. The preemption can end at any await, such as
 when its preemptor is deleted. That is why the steps keep asking whether it `is_current`.
@@ -176,7 +176,9 @@ class PlanWriter:
         if not taint_result.is_success:
             return taint_result
 
-        # 2. Announce the evictions. An announcement can still be withdrawn.
+        # 2. Announce the evictions. That can be withdrawn, but controllers may act on it, so the plan must still hold.
+        if evictions and (objection := await self.find_objection(ongoing)):
+            return TryResult(objection=objection)
         if not await for_each(evictions, self._evictor.announce):
             return _INCOMPLETE
 

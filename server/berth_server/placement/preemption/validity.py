@@ -3,8 +3,8 @@
 The cluster changes while a plan is made and carried out. For example, a victim ends by itself, the preemptor is
 deleted, or another Pod takes its place. `Validator` has a check for each stage of a preemption:
 
-1. `objection` runs when the plan is adopted, and again just before the victims are removed. It checks the needs of the
-   preemptor's groups, the fit, the members, the victims and their budgets.
+1. `objection` runs when the plan is adopted, before the victims are marked, and before they are removed. It checks the
+   needs of the preemptor's groups, the fit, the members, the victims and their budgets.
 2. `why_place_is_lost` runs while the preemptor waits for its victims to go. It checks only the fit.
 3. `awaits_only_release` runs when they have gone, but the preemptor still does not fit. Their devices or volumes may
    not be released yet.

@@ -5,7 +5,9 @@ import pytest
 from berth_server.api.ports import RefusedError
 from berth_server.placement.writes.rate import MESSAGES_A_SECOND
 from testkit.pods import node_json, pod_json
+from testkit.victims.builders import gang, high
 from testkit.victims.other_schedulers import N1, N2, URGENT, ours, started, taints, theirs
+from testkit.victims.preempting import Preempting
 
 
 async def run_beside_slow_writes(harness, seconds):
@@ -88,4 +90,31 @@ async def test_a_lost_place_is_stored_once_while_a_dry_run_delays_the_review():
     harness.put(theirs("taker", on="n1"))
     await run_beside_slow_writes(harness, 1)
     assert harness.service.state.generation == generation + 2
+    await harness.service.stop()
+
+
+@pytest.mark.parametrize("preemptor", [[high("g0")], gang()], ids=["pod", "gang"])
+@pytest.mark.parametrize(
+    ("with_room", "is_woken"),
+    [
+        pytest.param(("n2", "n3"), True, id="being bound elsewhere"),
+        pytest.param(("n0", "n1"), True, id="being bound beside the victims"),
+        pytest.param(("n0", "n1"), False, id="fits beside the victims"),
+    ],
+)
+async def test_no_victim_is_marked_for_a_preemptor_that_found_room_during_its_dry_run(preemptor, with_room, is_woken):
+    nodes = [node_json("n0", cpu="4"), node_json("n1", cpu="4"), node_json("n2"), node_json("n3")]
+    victims = [pod_json(f"v{number}", cpu="2", on=f"n{number}") for number in range(2)]
+    protected = [high(f"on-n{number}", 500, on=f"n{number}") for number in range(4)]
+    harness = await Preempting(*nodes, *victims, *protected, *preemptor).start()
+    harness.store.dry_run_bind = lambda *_: harness.clock.sleep(1.8)  # the real bind is as slow
+    await run_beside_slow_writes(harness, 0.2)
+    assert harness.service.state.kept_places
+    for name in with_room:
+        await harness.delete("Pod", f"on-{name}")
+    if is_woken:  # as by the end of a standing reservation; its bind is then in flight when the dry run ends
+        harness.service.queue.activate(preemptor[0]["metadata"]["uid"], harness.clock.monotonic(), reset=True)
+    await run_beside_slow_writes(harness, 6)
+    assert harness.get("g0")["spec"]["nodeName"] in with_room
+    assert [harness.condition(name, "DisruptionTarget") for name in ("v0", "v1")] == [{}, {}]
     await harness.service.stop()
