@@ -19,7 +19,7 @@ def grpcurl_call(item: results.ItemSummary | ExistingItem, target: str, method: 
     hint = "" if command else "  (grpcurl is not installed; in a checkout, `make grpcurl` puts it into .venv/bin)\n"
     request = {"item": {item.kind.lower(): {"namespace": item.namespace, "name": item.name}}}
     body = json.dumps(request, separators=(",", ":"))
-    return f"{hint}\n  {command or 'grpcurl'} -plaintext -d '{body}' \\\n    {target} berth.v1.{method}"
+    return f"{hint}\n  {command or '.venv/bin/grpcurl'} -plaintext -d '{body}' \\\n    {target} berth.v1.{method}"
 
 
 def target_of(addresses: Sequence[ListenAddress]) -> str:

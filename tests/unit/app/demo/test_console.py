@@ -200,14 +200,14 @@ async def test_it_names_the_grpcurl_that_is_there(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr(sys, "executable", str(tmp_path / "bin" / "python"))
     monkeypatch.setenv("PATH", str(tmp_path / "path"))
     hint = "  (grpcurl is not installed; in a checkout, `make grpcurl` puts it into .venv/bin)"
-    for place in (None, tmp_path / "path", tmp_path / "bin"):
+    commands = {None: ".venv/bin/grpcurl", tmp_path / "path": "grpcurl", tmp_path / "bin": f"{tmp_path}/bin/grpcurl"}
+    for place, want_command in commands.items():
         if place is not None:
             place.mkdir()
             (place / "grpcurl").touch(mode=0o755)
         async with placed() as parts:
             lines = await picture(parts)
         assert (hint in lines) == (place is None)
-        want_command = str(place / "grpcurl") if place == tmp_path / "bin" else "grpcurl"
         assert command_in(lines)[0] == want_command
     monkeypatch.chdir(tmp_path)
     async with placed() as parts:
