@@ -135,7 +135,7 @@ async def assert_served(h, caller, call):
     assert caller.id == held[0].id
     await assert_binds(caller, h)
     await h.run_for(2)
-    assert [row.key.uid for row in h.service.queue.rows() if row.key.priority == 10] == []
+    assert [row.entry.uid for row in h.service.queue.rows() if row.entry.priority == 10] == []
 
 
 async def cause_of(call):

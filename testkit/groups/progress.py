@@ -1,14 +1,14 @@
 """Lets time pass on a harness, and reads how far a group has come: its state in the queue, and its conditions."""
 
 from berth_server.api.paging import ListQuery
-from berth_server.queue.key import KeyState
+from berth_server.queue.entry import EntryState
 from testkit.harness import Harness
 
 GROUP_KEY = "PodGroup/ns/g"
 LEAF = "PodGroupInitiallyScheduled"
 
 
-def queue_state(harness: Harness, uid: str = GROUP_KEY) -> KeyState | None:
+def queue_state(harness: Harness, uid: str = GROUP_KEY) -> EntryState | None:
     """Run the due timers, and return the queue state of a key."""
     harness.service.run_due_timers()
     return harness.service.queue.state_of(uid)

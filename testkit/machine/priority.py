@@ -1,11 +1,11 @@
 """The invariant PRIORITY: the driver places no item on capacity that a woken item of higher priority could use."""
 
-from berth_server.queue.key import KeyState
+from berth_server.queue.entry import EntryState
 from berth_server.state.reservation_records import Reservation
 from testkit.machine.cluster import uid_of
 from testkit.machine.replica import Replica
 
-_WOKEN = (KeyState.ACTIVE, KeyState.BACKOFF)
+_WOKEN = (EntryState.ACTIVE, EntryState.BACKOFF)
 
 
 def check_priority(replica: Replica, taken: Reservation) -> None:
@@ -17,8 +17,8 @@ def check_priority(replica: Replica, taken: Reservation) -> None:
     others = [(item, seat) for item, seat in replica.reserved() if uid_of(item) != taken.item.uid]
     for row in queue.rows():
         is_woken = row.state in _WOKEN and row.attempts and not row.errors
-        if is_woken and not row.key.is_group and row.key.priority > taken.item.priority:
-            choice = kind.judge(items[row.key.uid], list(items.values()), list(replica.candidates().values()), others)
+        if is_woken and not row.entry.is_group and row.entry.priority > taken.item.priority:
+            choice = kind.judge(items[row.entry.uid], list(items.values()), list(replica.candidates().values()), others)
             assert taken.candidate.name not in choice.feasible, (
-                f"PRIORITY: {taken.item.uid} takes {taken.candidate.name} from {row.key.uid}"
+                f"PRIORITY: {taken.item.uid} takes {taken.candidate.name} from {row.entry.uid}"
             )

@@ -5,21 +5,21 @@ from math import inf
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.queue.allowance import BURST_WORK, REJECTED_WORK, Allowance
+from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.events import ClusterEvent, QueueingHints, Scope
-from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.wait import Wait, WaitReason
 
 JITTER = 0.5
-ACTIVE, BACKOFF, UNSCHEDULABLE = KeyState.ACTIVE, KeyState.BACKOFF, KeyState.UNSCHEDULABLE
-IN_FLIGHT, RETRY_DELAY = KeyState.IN_FLIGHT, KeyState.RETRY_DELAY
+ACTIVE, BACKOFF, UNSCHEDULABLE = EntryState.ACTIVE, EntryState.BACKOFF, EntryState.UNSCHEDULABLE
+IN_FLIGHT, RETRY_DELAY = EntryState.IN_FLIGHT, EntryState.RETRY_DELAY
 
 
 @dataclass
 class Record:
-    """The state of one key. `view` is the number of events that had happened when its attempt began."""
+    """The state of one entry. `view` is the number of events that had happened when its attempt began."""
 
-    key: QueueKey
-    state: KeyState = ACTIVE
+    entry: QueueEntry
+    state: EntryState = ACTIVE
     attempts: int = 0
     errors: int = 0
     until: float = -inf
@@ -42,10 +42,10 @@ class Record:
 
     @property
     def pool(self) -> PoolKey:
-        return self.key.pool
+        return self.entry.pool
 
     def activate(self, now: float, *, reset: bool) -> None:
-        """Stop waiting for an event. If the key is in flight, this takes effect when its attempt ends."""
+        """Stop waiting for an event. If the entry is in flight, this takes effect when its attempt ends."""
         if self.state is IN_FLIGHT:
             self.activations = (*self.activations, reset)
             return
@@ -68,22 +68,22 @@ class Model:
         self.allowance = Allowance()
         """The real one, which `test_precedence.py` tests."""
 
-    def among(self, *states: KeyState) -> list[Record]:
+    def among(self, *states: EntryState) -> list[Record]:
         """Return the records in these states."""
         return [record for record in self.records.values() if record.state in states]
 
-    def add(self, key: QueueKey, now: float, *, reset: bool) -> None:
+    def add(self, entry: QueueEntry, now: float, *, reset: bool) -> None:
         """See PendingQueue."""
-        if key.uid not in self.records:
-            self.records[key.uid] = Record(key)
+        if entry.uid not in self.records:
+            self.records[entry.uid] = Record(entry)
             return
-        record = self.records[key.uid]
-        if record.state is ACTIVE and record.key != key:
-            del self.records[key.uid]
+        record = self.records[entry.uid]
+        if record.state is ACTIVE and record.entry != entry:
+            del self.records[entry.uid]
             self.settle()
-            self.records[key.uid] = record
-        record.is_unplanned &= record.key == key
-        record.key = key
+            self.records[entry.uid] = record
+        record.is_unplanned &= record.entry == entry
+        record.entry = entry
         record.activate(now, reset=reset)
 
     def happened(self, event: ClusterEvent, now: float) -> int:
@@ -106,7 +106,7 @@ class Model:
         )
 
     def pop(self, now: float) -> Record | None:
-        """See PendingQueue. Pops a single key."""
+        """See PendingQueue. Pops a single entry."""
         self.end_timers(now)
         record = self.next_active() or self.earliest_backoff()
         if record is None:
@@ -121,8 +121,8 @@ class Model:
     def or_earlier(self, record: Record, now: float) -> Record:
         """Return the first woken record of the pool if it is in backoff and goes before `record`, else `record`."""
         woken = [each for each in self.records.values() if each.is_woken and each.pool == record.pool]
-        first = min((record, *woken), key=lambda each: each.key.order)
-        needs = 0 if first.key.priority > record.key.priority else BURST_WORK / 2
+        first = min((record, *woken), key=lambda each: each.entry.order)
+        needs = 0 if first.entry.priority > record.entry.priority else BURST_WORK / 2
         record.has_cut_backoff = False
         if first is record or first.state is not BACKOFF or self.allowance.work_left(now) <= needs:
             return record
@@ -143,17 +143,17 @@ class Model:
 
     def next_active(self) -> Record | None:
         """Return the oldest active record of the highest priority, from the next pool in round-robin order."""
-        active = sorted(self.among(ACTIVE), key=lambda record: record.key.order)
+        active = sorted(self.among(ACTIVE), key=lambda record: record.entry.order)
         if not active:
             return None
-        priority = active[0].key.priority
-        active = [record for record in active if record.key.priority == priority]
+        priority = active[0].entry.priority
+        active = [record for record in active if record.entry.priority == priority]
         pools = {record.pool for record in active}
         turns = self.turns.get(priority, [])
         while turns and turns[0] not in pools:
             turns = turns[1:]
         if not turns:
-            oldest = {record.pool: record.key.arrival for record in reversed(active)}
+            oldest = {record.pool: record.entry.arrival for record in reversed(active)}
             turns = sorted(pools, key=lambda pool: (oldest[pool], pool))
         self.turns[priority] = turns[1:]
         return next(record for record in active if record.pool == turns[0])
@@ -161,12 +161,12 @@ class Model:
     def earliest_backoff(self) -> Record | None:
         """Return the record to pop early from backoff. Records that are backing off after an error are excluded."""
         ready = [record for record in self.among(BACKOFF) if not record.errors]
-        return min(ready, key=lambda record: (record.until, record.key.order), default=None)
+        return min(ready, key=lambda record: (record.until, record.entry.order), default=None)
 
     def done(self, record: Record, outcome: Wait | None, now: float) -> None:
         """See PendingQueue."""
         if outcome is None:
-            del self.records[record.key.uid]
+            del self.records[record.entry.uid]
             return
         record.errors = record.errors + 1 if outcome.reason is WaitReason.ERROR else 0
         record.reasons = ()
@@ -193,8 +193,8 @@ class Model:
             record.activate(now, reset=reset)
 
     def settle(self) -> None:
-        """Drop the round-robin order of each priority that has no active keys."""
-        priorities = {record.key.priority for record in self.among(ACTIVE)}
+        """Drop the round-robin order of each priority that has no active entries."""
+        priorities = {record.entry.priority for record in self.among(ACTIVE)}
         self.turns = {priority: turns for priority, turns in self.turns.items() if priority in priorities}
 
 

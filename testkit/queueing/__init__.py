@@ -1,6 +1,6 @@
 """Supports the tests of the queue.
 
-- `queue_keys`: builds keys and queueing hints, and puts a key into a given state.
+- `queue_entries`: builds entries and queueing hints, and puts an entry into a given state.
 - `waits`: builds the waits that tests give the queue.
 - `standing`: replays a stream of jobs on a whole service, in virtual time.
 """

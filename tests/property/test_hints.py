@@ -12,8 +12,8 @@ from berth_server.kinds.pod.plugins import PLUGINS as POD_PLUGINS
 from berth_server.kinds.run.plugins import PLUGINS as RUN_PLUGINS
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
+from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.events import ADDED, ClusterEvent, QueueingHint, Scope
-from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.pending import PendingQueue
 from testkit.builders import run, runtime_pod, workspace
 from testkit.harness import Harness
@@ -49,7 +49,7 @@ def test_every_pair(kind: str, reason: str, change: ChangeKind) -> None:
     """Covers each kind of change at each location, both while the item waits and while it is in flight."""
     for (place, where), in_flight in product(PLACES.items(), (False, True)):
         queue = PendingQueue({reason: DECLARED[kind, reason]}, lambda: 0.0)
-        queue.add(QueueKey("a", PoolKey(kind, "ns", "py"), 0, 0), 0.0)
+        queue.add(QueueEntry("a", PoolKey(kind, "ns", "py"), 0, 0), 0.0)
         (popped,) = queue.pop(0.0)
         queue.mark_snapshot(popped.attempt, 0.0)
         if not in_flight:
@@ -58,7 +58,7 @@ def test_every_pair(kind: str, reason: str, change: ChangeKind) -> None:
         if in_flight:
             queue.done(popped.attempt, rejected((reason,), ""), 0.0)
         wants = any(QueueingHint(change, scope) in DECLARED[kind, reason] for scope in REACH[place])
-        assert (queue.state_of("a") is KeyState.BACKOFF) is wants, (place, in_flight)
+        assert (queue.state_of("a") is EntryState.BACKOFF) is wants, (place, in_flight)
 
 
 # --- events from real object changes -------------------------------------------------------------------------------
@@ -119,7 +119,7 @@ async def test_every_reason_and_event(reason: str, objects: list[dict[str, Any]]
     await harness.drive()
     queue = harness.service.queue
     listening = harness.service.queueing.handlers._queue = _Listening(queue)  # type: ignore[assignment]
-    (row,) = [row for row in queue.rows() if row.key.uid == "ns/a"]
+    (row,) = [row for row in queue.rows() if row.entry.uid == "ns/a"]
     assert reason in row.reasons
     with suppress(KeyError, NotFoundError):  # not every world has every object
         await EVENTS[event](harness)
@@ -129,8 +129,8 @@ async def test_every_reason_and_event(reason: str, objects: list[dict[str, Any]]
         hints |= {
             QueueingHint(kind, Scope.POOL) for kind in (ChangeKind.CANDIDATE_UNAVAILABLE, ChangeKind.CANDIDATE_REMOVED)
         }
-    wants = [each for each in listening.told if _reaches(each, row.key.pool, hints)]
-    assert (queue.state_of("ns/a") is not KeyState.UNSCHEDULABLE) is bool(wants), (listening.told, row.reasons)
+    wants = [each for each in listening.told if _reaches(each, row.entry.pool, hints)]
+    assert (queue.state_of("ns/a") is not EntryState.UNSCHEDULABLE) is bool(wants), (listening.told, row.reasons)
 
 
 def _reaches(event: ClusterEvent, pool: PoolKey, hints: set[QueueingHint]) -> bool:

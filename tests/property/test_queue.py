@@ -1,4 +1,4 @@
-"""Compares the queue with a list-based model under random calls: no key is lost, duplicated or out of order."""
+"""Compares the queue with a list-based model under random calls: no entry is lost, duplicated or out of order."""
 
 from collections import Counter
 from dataclasses import replace
@@ -12,8 +12,8 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_OTHER
+from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.events import ClusterEvent, QueueingHint, Scope
-from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import Wait
 from testkit.property.queue_model import JITTER, Model, Record
@@ -30,8 +30,8 @@ HINTS = {
     "Hopeless": frozenset[QueueingHint](),
 }
 UIDS = st.sampled_from("abcdef")
-KEYS = st.builds(
-    QueueKey,
+ENTRIES = st.builds(
+    QueueEntry,
     UIDS,
     pool=st.builds(PoolKey, st.just("Run"), st.sampled_from(["n", "m"]), st.sampled_from(["py", "js"])),
     priority=st.sampled_from([0, 0, 0, 5]),
@@ -58,25 +58,25 @@ class Queue(RuleBasedStateMachine):
         self.over: list[int] = []
         """Attempts that ended."""
 
-    @rule(key=KEYS, reset=st.booleans())
-    def add(self, key: QueueKey, *, reset: bool) -> None:
+    @rule(entry=ENTRIES, reset=st.booleans())
+    def add(self, entry: QueueEntry, *, reset: bool) -> None:
         """A Run appears, or changes."""
-        self.queue.add(key, self.now, reset=reset)
-        self.model.add(key, self.now, reset=reset)
+        self.queue.add(entry, self.now, reset=reset)
+        self.model.add(entry, self.now, reset=reset)
 
     @rule(uid=UIDS)
     def remove(self, uid: str) -> None:
         """A Run is deleted, possibly during an attempt."""
         self.queue.remove(uid, self.now)
         record = self.model.records.pop(uid, None)
-        if record is not None and record.state is KeyState.IN_FLIGHT:
+        if record is not None and record.state is EntryState.IN_FLIGHT:
             self.over.append(record.attempt)
 
-    @initialize(keys=st.lists(KEYS, min_size=3, max_size=6))
-    def begin(self, keys: list[QueueKey]) -> None:
-        """Start with a few keys in the queue."""
-        for key in keys:
-            self.add(key, reset=False)
+    @initialize(entries=st.lists(ENTRIES, min_size=3, max_size=6))
+    def begin(self, entries: list[QueueEntry]) -> None:
+        """Start with a few entries in the queue."""
+        for entry in entries:
+            self.add(entry, reset=False)
 
     @rule(uid=UIDS, reset=st.booleans())
     def activate(self, uid: str, *, reset: bool) -> None:
@@ -93,12 +93,12 @@ class Queue(RuleBasedStateMachine):
 
     @rule(limit=st.integers(1, 3))
     def pop(self, limit: int) -> None:
-        """A driver takes keys."""
+        """A driver takes entries."""
         popped = self.queue.pop(self.now, limit)
         for one in popped:
             record = self.model.pop(self.now)
             assert record is not None
-            assert one.key == record.key
+            assert one.entry == record.entry
             record.attempt = one.attempt
             self.model.settle()
         if len(popped) < limit:
@@ -108,7 +108,7 @@ class Queue(RuleBasedStateMachine):
     def fail_next(self, reasons: tuple[str, ...], event: ClusterEvent | None) -> None:
         """Run a whole failed attempt, optionally with an event during it. This is the usual case in a full cluster."""
         self.pop(1)
-        if self.model.among(KeyState.IN_FLIGHT):
+        if self.model.among(EntryState.IN_FLIGHT):
             self.planned(0)
             if event is not None:
                 self.happened(event)
@@ -116,10 +116,10 @@ class Queue(RuleBasedStateMachine):
 
     def flying(self, pick: int) -> Record:
         """Return one of the attempts in flight."""
-        records = self.model.among(KeyState.IN_FLIGHT)
+        records = self.model.among(EntryState.IN_FLIGHT)
         return records[pick % len(records)]
 
-    @precondition(lambda self: self.model.among(KeyState.IN_FLIGHT))
+    @precondition(lambda self: self.model.among(EntryState.IN_FLIGHT))
     @rule(pick=ATTEMPTS)
     def planned(self, pick: int) -> None:
         """An attempt takes its snapshot."""
@@ -127,7 +127,7 @@ class Queue(RuleBasedStateMachine):
         assert self.queue.mark_snapshot(record.attempt, self.now)
         record.view, record.is_unplanned = len(self.model.history), False
 
-    @precondition(lambda self: self.model.among(KeyState.IN_FLIGHT))
+    @precondition(lambda self: self.model.among(EntryState.IN_FLIGHT))
     @rule(
         pick=ATTEMPTS,
         outcome=st.one_of(
@@ -159,49 +159,49 @@ class Queue(RuleBasedStateMachine):
         self.now += seconds
 
     @invariant()
-    def has_every_key_once_where_it_belongs(self) -> None:
+    def has_every_entry_once_where_it_belongs(self) -> None:
         """States, counters and timers are those of the model."""
         self.model.settle()
-        got = {row.key.uid: (row.key, row.state, row.attempts, row.errors) for row in self.queue.rows()}
+        got = {row.entry.uid: (row.entry, row.state, row.attempts, row.errors) for row in self.queue.rows()}
         want = {
-            uid: (record.key, record.state, record.attempts, record.errors)
+            uid: (record.entry, record.state, record.attempts, record.errors)
             for uid, record in self.model.records.items()
         }
         assert got == want
         assert len(list(self.queue.rows())) == len(self.queue) == len(want)
         states = Counter(record.state for record in self.model.records.values())
-        assert self.queue.counts() == {state: states[state] for state in KeyState}
+        assert self.queue.counts() == {state: states[state] for state in EntryState}
 
     @invariant()
     def tells_when_it_has_something(self) -> None:
         """`next_due` and `ready` are those of the model."""
-        timers = [record.until for record in self.model.among(KeyState.BACKOFF)]
-        timers += [record.retry_at for record in self.model.among(KeyState.RETRY_DELAY)]
+        timers = [record.until for record in self.model.among(EntryState.BACKOFF)]
+        timers += [record.retry_at for record in self.model.among(EntryState.RETRY_DELAY)]
         assert self.queue.next_due() == min(timers, default=inf)
         ready = (
-            self.model.among(KeyState.ACTIVE) or self.model.earliest_backoff() or min(timers, default=inf) <= self.now
+            self.model.among(EntryState.ACTIVE) or self.model.earliest_backoff() or min(timers, default=inf) <= self.now
         )
         assert self.queue.ready(self.now) is bool(ready)
 
     @invariant()
     def lists_the_active_in_the_order_of_popping(self) -> None:
-        """`rows` lists the active keys in the order in which a driver would pop them."""
-        rows = [row.key.uid for row in self.queue.rows() if row.state is KeyState.ACTIVE]
+        """`rows` lists the active entries in the order in which a driver would pop them."""
+        rows = [row.entry.uid for row in self.queue.rows() if row.state is EntryState.ACTIVE]
         turns = {priority: list(pools) for priority, pools in self.model.turns.items()}
         popped: list[Record] = []
         while record := self.model.next_active():
-            record.state = KeyState.IN_FLIGHT
+            record.state = EntryState.IN_FLIGHT
             popped.append(record)
             self.model.settle()
         for record in popped:
-            record.state = KeyState.ACTIVE
+            record.state = EntryState.ACTIVE
         self.model.turns = turns
-        assert rows == [record.key.uid for record in popped]
+        assert rows == [record.entry.uid for record in popped]
 
     @invariant()
     def keeps_no_event_that_nobody_needs(self) -> None:
         """The event log holds the distinct events since the oldest in-flight snapshot, and is otherwise empty."""
-        views = [record.view for record in self.model.among(KeyState.IN_FLIGHT)]
+        views = [record.view for record in self.model.among(EntryState.IN_FLIGHT)]
         unseen = self.model.history[min(views) :] if views else []
         assert self.queue.inflight_events == len(set(unseen))
 

@@ -142,7 +142,7 @@ async def a_world(seed: int) -> Harness:
 
 def pending(harness: Harness) -> list[Item]:
     """Return the Runs that wait in the queue."""
-    uids = sorted(row.key.uid for row in harness.service.queue.rows())
+    uids = sorted(row.entry.uid for row in harness.service.queue.rows())
     return [harness.service.state.items[uid] for uid in uids]
 
 

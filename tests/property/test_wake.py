@@ -6,7 +6,7 @@ import pytest
 
 from berth_server.api.requests import ReleaseRequest
 from berth_server.driver.loop import BATCH
-from berth_server.queue.key import KeyState
+from berth_server.queue.entry import EntryState
 from testkit.builders import Json, ago, run, runtime_pod
 from testkit.harness import Harness, activations, new_metrics
 from testkit.invariants import Bounds, check_one, check_same, misses
@@ -31,8 +31,8 @@ async def test_cures(reason: str, objects: list[Json], event: Event) -> None:
     harness = await Harness(*objects, standing=False, engine=ENGINES["wait" if reason in WAITS else "ignore"]).start()
     await harness.drive()
     assert "ns/a" not in harness.placements()
-    (row,) = [row for row in harness.service.queue.rows() if row.key.uid == "ns/a"]
-    assert row.state is KeyState.UNSCHEDULABLE
+    (row,) = [row for row in harness.service.queue.rows() if row.entry.uid == "ns/a"]
+    assert row.state is EntryState.UNSCHEDULABLE
     assert reason in row.reasons
     await harness.drive()
     await event(harness)
@@ -60,10 +60,10 @@ async def test_reservation_ends(event: Event) -> None:
     harness = await Harness(run("a"), run("b", version=2), P1, ELSEWHERE).start()
     await harness.reserve("b", owner="client")
     await harness.drive()
-    assert harness.service.queue.state_of("ns/a") is KeyState.UNSCHEDULABLE
+    assert harness.service.queue.state_of("ns/a") is EntryState.UNSCHEDULABLE
     await event(harness)
     harness.pump()
-    assert harness.service.queue.state_of("ns/a") in {KeyState.ACTIVE, KeyState.BACKOFF}
+    assert harness.service.queue.state_of("ns/a") in {EntryState.ACTIVE, EntryState.BACKOFF}
     assert not misses(harness)
 
 
@@ -72,7 +72,7 @@ async def test_target_is_assumed() -> None:
     b = run("b", labels=DB, annotations={"berth.dev/pod-group-name": "g"})
     harness = await Harness(AFFINE, b, P2).start()
     await harness.drive()
-    assert harness.service.queue.state_of("ns/a") is KeyState.UNSCHEDULABLE
+    assert harness.service.queue.state_of("ns/a") is EntryState.UNSCHEDULABLE
     await harness.change("Run", "b", {"metadata": {"annotations": {"berth.dev/pod-group-name": None}}})
     harness.pump()
     await harness.drive()

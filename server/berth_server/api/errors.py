@@ -13,7 +13,7 @@ from typing import Final
 from berth_server.objects.frozen import Frozen
 
 POSTPONED: Final = "Postponed"
-"""`metadata["why"]` of a RESERVATION_CONFLICT that only asks a driver to let a key of higher priority go first."""
+"""`metadata["why"]` of a RESERVATION_CONFLICT that only asks a driver to let an entry of higher priority go first."""
 KEPT: Final = "kept"
 """The key in the metadata of a failed bind whose reservation stays, so that the caller can repeat the call."""
 PASSING: Final = "passing"

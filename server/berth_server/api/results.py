@@ -1,6 +1,6 @@
 """The responses of the gRPC API as plain values, without protobuf.
 
-A key is a queue entry: an item or a tree of groups. The view is the server's cached copy of the cluster.
+A queue entry is an item or a tree of groups. The view is the server's cached copy of the cluster.
 """
 
 from collections.abc import Mapping, Sequence
@@ -280,7 +280,7 @@ class PoppedItem(Frozen):
 
 
 class PendingState(Enum):
-    """The state of a queue key, or why a pending item is not in the queue."""
+    """The state of a queue entry, or why a pending item is not in the queue."""
 
     ACTIVE = "ACTIVE"
     BACKOFF = "BACKOFF"
@@ -300,7 +300,7 @@ class PendingItem(Frozen):
     uid: str
     state: PendingState
     position: int
-    """The position among all keys in the same state, starting at 1."""
+    """The position among all entries in the same state, starting at 1."""
     attempts: int
     """The number of consecutive unschedulable attempts."""
     reasons: Sequence[str]
@@ -308,7 +308,7 @@ class PendingItem(Frozen):
     message: str
     not_before: datetime | None
     pool_position: int
-    """The position among the keys in the same state and pool."""
+    """The position among the entries in the same state and pool."""
     backoff_left: float
     """The seconds until `not_before`."""
     errors: int
@@ -319,7 +319,7 @@ class PendingItem(Frozen):
 
 
 class QueueStats(Frozen):
-    """The number of keys in each state, and the attempts that were popped and done since the server started."""
+    """The number of entries in each state, and the attempts that were popped and done since the server started."""
 
     items: Mapping[str, int]
     popped: int

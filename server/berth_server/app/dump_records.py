@@ -61,7 +61,7 @@ from berth_server.objects.group import ClaimEntry, Group
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import ParentRef, Referring, Related
 from berth_server.objects.selectors import Operator, Requirement, Selector
-from berth_server.queue.key import KeyState, PendingRow, QueueKey, Rank
+from berth_server.queue.entry import EntryState, PendingRow, QueueEntry, Rank
 from berth_server.queue.wait import WaitReason
 from berth_server.state.journal import Table
 from berth_server.state.kept_places import KeepCause, KeptPlace, Standing, WaitingGang
@@ -156,9 +156,9 @@ RECORDS: Final = Registry(
     Record("RetryHold", KeptPlace),
     Record("HoldCause", KeepCause),
     Record("RefusedPlace", RefusedPlace),
-    Record("QueueEntry", PendingRow),
-    Record("QueueKey", QueueKey),
-    Record("QueueState", KeyState),
+    Record("QueueEntry", PendingRow, renamed={"entry": "key"}),
+    Record("QueueKey", QueueEntry),
+    Record("QueueState", EntryState),
     Record("WaitReason", WaitReason),
     Record("QueueRank", Rank),
     Record("JournalTable", Table, renamed={"RESERVATIONS": "HOLDS"}),

@@ -3,7 +3,7 @@
 Items are planned in queue order, so each decision sees the earlier reservations, while binds run concurrently. The
 driver keeps no results, because the server records them. If an item fails, the driver still calls Done and continues.
 
-A key is a queue entry: an item or a tree of groups. An attempt is the work on one key, from Pop to Done.
+A queue entry is an item or a tree of groups. An attempt is the work on one entry, from Pop to Done.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ from berth_server.observability.logging import Log
 
 OWNER: Final = "driver"
 BATCH: Final = 32
-"""The most keys that one Pop asks for."""
+"""The most entries that one Pop asks for."""
 MAX_BINDS: Final = 64
 """The limit on open attempts, each of which may lead to a bind. Those whose bind has stalled do not count."""
 MAX_STALLED: Final = 512
@@ -40,7 +40,7 @@ Planning a batch in a row, and then writing it in a row, takes a third less CPU 
 
 
 class Driver:
-    """Schedules the keys of one queue. Start it only once."""
+    """Schedules the entries of one queue. Start it only once."""
 
     def __init__(
         self,
@@ -81,7 +81,7 @@ class Driver:
         """Whether MAX_BINDS attempts are open, not counting those whose bind has stalled.
 
         If stalled binds counted, the slow binds of one workload would block all others. The server stops handing out
-        the keys of a workload that stalls.
+        the entries of a workload that stalls.
         """
         open_count = len(self._open_attempts)
         if open_count < MAX_BINDS:
@@ -102,7 +102,7 @@ class Driver:
                 await self._attempt_ended.wait()
 
     async def step(self, *, wait: float) -> int:
-        """Pop one batch of keys, start placing them, and return their number."""
+        """Pop one batch of entries, start placing them, and return their number."""
         batch = await self._service.pop(max_items=BATCH, wait=wait)
         if not batch:
             return 0
@@ -115,7 +115,7 @@ class Driver:
         return len(batch)
 
     async def settle(self) -> None:
-        """Wait until all popped keys are done."""
+        """Wait until all popped entries are done."""
         await self._open_attempts.drain()
 
     async def _place(self, popped: PoppedItem) -> None:

@@ -238,8 +238,8 @@ class Cycle:
 
     def scores_of(self, plugin: Score, prepared: Prepared, rows: Rows) -> Int64s:
         """Return one plugin's normalized scores of `rows`. Raises PluginError if a score is out of range."""
-        keys = guarded(plugin.NAME, plugin.score, prepared, self.view, rows)
-        scores = guarded(plugin.NAME, plugin.normalize, keys)
+        raw_scores = guarded(plugin.NAME, plugin.score, prepared, self.view, rows)
+        scores = guarded(plugin.NAME, plugin.normalize, raw_scores)
         return _validate_scores(plugin.NAME, scores, len(rows))
 
     # --- Reserve -----------------------------------------------------------------------------------------------------

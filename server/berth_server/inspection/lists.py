@@ -153,9 +153,9 @@ class StateLister:
             if listed is None:  # the time of this step is used up
                 await pause()
                 continue
-            entry, position, pool_position = listed
-            uid = entry.key.uid
-            subject = state.groups.get(uid) if entry.key.is_group else state.items.get(uid)
+            record, position, pool_position = listed
+            uid = record.entry.uid
+            subject = state.groups.get(uid) if record.entry.is_group else state.items.get(uid)
             if subject is None or not query.selects(subject.namespace, subject.name, subject.labels):
                 continue
 
@@ -163,7 +163,7 @@ class StateLister:
             if seen_count > end:
                 break
             if seen_count > start:
-                rows.append(pending_item_of_row(self._service.reader, queue.row(entry, position, pool_position)))
+                rows.append(pending_item_of_row(self._service.reader, queue.row(record, position, pool_position)))
         return rows, seen_count
 
 

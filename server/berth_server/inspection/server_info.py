@@ -10,7 +10,7 @@ from berth_server.kinds.pod.devices.conflicts import conflicts
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.cycle.sharing import Sharing
 from berth_server.placement.service import PlacementService
-from berth_server.queue.key import Rank
+from berth_server.queue.entry import Rank
 from berth_server.state.reservation_records import State
 
 

@@ -35,7 +35,7 @@ class Scheduler:
         self.binding = BindingParts(context, dispatcher, reporter, self.cycle.reserver, self._end_attempt)
         health = self.binding.health
         self.queueing = QueueingParts(context, dispatcher, reporter, health)
-        tree_keys = self.queueing.keys
+        tree_entries = self.queueing.entries
 
         # PostFilter, which runs if an item does not fit. Claims whose allocation is in the way are freed first.
         # Preemption runs only if there is no such claim.
@@ -52,20 +52,20 @@ class Scheduler:
             self.cycle,
             group_post_filter,
             decided=self.status.group_reporter.decided,
-            report=tree_keys.report_later,
+            report=tree_entries.report_later,
         )
 
         self.callers = CallerParts(
             context, self.cycle.quota, self.groups.holds, reporter, self.binding, self.queueing.work, self.preemption
         )
-        self.recovery = RecoveryParts(context, self.writes, self.cycle, self.groups, tree_keys)
+        self.recovery = RecoveryParts(context, self.writes, self.cycle, self.groups, tree_entries)
 
     # --- callbacks, with which a package reaches one that is built after it -----------------------------------------
 
     def signature(self, uid: str) -> Signature:
-        """Return what two queue keys must have in common to wait as one class, or None if the key waits alone."""
+        """Return what two queue entries must have in common to wait as one class, or None if the entry waits alone."""
         signature = self.queueing.signature(uid)
-        # The keys of a class share PostFilter's result too, so they must also agree in what PostFilter reads.
+        # The entries of a class share PostFilter's result too, so they must also agree in what PostFilter reads.
         return None if signature is None else (*signature, self._post_filter.class_key(uid))
 
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
@@ -75,12 +75,12 @@ class Scheduler:
         self.queueing.handlers.reservation_ended(reservation, end)
 
     def attempt_expired(self, attempt: Attempt) -> None:
-        """Requeue the key of an attempt that its driver has not finished in time."""
+        """Requeue the entry of an attempt that its driver has not finished in time."""
         self.queueing.requeuer.lose(attempt)
 
     def _waiting_members(self, uid: str) -> list[Item]:
         """Return the waiting members of the tree whose root has this UID."""
-        return self.queueing.keys.waiting(uid)
+        return self.queueing.entries.waiting(uid)
 
     async def _end_attempt(self, attempt_id: str) -> None:
         await self.queueing.work.done(attempt_id)

@@ -124,7 +124,7 @@ class PlacementService(Service):
 
     @cached_property
     def queueing(self) -> "QueueingParts":
-        """Fills the queue, and hands out its keys."""
+        """Fills the queue, and hands out its entries."""
         return self.scheduler.queueing
 
     @cached_property
@@ -155,7 +155,7 @@ class PlacementService(Service):
         return health.reason() if item is None else health.reason_for(item)
 
     def queue_counts(self) -> dict[str, int]:
-        """Return how many keys are in each state of the queue."""
+        """Return how many entries are in each state of the queue."""
         return {} if self._scheduler is None else self._scheduler.queueing.work.counts()
 
     # --- the service ----------------------------------------------------------------------------------------------
@@ -182,8 +182,8 @@ class PlacementService(Service):
         """
         self.reader.replica.is_taking_over = True
         try:
-            # Bring the trees' keys in the queue up to date first.
-            self.queueing.keys.flush()
+            # Bring the trees' entries in the queue up to date first.
+            self.queueing.entries.flush()
             await self.standing.take_over()
         finally:
             self.reader.replica.is_taking_over = False

@@ -3,27 +3,27 @@
 The package does no I/O. The caller passes in the time, as monotonic seconds, and the source of jitter. Rejection
 reasons are opaque strings here. docs/design/queue.md has the design. In reading order:
 
-- `key`: what the queue holds (one item or one tree of groups), its order, and its states.
-- `wait`: why a key waits after an attempt, and what ends the wait.
+- `entry`: what the queue holds (one item or one tree of groups), its order, and its states.
+- `wait`: why an entry waits after an attempt, and what ends the wait.
 - `events`: cluster events, and the queueing hints that say which events can end a rejection.
 - `pending`: `PendingQueue`, the queue as `placement` uses it. The remaining files are its parts.
-- `entry`: the queue's mutable record of one key.
+- `record`: the queue's mutable record of one entry.
 - `subqueues`: one container for each state, and the moves between them.
-- `active`: the keys that can be popped now.
-- `unschedulable`: the keys that wait for an event, in classes of equivalent keys.
-- `class_probe`: tries the keys of a class one at a time.
+- `active`: the entries that can be popped now.
+- `unschedulable`: the entries that wait for an event, in classes of equivalent entries.
+- `class_probe`: tries the entries of a class one at a time.
 - `inflight`: remembers the events that arrive during an attempt.
-- `precedence`: lets a key in backoff go before later keys, so that they do not take its capacity.
+- `precedence`: lets an entry in backoff go before later entries, so that they do not take its capacity.
 - `outranking`: postpones a popped attempt that would take the capacity of a higher priority.
 - `allowance`: limits the work that early and postponed attempts may cost.
-- `backoff`: how long a key pauses after a failed attempt.
+- `backoff`: how long an entry pauses after a failed attempt.
 - `hint_table`: looks up the queueing hints of rejection reasons.
-- `listing`: lists the keys with their positions.
+- `listing`: lists the entries with their positions.
 
-A key's *level* is its priority, with a boost for groups that are below their minimum. To *activate* a key is to end its
-wait for an event, but not its backoff. A key is *woken* if it was rejected, and an event may since have made it
-schedulable.
+An entry's *level* is its priority, with a boost for groups that are below their minimum. To *activate* an entry is to
+end its wait for an event, but not its backoff. An entry is *woken* if it was rejected, and an event may since have made
+it schedulable.
 
-Keys with the same signature (all the fields that filters read) form a class. A class is *blocked* when the filters
+Entries with the same signature (all the fields that filters read) form a class. A class is *blocked* when the filters
 reject a member, and *cleared* by an event that matches its queueing hints.
 """

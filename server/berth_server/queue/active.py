@@ -1,11 +1,11 @@
-"""The keys that can be tried now: highest priority first, and round-robin among the pools of one priority.
+"""The entries that can be tried now: highest priority first, and round-robin among the pools of one priority.
 
-A key is a queue entry: a Pod, a Run or a tree of groups. Its pool is the set of Nodes or Runtime Pods that it can be
+An entry is a Pod, a Run or a tree of groups. Its pool is the set of Nodes or Runtime Pods that it can be
 placed on.
 
-Without round-robin, a namespace with 100,000 items would starve the others. Each round pops one key from every pool
-that had keys when the round began, starting with the pool that has the oldest key. A pool that gets keys later waits
-for the next round.
+Without round-robin, a namespace with 100,000 items would starve the others. Each round pops one entry from every pool
+that had entries when the round began, starting with the pool that has the oldest entry. A pool that gets entries later
+waits for the next round.
 """
 
 from collections import deque
@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.heap import LazyHeap
-from berth_server.queue.key import QueueKey
+from berth_server.queue.entry import QueueEntry
 
 
 class _Level:
@@ -23,21 +23,21 @@ class _Level:
 
     def __init__(self) -> None:
         self.pools: dict[PoolKey, LazyHeap[str, int]] = {}
-        """For each pool, the UIDs of its keys, ordered by `QueueKey.seniority`."""
+        """For each pool, the UIDs of its entries, ordered by `QueueEntry.seniority`."""
         self.rest_of_round: deque[PoolKey] = deque()
         """The pools that have not been served in this round. A pool may have become empty since."""
 
-    def push(self, key: QueueKey) -> None:
-        self.pools.setdefault(key.pool, LazyHeap()).push(key.uid, key.seniority)
+    def push(self, entry: QueueEntry) -> None:
+        self.pools.setdefault(entry.pool, LazyHeap()).push(entry.uid, entry.seniority)
 
-    def discard(self, key: QueueKey) -> None:
-        heap = self.pools[key.pool]
-        heap.discard(key.uid)
+    def discard(self, entry: QueueEntry) -> None:
+        heap = self.pools[entry.pool]
+        heap.discard(entry.uid)
         if not heap:
-            del self.pools[key.pool]
+            del self.pools[entry.pool]
 
     def pop(self) -> str:
-        """Remove the next key and return its UID. The level must have a key."""
+        """Remove the next entry and return its UID. The level must have an entry."""
         pool = self._take_next_pool()
         heap = self.pools[pool]
         uid = heap.pop()
@@ -62,7 +62,7 @@ class _Level:
         return copied
 
     def _order_in_round(self, pool: PoolKey) -> tuple[int, PoolKey]:
-        """Return the sort key of a pool within a round: the seniority of its first key."""
+        """Return the sort key of a pool within a round: the seniority of its first entry."""
         head = self.pools[pool].head()
         assert head is not None
         seniority, _ = head
@@ -70,39 +70,39 @@ class _Level:
 
 
 class ActiveQueue:
-    """The active sub-queue. Only `PendingQueue` changes it, and it holds each key at most once."""
+    """The active sub-queue. Only `PendingQueue` changes it, and it holds each entry at most once."""
 
     __slots__ = ("_level_numbers", "_levels", "_size")
 
     def __init__(self) -> None:
         self._levels: dict[int, _Level] = {}
-        """The non-empty levels, by `QueueKey.level`."""
+        """The non-empty levels, by `QueueEntry.level`."""
         self._level_numbers: LazyHeap[int, int] = LazyHeap()
-        """The keys of `_levels`, highest first."""
+        """The entries of `_levels`, highest first."""
         self._size = 0
 
     def __len__(self) -> int:
         return self._size
 
-    def push(self, key: QueueKey) -> None:
-        """Add a key that is not yet in the queue."""
-        number = key.level
+    def push(self, entry: QueueEntry) -> None:
+        """Add an entry that is not yet in the queue."""
+        number = entry.level
         level = self._levels.get(number)
         if level is None:
             level = self._levels[number] = _Level()
             self._level_numbers.push(number, -number)  # negated, because the heap has the smallest rank first
-        level.push(key)
+        level.push(entry)
         self._size += 1
 
-    def discard(self, key: QueueKey) -> None:
-        """Remove a key. It must be in the queue and equal to the key that was pushed."""
-        number = key.level
+    def discard(self, entry: QueueEntry) -> None:
+        """Remove an entry. It must be in the queue and equal to the entry that was pushed."""
+        number = entry.level
         level = self._levels[number]
-        level.discard(key)
+        level.discard(entry)
         self._after_removal(number, level)
 
     def pop(self) -> str | None:
-        """Remove the next key and return its UID, or None if there is none."""
+        """Remove the next entry and return its UID, or None if there is none."""
         head = self._level_numbers.head()
         if head is None:
             return None

@@ -1,8 +1,8 @@
 """Limits the work that the queue spends on keeping its order during backoffs.
 
-Backoff exists to limit the cost of keys that keep failing. But `queue.precedence` ends backoffs early and postpones
+Backoff exists to limit the cost of entries that keep failing. But `queue.precedence` ends backoffs early and postpones
 other attempts, so a gang that never fits could be tried again and again. Such attempts therefore draw on an
-*allowance*, which works like a token bucket. While it is spent, woken keys get no precedence.
+*allowance*, which works like a token bucket. While it is spent, woken entries get no precedence.
 
 The allowance counts work instead of time, so that a slow API server or a busy machine does not spend it. Each step of
 an evaluation, such as trying a member or a topology domain, is a work of 1. That is in the order of 0.03 ms.

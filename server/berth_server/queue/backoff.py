@@ -11,14 +11,14 @@ BASE: Final = 1.0
 LIMIT: Final = 10.0
 """The longest backoff of a single item, in seconds."""
 PREEMPTOR_BACKOFF: Final = 5.0
-"""The backoff, in seconds, of a key that waits for its victims to terminate."""
+"""The backoff, in seconds, of an entry that waits for its victims to terminate."""
 _JITTER_SHARE: Final = 0.1
 _DOUBLINGS: Final = 9
 """Caps the exponent, because 2.0**1024 overflows. Nine doublings are 512 s."""
 
 
 def limit_of(size: int) -> float:
-    """Return the longest backoff for a key of `size` items. Large groups wait longer, as they cost more to try."""
+    """Return the longest backoff for an entry of `size` items. Large groups wait longer, as they cost more to try."""
     return LIMIT * sqrt(max(size, 1))
 
 

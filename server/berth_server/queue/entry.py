@@ -1,148 +1,131 @@
-"""The queue's record of one key: a Pod, a Run or a tree of groups. Only `PendingQueue` and its parts change it.
+"""Queue entries, and the values that the queue returns about them.
 
-The keys of a class share the result of one attempt.
-
-The wait with which an attempt ends decides where `begin_wait` sends the key:
-
-- After an error, to BACKOFF.
-- After a rejection, to UNSCHEDULABLE. A backoff starts too, which an activation must still wait for.
-- After a conflict, a postponement or the binds of some members, straight back to ACTIVE.
-- After any other wait, to RETRY_DELAY if the wait has a time limit, and otherwise to UNSCHEDULABLE without a new
-  backoff.
+An entry is what is scheduled in one attempt: an item or a whole tree of groups. Entries are ordered by level, then by
+seniority (a custom plugin's sort key, then the creation time).
 """
 
 from dataclasses import replace
-from math import inf
+from enum import Enum, IntEnum
+from typing import Final
 
-from berth_server.objects.frozen import Mutable
-from berth_server.queue.backoff import PREEMPTOR_BACKOFF, Jitter, backoff, limit_of
-from berth_server.queue.key import KeyState, QueueKey
-from berth_server.queue.unschedulable import ClassId, Signature
-from berth_server.queue.wait import FAILED, IMMEDIATE, NOT_TRIED, REJECTED, Wait, WaitReason
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.frozen import Frozen
+from berth_server.queue.wait import WaitReason
+
+_ABOVE_ALL: Final = 2**40
+"""Added to a level, this puts it above the level of every priority. Priorities are 32-bit integers."""
+_LAST: Final = 2**64
+"""A sort key above all others."""
 
 
-class Entry(Mutable, eq=False):
-    """The mutable state of one key. Times are monotonic seconds."""
+class Rank(IntEnum):
+    """A boost in queue order for a group that is below its minimum."""
 
-    key: QueueKey
-    signature: Signature = None
-    """The signature of the key's class as of its last attempt, or None for a class of its own."""
-    state: KeyState = KeyState.ACTIVE
+    FRESH = 0
+    """No boost. Every single item has this rank."""
+    DEGRADED = 1
+    """A running group that fell below its minimum. It goes before new work of the same priority."""
+    PARTLY_BOUND = 2
+    """A group with some members bound, but fewer than its minimum, and none started. It goes before all else."""
 
-    # The backoff, which grows with each failure in a row.
-    attempts: int = 0
+
+class EntryState(Enum):
+    """The sub-queue that an entry is in."""
+
+    ACTIVE = "active"
+    """Ready to be popped."""
+    BACKOFF = "backoff"
+    """Waits for its backoff to end."""
+    UNSCHEDULABLE = "unschedulable"
+    """Waits for an event that matches its queueing hints, or for a change of the item itself."""
+    IN_FLIGHT = "in_flight"
+    """An attempt is under way."""
+    RETRY_DELAY = "retry_delay"
+    """Waits until a set time, such as the end of the item's own retry delay."""
+
+
+class QueueEntry(Frozen):
+    """The queue's view of an item, or of a tree of groups with all its members."""
+
+    uid: str
+    pool: PoolKey
+    priority: int
+    """Higher priorities go first."""
+    arrival: int
+    """The creation time, in wall microseconds."""
+    is_group: bool = False
+    """Whether the entry represents a tree of groups. `uid` is then the root's."""
+    others: tuple[PoolKey, ...] = ()
+    """The pools of the tree's members, other than `pool`."""
+    rank: Rank = Rank.FRESH
+    sort_key: int = 0
+    """The result of a custom QueueSort plugin, or 0 without such a plugin. Smaller values go first."""
+    ordinal: int = 0
+    """Orders the entries that were created in the same second: the entry that Berth saw first has the lowest number."""
+
+    @property
+    def all_pools(self) -> tuple[PoolKey, ...]:
+        """Every pool in which the entry may be placed. Only a tree can have more than one."""
+        return self.pool, *self.others
+
+    @property
+    def seniority(self) -> int:
+        """The position within a level: the sort key, then the arrival. Smaller goes first."""
+        # The shift puts the sort key above every time of arrival. `arrival` has whole seconds, so the ordinal takes the
+        # place of its microseconds.
+        return (self.sort_key << 64) + self.arrival + self.ordinal
+
+    @property
+    def level(self) -> int:
+        """The priority combined with the rank. Higher levels go first."""
+        # Doubling leaves a gap for DEGRADED. At priority 5 a fresh entry has level 10 and a degraded group has 11,
+        # which is still below the 12 of priority 6.
+        level = 2 * self.priority
+        if self.rank is Rank.FRESH:
+            return level
+        if self.rank is Rank.DEGRADED:
+            return level + 1
+        return level + _ABOVE_ALL
+
+    @property
+    def order(self) -> tuple[int, int, str]:
+        """The sort key for queue order: level, then seniority, then UID. A requeued entry keeps its position."""
+        return -self.level, self.seniority, self.uid
+
+    def last_of_level(self) -> "QueueEntry":
+        """Return a copy that sorts after the other entries of its level."""
+        return replace(self, sort_key=_LAST)
+
+
+class Popped(Frozen):
+    """A new attempt on an entry. `attempt` is its ID, which the queue never reuses."""
+
+    attempt: int
+    entry: QueueEntry
+
+
+class PendingRow(Frozen):
+    """One entry as listings show it."""
+
+    entry: QueueEntry
+    state: EntryState
+    position: int
+    """The position among the entries in the same state, from 1."""
+    pool_position: int
+    """The position among the entries in the same state and pool, from 1."""
+    attempts: int
     """The number of consecutive unschedulable outcomes."""
-    errors: int = 0
-    """The number of consecutive errors. Any other outcome resets it to 0."""
-    backoff_until: float = -inf
-    """When the backoff ends. It is kept in every state, because a later activation must still wait for it."""
+    errors: int
+    """The number of consecutive attempts that ended in an error, such as a refused bind."""
+    reasons: tuple[str, ...]
+    """The rejection reasons of the last attempt. `message` has the same source.
 
-    # The attempt in flight.
-    attempt: int = 0
-    """The ID of the attempt in flight."""
-    was_activated_in_flight: bool = False
-    """Whether the key was activated while in flight. This takes effect when the attempt is done."""
-    must_reset_at_done: bool = False
-    """Whether that activation also resets the failure counts and the backoff."""
-
-    # The key's relation to other keys.
-    in_own_class: bool = False
-    """Whether the key waits in a class of its own, because its last outcome does not apply to equivalent keys."""
-    must_be_tried: bool = False
-    """Whether this very key was activated, as after a change of its item. It is tried even if its class is blocked."""
-    was_ever_unschedulable: bool = False
-    """Whether the key has ever been unschedulable. Only such a key can go ahead of others during a backoff."""
-
-    # The latest attempt, which may have ended.
-    started_at: float = 0.0
-    """When the latest attempt started."""
-    work: int = 0
-    """The number of steps that the latest attempt has evaluated. See `queue.allowance`."""
-    has_cut_backoff: bool = False
-    """Whether the latest attempt started during the backoff, so that a later key could not take the capacity first."""
-    wait: Wait = NOT_TRIED
-    """The latest wait. It stays after it has ended, so that listings can show the last rejection."""
-
-    @property
-    def class_id(self) -> ClassId:
-        """The ID of the key's class."""
-        if self.signature is None or self.in_own_class:
-            return self.key.pool, self.key.uid
-        return self.key.pool, self.signature
-
-    def begin_wait(self, wait: Wait, now: float, jitter: Jitter) -> KeyState:
-        """Record the wait with which an attempt ended, update the counts and the backoff, and return the next state."""
-        if wait.reason in FAILED:
-            self._back_off_after_error(wait, now, jitter)
-            return KeyState.BACKOFF
-        self.errors = 0
-
-        if wait.reason in REJECTED:
-            self._back_off_after_rejection(wait, now, jitter)
-            return KeyState.UNSCHEDULABLE
-
-        if wait.reason is WaitReason.MORE_MEMBERS:
-            # The group has made progress, so its earlier rejections no longer count.
-            self.reset_failures()
-            self.wait = NOT_TRIED
-        if wait.reason in IMMEDIATE:  # such as a conflict, after which the key is tried again at once
-            return KeyState.ACTIVE
-
-        self.wait = wait
-        return KeyState.UNSCHEDULABLE if wait.until is None else KeyState.RETRY_DELAY
-
-    def _back_off_after_error(self, wait: Wait, now: float, jitter: Jitter) -> None:
-        self.wait = wait
-        self.errors += 1
-        backoff_ends = now + self._backoff_seconds(self.errors, jitter)
-        # The wait can end later than the backoff, for example if the API server sent a Retry-After.
-        self.backoff_until = max(backoff_ends, wait.until or now)
-
-    def _back_off_after_rejection(self, wait: Wait, now: float, jitter: Jitter) -> None:
-        self.wait = wait
-        self.attempts += 1
-        if self.is_preempting:
-            self.backoff_until = now + PREEMPTOR_BACKOFF
-        else:
-            self.backoff_until = now + self._backoff_seconds(self.attempts, jitter)
-
-    def _backoff_seconds(self, failures: int, jitter: Jitter) -> float:
-        """Return the backoff after this many failures in a row. Its limit grows with the number of items in the key."""
-        return backoff(failures, jitter, limit_of(self.wait.size))
-
-    def end_preemptor_backoff(self, jitter: Jitter) -> None:
-        """Replace the long backoff of a preemptor with the one that an ordinary rejection would have caused."""
-        self.wait = replace(self.wait, reason=WaitReason.UNSCHEDULABLE)
-        self.backoff_until = self.started_at + self._backoff_seconds(self.attempts, jitter)
-
-    def reset_failures(self) -> None:
-        """Forget all rejections and errors, and end the backoff."""
-        self.attempts = 0
-        self.errors = 0
-        self.backoff_until = -inf
-
-    @property
-    def is_preempting(self) -> bool:
-        """Whether the key waits for its victims to terminate.
-
-        Every victim that goes is an event that wakes all preemptors, so they get a long backoff. A preemptor's backoff
-        is cut short when its own last victim has gone.
-        """
-        return self.wait.reason is WaitReason.PREEMPTING
-
-    @property
-    def not_before(self) -> float | None:
-        """The end of the backoff or retry delay, or None in other states."""
-        match self.state:
-            case KeyState.BACKOFF:
-                return self.backoff_until
-            case KeyState.RETRY_DELAY:
-                return self.wait.until
-            case _:
-                return None
-
-    @property
-    def order(self) -> tuple[float, int, int, str]:
-        """The sort key in states other than ACTIVE: the end of the timer, if any, then queue order."""
-        timer_ends = self.not_before or 0.0
-        return timer_ends, *self.key.order
+    If the entry waits together with equivalent entries, these are the reasons of the latest rejection of any of them.
+    """
+    message: str
+    not_before: float | None
+    """The end of the backoff or retry delay in monotonic seconds, or None in other states."""
+    wait_reason: WaitReason | None = None
+    """None while the entry is active or in flight."""
+    wait_until: float | None = None
+    """When the entry is tried again at the latest, in monotonic seconds. None if only a change ends its wait."""

@@ -1,7 +1,7 @@
-"""Looks up the queueing hints of rejection reasons: the events after which a rejected key may fit.
+"""Looks up the queueing hints of rejection reasons: the events after which a rejected entry may fit.
 
 An item is often rejected for several reasons, such as a taint on some Nodes and too little CPU on the others. The end
-of any one reason may be enough, so `PendingQueue` lets the key wait for the hints of all of them.
+of any one reason may be enough, so `PendingQueue` lets the entry wait for the hints of all of them.
 """
 
 from berth_server.queue.events import QueueingHint, QueueingHints

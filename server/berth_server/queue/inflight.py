@@ -1,7 +1,7 @@
 """Logs the events that happen during scheduling attempts, so that a requeued item does not miss its wake-up.
 
 For example, a Plan finds no Node for a Pod, and another Pod ends before the driver calls Done. That event cannot wake
-the first Pod, which is not yet among the waiting keys. So `PendingQueue.done` asks this log what the attempt has
+the first Pod, which is not yet among the waiting entries. So `PendingQueue.done` asks this log what the attempt has
 missed.
 
 Each attempt decides on a snapshot of the cluster. The log keeps only the events that are newer than the oldest such
@@ -14,8 +14,8 @@ from typing import Final
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.heap import LazyHeap
+from berth_server.queue.entry import QueueEntry
 from berth_server.queue.events import ClusterEvent, EventIndexKey, QueueingHint, Scope, index_key
-from berth_server.queue.key import QueueKey
 
 _NEVER: Final = 0
 """The position of an event that is not in the log. The first event has position 1."""
@@ -57,18 +57,18 @@ class InFlightLog:
         self._events.move_to_end(event)
         self._newest[index_key(event.kind, event.pool)] = self._position
 
-    def has_missed_event(self, attempt: int, key: QueueKey, hints: frozenset[QueueingHint]) -> bool:
-        """Whether an event that matches `hints` for `key` happened after the attempt's snapshot."""
+    def has_missed_event(self, attempt: int, entry: QueueEntry, hints: frozenset[QueueingHint]) -> bool:
+        """Whether an event that matches `hints` for `entry` happened after the attempt's snapshot."""
         snapshot = self._snapshots[attempt]
         if snapshot == self._position:
             return False
-        return any(self._last_match(hint, key) > snapshot for hint in hints)
+        return any(self._last_match(hint, entry) > snapshot for hint in hints)
 
-    def _last_match(self, hint: QueueingHint, key: QueueKey) -> int:
-        """Return the position of the latest event that matches `hint` in any pool of `key`."""
-        if not key.others:
-            return self._last_match_in(hint, key.pool)
-        return max(self._last_match_in(hint, pool) for pool in key.all_pools)
+    def _last_match(self, hint: QueueingHint, entry: QueueEntry) -> int:
+        """Return the position of the latest event that matches `hint` in any pool of `entry`."""
+        if not entry.others:
+            return self._last_match_in(hint, entry.pool)
+        return max(self._last_match_in(hint, pool) for pool in entry.all_pools)
 
     def _last_match_in(self, hint: QueueingHint, pool: PoolKey) -> int:
         if hint.scope is Scope.NAMESPACE:

@@ -1,25 +1,26 @@
-"""Decides whether a popped attempt must be postponed in favour of a key of higher priority.
+"""Decides whether a popped attempt must be postponed in favour of an entry of higher priority.
 
-Time passes between the Pop of a key and its Plan. For example, a small Pod is popped, and then a Node is freed for
+Time passes between the Pop of an entry and its Plan. For example, a small Pod is popped, and then a Node is freed for
 which an urgent Pod waits. If the small Pod were planned now, it would take that Node. So its attempt is postponed.
 
-Only woken keys outrank others. Priorities are compared as `QueueKey.level`, which includes a boost for some groups.
+Only woken entries outrank others. Priorities are compared as `QueueEntry.level`, which includes a boost for some
+groups.
 
 Nothing is postponed while the queue's `allowance` for postponed and failed early attempts is spent. Otherwise urgent
-keys that never fit could keep all others waiting.
+entries that never fit could keep all others waiting.
 """
 
 from collections.abc import Callable
 
-from berth_server.queue.entry import Entry
+from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.hint_table import HintTable
-from berth_server.queue.key import KeyState, QueueKey
+from berth_server.queue.record import EntryRecord
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.wait import FAILED, IMMEDIATE, Wait, WaitReason
 
 
 class Outranking:
-    """Compares an attempt with the other keys of the queue. It changes no key."""
+    """Compares an attempt with the other entries of the queue. It changes no entry."""
 
     __slots__ = ("_hints", "_order_lapsed", "_queues")
 
@@ -28,9 +29,9 @@ class Outranking:
         self._hints = hints
         self._order_lapsed = order_lapsed
 
-    def is_outranked(self, entry: Entry, now: float) -> bool:
+    def is_outranked(self, record: EntryRecord, now: float) -> bool:
         """Whether this in-flight entry must let a higher priority go first. Report it if the allowance forbids that."""
-        is_behind = self._is_behind_late_done(entry.key) or self._is_behind_woken_key(entry)
+        is_behind = self._is_behind_late_done(record.entry) or self._is_behind_woken_entry(record)
         if not is_behind:
             return False
         if self._queues.precedence.allowance.is_spent(now):
@@ -38,19 +39,19 @@ class Outranking:
             return False
         return True
 
-    def _is_behind_woken_key(self, entry: Entry) -> bool:
-        """Whether the first woken key of higher priority in the entry's pools still waits, or was popped later."""
-        higher_uid = self._queues.precedence.above(entry.key)
+    def _is_behind_woken_entry(self, record: EntryRecord) -> bool:
+        """Whether the first woken entry of higher priority in the entry's pools still waits, or was popped later."""
+        higher_uid = self._queues.precedence.above(record.entry)
         if higher_uid is None:
             return False
-        higher = self._queues.entries[higher_uid]
-        if higher.state is not KeyState.IN_FLIGHT:
+        higher = self._queues.records[higher_uid]
+        if higher.state is not EntryState.IN_FLIGHT:
             return True
-        # Attempts are numbered as they are popped. If the higher key was popped first, it is planned first anyway.
-        return higher.attempt > entry.attempt
+        # Attempts are numbered as they are popped. If the higher entry was popped first, it is planned first anyway.
+        return higher.attempt > record.attempt
 
-    def _is_behind_late_done(self, key: QueueKey) -> bool:
-        """Whether a key of higher priority would be woken by now, if its Done had arrived.
+    def _is_behind_late_done(self, entry: QueueEntry) -> bool:
+        """Whether an entry of higher priority would be woken by now, if its Done had arrived.
 
         For example, its Plan has found no Node, a Pod has ended since, and the driver's Done is still on its way.
         """
@@ -59,20 +60,20 @@ class Outranking:
         if not coming_wait_by_attempt:
             return False
 
-        pools = set(key.all_pools)
+        pools = set(entry.all_pools)
         for attempt, coming_wait in coming_wait_by_attempt.items():
             other = self._queues.in_flight[attempt]
-            is_higher_in_same_pool = other.key.level > key.level and not pools.isdisjoint(other.key.all_pools)
+            is_higher_in_same_pool = other.entry.level > entry.level and not pools.isdisjoint(other.entry.all_pools)
             if is_higher_in_same_pool and self._would_be_woken_at_done(other, coming_wait):
                 return True
         return False
 
-    def _would_be_woken_at_done(self, entry: Entry, wait: Wait) -> bool:
-        """Whether a Done with this wait would make the in-flight entry a woken key at once."""
+    def _would_be_woken_at_done(self, record: EntryRecord, wait: Wait) -> bool:
+        """Whether a Done with this wait would make the in-flight entry a woken entry at once."""
         if wait.reason is WaitReason.POSTPONED:
-            # It is active again at once, but is a woken key only if it was ever rejected.
-            return entry.was_ever_unschedulable
+            # It is active again at once, but is a woken entry only if it was ever rejected.
+            return record.was_ever_unschedulable
         if wait.reason in FAILED or wait.reason in IMMEDIATE:
             return False  # these follow a bind, which may be slow and must not stop the queue
         hints = self._hints.of_wait(wait)
-        return entry.was_activated_in_flight or self._queues.log.has_missed_event(entry.attempt, entry.key, hints)
+        return record.was_activated_in_flight or self._queues.log.has_missed_event(record.attempt, record.entry, hints)

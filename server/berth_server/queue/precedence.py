@@ -1,10 +1,10 @@
-"""Offers freed capacity in queue order, even to keys that are in backoff.
+"""Offers freed capacity in queue order, even to entries that are in backoff.
 
-A key is a queue entry: a Pod, a Run or a tree of groups. Suppose that a freed Node wakes a gang that has 8 s of backoff
+An entry is a Pod, a Run or a tree of groups. Suppose that a freed Node wakes a gang that has 8 s of backoff
 left. If a younger Pod of the same pool were tried meanwhile, it could take that Node. Two things prevent that:
 
-- `ahead_of`: when a key is about to be popped, a woken key that is earlier in queue order ends its backoff early.
-- `above`: an attempt that was already popped is postponed, but only for a woken key of a higher level. Queue order is
+- `ahead_of`: when an entry is about to be popped, a woken entry that is earlier in queue order ends its backoff early.
+- `above`: an attempt that was already popped is postponed, but only for a woken entry of a higher level. Queue order is
   by level, and then by seniority.
 
 Early attempts that fail, and postponed attempts, are wasted work. `queue.allowance` limits that work.
@@ -14,69 +14,69 @@ from typing import TYPE_CHECKING, Final
 
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.allowance import BURST_WORK, Allowance
-from berth_server.queue.key import QueueKey
+from berth_server.queue.entry import QueueEntry
 
 if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
 
 _KEPT_FOR_HIGHER_LEVELS: Final = BURST_WORK / 2
-"""The part of the allowance that a key may not spend on going before a key of its own level."""
+"""The part of the allowance that an entry may not spend on going before an entry of its own level."""
 
 
 class Precedence:
-    """The woken keys of each pool that have not been planned yet, and the allowance. Times are monotonic seconds."""
+    """The woken entries of each pool that have not been planned yet, and the allowance. Times are monotonic seconds."""
 
     __slots__ = ("_lines", "_woken", "allowance")
 
     def __init__(self) -> None:
         self._lines: dict[PoolKey, LazyHeap[str, tuple[int, int, str]]] = {}
-        """For each pool, the UIDs of its woken keys in queue order. A tree can be in several pools."""
-        self._woken: dict[str, QueueKey] = {}
+        """For each pool, the UIDs of its woken entries in queue order. A tree can be in several pools."""
+        self._woken: dict[str, QueueEntry] = {}
         self.allowance = Allowance()
 
-    def add(self, key: QueueKey) -> None:
-        """Add a woken key, or update it."""
-        self.discard(key.uid)
-        self._woken[key.uid] = key
-        for pool in key.all_pools:
-            self._lines.setdefault(pool, LazyHeap()).push(key.uid, key.order)
+    def add(self, entry: QueueEntry) -> None:
+        """Add a woken entry, or update it."""
+        self.discard(entry.uid)
+        self._woken[entry.uid] = entry
+        for pool in entry.all_pools:
+            self._lines.setdefault(pool, LazyHeap()).push(entry.uid, entry.order)
 
     def discard(self, uid: str) -> None:
-        """Remove a key if it is present."""
+        """Remove an entry if it is present."""
         if uid not in self._woken:
             return
-        key = self._woken.pop(uid)
-        for pool in set(key.all_pools):
+        entry = self._woken.pop(uid)
+        for pool in set(entry.all_pools):
             line = self._lines[pool]
             line.discard(uid)
             if not line:
                 del self._lines[pool]
 
     def uids(self) -> list[str]:
-        """Return the UIDs of the woken keys."""
+        """Return the UIDs of the woken entries."""
         return list(self._woken)
 
-    def ahead_of(self, key: QueueKey, now: float) -> str | None:
-        """Return the UID of the woken key to try in place of `key`. None if there is none, or too little allowance."""
-        first = self._first_woken_in_pools_of(key)
-        if first is None or first.order >= key.order:  # a smaller `order` goes first
+    def ahead_of(self, entry: QueueEntry, now: float) -> str | None:
+        """Return the UID of the woken entry to try before `entry`. None if there is none, or too little allowance."""
+        first = self._first_woken_in_pools_of(entry)
+        if first is None or first.order >= entry.order:  # a smaller `order` goes first
             return None
-        needed_work = 0 if first.level > key.level else _KEPT_FOR_HIGHER_LEVELS
+        needed_work = 0 if first.level > entry.level else _KEPT_FOR_HIGHER_LEVELS
         return first.uid if self.allowance.work_left(now) > needed_work else None
 
-    def above(self, key: QueueKey) -> str | None:
-        """Return the UID of the first woken key of a higher level than `key`, or None."""
-        first = self._first_woken_in_pools_of(key)
-        if first is None or first.level <= key.level:
+    def above(self, entry: QueueEntry) -> str | None:
+        """Return the UID of the first woken entry of a higher level than `entry`, or None."""
+        first = self._first_woken_in_pools_of(entry)
+        if first is None or first.level <= entry.level:
             return None
         return first.uid
 
-    def _first_woken_in_pools_of(self, key: QueueKey) -> QueueKey | None:
-        """Return the first woken key, in queue order, that shares a pool with `key`."""
+    def _first_woken_in_pools_of(self, entry: QueueEntry) -> QueueEntry | None:
+        """Return the first woken entry, in queue order, that shares a pool with `entry`."""
         if not self._woken:
             return None
         heads = []
-        for pool in key.all_pools:
+        for pool in entry.all_pools:
             line = self._lines.get(pool)
             head = None if line is None else line.head()
             if head is not None:

@@ -1,11 +1,11 @@
-"""The unschedulable keys, grouped into classes and indexed by the events that can wake them.
+"""The unschedulable entries, grouped into classes and indexed by the events that can wake them.
 
-A key is a queue entry: an item or a tree of groups. Its `pool` of candidates is unrelated to the name
+An entry is an item or a tree of groups. Its `pool` of candidates is unrelated to the name
 `UnschedulablePool`.
 
-Keys of one class, such as the replicas of a Deployment, are equal in every field that filters read, so they all get the
-same result. An event only marks a blocked class as cleared, without touching its members, and `queue.class_probe` then
-tries one member for all. The event costs the same whether ten items or a hundred thousand wait for it.
+Entries of one class, such as the replicas of a Deployment, are equal in every field that filters read, so they all get
+the same result. An event only marks a blocked class as cleared, without touching its members, and `queue.class_probe`
+then tries one member for all. The event costs the same whether ten items or a hundred thousand wait for it.
 
 `_WakeIndex` finds the classes of an event in three steps. For example, capacity is released in one pool:
 
@@ -22,28 +22,28 @@ import msgspec
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.heap import LazyHeap
+from berth_server.queue.entry import QueueEntry
 from berth_server.queue.events import ClusterEvent, EventIndexKey, QueueingHint, Scope, index_key
-from berth_server.queue.key import QueueKey
 from berth_server.queue.wait import NOT_TRIED, Wait
 
 NO_HINTS: Final[frozenset[QueueingHint]] = frozenset()
 NOBODY: Final = ""
-"""The `KeyClass.probing_uid` of a class of which no member is being tried."""
+"""The `EntryClass.probing_uid` of a class of which no member is being tried."""
 Signature = tuple[Hashable, ...] | None
 """All the fields of an item that filters read, or None if its result cannot be shared with other items."""
 ClassId = tuple[PoolKey, str | tuple[Hashable, ...]]
-"""(pool, signature). A key in a class of its own has its UID in place of the signature."""
+"""(pool, signature). An entry in a class of its own has its UID in place of the signature."""
 _Pools = tuple[PoolKey, ...]
 _ANY_POOL: Final = None
 """Takes the place of a pool's name in the index, for a hint that covers the whole namespace."""
 
 
-class KeyClass(Mutable, eq=False):
-    """Keys that wait together, and the latest rejection of any of them."""
+class EntryClass(Mutable, eq=False):
+    """Entries that wait together, and the latest rejection of any of them."""
 
     id: ClassId
     pools: _Pools
-    """The pools in which a matching event must happen. The first is the `pool` of the members' keys."""
+    """The pools in which a matching event must happen. The first is the `pool` of the members' entries."""
     is_of_groups: bool
     """Whether the members are trees of groups. An item never shares a class with a tree."""
     hints: frozenset[QueueingHint] = NO_HINTS
@@ -63,7 +63,7 @@ class KeyClass(Mutable, eq=False):
 
     @property
     def signature(self) -> Signature:
-        """The members' signature, or None for a class of one key."""
+        """The members' signature, or None for a class of one entry."""
         _pool, signature_or_uid = self.id
         return None if isinstance(signature_or_uid, str) else signature_or_uid
 
@@ -74,17 +74,17 @@ class KeyClass(Mutable, eq=False):
 
 
 class UnschedulablePool:
-    """Holds each waiting key once, and each class while it has members. Only the queue's own parts change it."""
+    """Holds each waiting entry once, and each class while it has members. Only the queue's own parts change it."""
 
     __slots__ = ("_class_counts", "_class_of", "_classes", "_serials", "_wake_index", "deadlines")
 
     def __init__(self) -> None:
-        self._classes: dict[ClassId, KeyClass] = {}
-        self._class_of: dict[str, KeyClass] = {}
-        """The class of each waiting key, by the key's UID."""
+        self._classes: dict[ClassId, EntryClass] = {}
+        self._class_of: dict[str, EntryClass] = {}
+        """The class of each waiting entry, by the entry's UID."""
         self._class_counts: Counter[tuple[PoolKey, bool]] = Counter()
         """The number of waiting classes, by their pool and `is_of_groups`. Zero counts are removed."""
-        self.deadlines: LazyHeap[KeyClass, tuple[float, int]] = LazyHeap()
+        self.deadlines: LazyHeap[EntryClass, tuple[float, int]] = LazyHeap()
         """The classes whose wait has a time limit, by (that time, a serial number).
 
         The class has the deadline, so it still applies if the member that was tried is deleted.
@@ -96,81 +96,81 @@ class UnschedulablePool:
     def __len__(self) -> int:
         return len(self._class_of)
 
-    def add(self, key: QueueKey, class_id: ClassId, backoff_until: float) -> KeyClass:
-        """Add a key that is not yet here to its class. Its backoff ends at `backoff_until` (monotonic seconds)."""
-        key_class = self._classes.get(class_id)
-        if key_class is None:
-            key_class = self._create_class(key, class_id)
-        key_class.line.push(key.uid, key.order)
-        key_class.backoffs.push(key.uid, backoff_until)
-        self._class_of[key.uid] = key_class
-        return key_class
+    def add(self, entry: QueueEntry, class_id: ClassId, backoff_until: float) -> EntryClass:
+        """Add an entry that is not yet here to its class. Its backoff ends at `backoff_until` (monotonic seconds)."""
+        entry_class = self._classes.get(class_id)
+        if entry_class is None:
+            entry_class = self._create_class(entry, class_id)
+        entry_class.line.push(entry.uid, entry.order)
+        entry_class.backoffs.push(entry.uid, backoff_until)
+        self._class_of[entry.uid] = entry_class
+        return entry_class
 
-    def _create_class(self, key: QueueKey, class_id: ClassId) -> KeyClass:
-        key_class = KeyClass(class_id, pools=(key.pool, *key.others), is_of_groups=key.is_group)
-        self._classes[class_id] = key_class
-        self._class_counts[key.pool, key.is_group] += 1
-        self._wake_index.add(key_class)
-        return key_class
+    def _create_class(self, entry: QueueEntry, class_id: ClassId) -> EntryClass:
+        entry_class = EntryClass(class_id, pools=(entry.pool, *entry.others), is_of_groups=entry.is_group)
+        self._classes[class_id] = entry_class
+        self._class_counts[entry.pool, entry.is_group] += 1
+        self._wake_index.add(entry_class)
+        return entry_class
 
     def discard(self, uid: str) -> None:
-        """Remove a key, which must be present."""
-        key_class = self._class_of.pop(uid)
-        key_class.line.discard(uid)
-        key_class.backoffs.discard(uid)
-        if not key_class.line:
-            self._remove_class(key_class)
+        """Remove an entry, which must be present."""
+        entry_class = self._class_of.pop(uid)
+        entry_class.line.discard(uid)
+        entry_class.backoffs.discard(uid)
+        if not entry_class.line:
+            self._remove_class(entry_class)
 
-    def _remove_class(self, key_class: KeyClass) -> None:
-        self._wake_index.remove(key_class)
-        self.deadlines.discard(key_class)
-        del self._classes[key_class.id]
+    def _remove_class(self, entry_class: EntryClass) -> None:
+        self._wake_index.remove(entry_class)
+        self.deadlines.discard(entry_class)
+        del self._classes[entry_class.id]
 
-        own_pool = key_class.pools[0]
-        counted_as = own_pool, key_class.is_of_groups
+        own_pool = entry_class.pools[0]
+        counted_as = own_pool, entry_class.is_of_groups
         self._class_counts[counted_as] -= 1
         if self._class_counts[counted_as] == 0:
             del self._class_counts[counted_as]
 
-    def block(self, key_class: KeyClass, hints: frozenset[QueueingHint], wait: Wait) -> None:
+    def block(self, entry_class: EntryClass, hints: frozenset[QueueingHint], wait: Wait) -> None:
         """Record a rejection, and block the class until an event matches `hints` or the wait ends.
 
         With no hints, each member waits until its own item changes.
         """
-        if hints != key_class.hints:
-            self._wake_index.remove(key_class)
-            key_class.hints = hints
-            self._wake_index.add(key_class)
-        key_class.wait = wait
-        key_class.is_clear = False
-        self.deadlines.discard(key_class)
+        if hints != entry_class.hints:
+            self._wake_index.remove(entry_class)
+            entry_class.hints = hints
+            self._wake_index.add(entry_class)
+        entry_class.wait = wait
+        entry_class.is_clear = False
+        self.deadlines.discard(entry_class)
         if wait.until is not None:
-            self.deadlines.push(key_class, (wait.until, next(self._serials)))
+            self.deadlines.push(entry_class, (wait.until, next(self._serials)))
 
-    def may_have_class_for(self, key: QueueKey) -> bool:
-        """Whether the key's pool has a waiting class of the same sort: of items for an item, of trees for a tree."""
-        return (key.pool, key.is_group) in self._class_counts
+    def may_have_class_for(self, entry: QueueEntry) -> bool:
+        """Whether the entry's pool has a waiting class of the same sort: of items for an item, of trees for a tree."""
+        return (entry.pool, entry.is_group) in self._class_counts
 
-    def find(self, class_id: ClassId) -> KeyClass | None:
+    def find(self, class_id: ClassId) -> EntryClass | None:
         """Return the class with this ID, or None if it has no members."""
         return self._classes.get(class_id)
 
-    def classes(self) -> Iterator[KeyClass]:
+    def classes(self) -> Iterator[EntryClass]:
         """Yield all classes."""
         return iter(self._classes.values())
 
-    def class_of(self, uid: str) -> KeyClass | None:
-        """Return the class that a key waits with."""
+    def class_of(self, uid: str) -> EntryClass | None:
+        """Return the class that an entry waits with."""
         return self._class_of.get(uid)
 
-    def woken_by(self, event: ClusterEvent) -> list[KeyClass]:
+    def woken_by(self, event: ClusterEvent) -> list[EntryClass]:
         """Return all classes with a hint that matches `event`."""
         return self._wake_index.classes_woken_by(event)
 
     def blocked_uids(self) -> Iterator[str]:
-        """Return the UIDs of the keys that wait for an event, leaving out the members of cleared classes."""
-        blocked_classes = (key_class for key_class in self._classes.values() if not key_class.is_clear)
-        return chain.from_iterable(key_class.members for key_class in blocked_classes)
+        """Return the UIDs of the entries that wait for an event, leaving out the members of cleared classes."""
+        blocked_classes = (entry_class for entry_class in self._classes.values() if not entry_class.is_clear)
+        return chain.from_iterable(entry_class.members for entry_class in blocked_classes)
 
 
 class _Bucket(Mutable, eq=False):
@@ -178,7 +178,7 @@ class _Bucket(Mutable, eq=False):
 
     pools: _Pools
     hints: frozenset[QueueingHint]
-    classes: dict[KeyClass, None] = msgspec.field(default_factory=dict)
+    classes: dict[EntryClass, None] = msgspec.field(default_factory=dict)
     """A set in insertion order."""
 
 
@@ -196,7 +196,7 @@ class _WakeIndex:
         self._index: dict[EventIndexKey, dict[str | None, dict[_Bucket, None]]] = {}
         """The buckets that an event wakes, by index key and then by the name of the pool or `_ANY_POOL`."""
 
-    def classes_woken_by(self, event: ClusterEvent) -> list[KeyClass]:
+    def classes_woken_by(self, event: ClusterEvent) -> list[EntryClass]:
         buckets_by_pool_name = self._index.get(index_key(event.kind, event.pool))
         if buckets_by_pool_name is None:
             return []
@@ -207,21 +207,21 @@ class _WakeIndex:
         buckets: dict[_Bucket, None] = {}
         for pool_name in pool_names:
             buckets.update(buckets_by_pool_name.get(pool_name, ()))
-        return [key_class for bucket in buckets for key_class in bucket.classes]
+        return [entry_class for bucket in buckets for entry_class in bucket.classes]
 
-    def add(self, key_class: KeyClass) -> None:
-        bucket_key = key_class.pools, key_class.hints
+    def add(self, entry_class: EntryClass) -> None:
+        bucket_key = entry_class.pools, entry_class.hints
         bucket = self._buckets.get(bucket_key)
         if bucket is None:
-            bucket = _Bucket(key_class.pools, key_class.hints)
+            bucket = _Bucket(entry_class.pools, entry_class.hints)
             self._buckets[bucket_key] = bucket
             self._index_bucket(bucket)
-        bucket.classes[key_class] = None
+        bucket.classes[entry_class] = None
 
-    def remove(self, key_class: KeyClass) -> None:
-        bucket_key = key_class.pools, key_class.hints
+    def remove(self, entry_class: EntryClass) -> None:
+        bucket_key = entry_class.pools, entry_class.hints
         bucket = self._buckets[bucket_key]
-        del bucket.classes[key_class]
+        del bucket.classes[entry_class]
         if not bucket.classes:
             del self._buckets[bucket_key]
             self._unindex_bucket(bucket)

@@ -1,8 +1,8 @@
-"""Why a key waits after a scheduling attempt, and what ends the wait.
+"""Why an entry waits after a scheduling attempt, and what ends the wait.
 
 An attempt that leaves something to do ends with a `Wait`, which `placement` passes to `PendingQueue.done`. The reason
-decides where the key goes. Three sets of reasons are defined below: REJECTED, FAILED and IMMEDIATE. With any other
-reason, the key waits until `Wait.until` or until it is activated, for example because its item changed.
+decides where the entry goes. Three sets of reasons are defined below: REJECTED, FAILED and IMMEDIATE. With any other
+reason, the entry waits until `Wait.until` or until it is activated, for example because its item changed.
 
 docs/design/queue.md has a table of all reasons.
 """
@@ -14,7 +14,7 @@ from berth_server.objects.frozen import Frozen
 
 
 class WaitReason(Enum):
-    """Why a key waits. The values are public: `berth why`, `berth get pending` and a gauge show them."""
+    """Why an entry waits. The values are public: `berth why`, `berth get pending` and a gauge show them."""
 
     UNSCHEDULABLE = "Unschedulable"
     NOT_JUDGED = "NotJudged"
@@ -52,7 +52,7 @@ class WaitReason(Enum):
     CONFLICT = "Conflict"
     """The cluster changed between the decision and the bind."""
     POSTPONED = "Postponed"
-    """A key of higher priority was woken before this key was planned."""
+    """An entry of higher priority was woken before this entry was planned."""
     MORE_MEMBERS = "MoreMembers"
     """Some members of a group were bound, and others remain."""
 
@@ -72,9 +72,9 @@ REJECTED: Final = frozenset(
 FAILED: Final = frozenset(
     {WaitReason.BIND_REFUSED, WaitReason.PRE_BIND_FAILED, WaitReason.PLUGIN_FAILED, WaitReason.ERROR}
 )
-"""The attempt ended in an error. The key waits for its whole backoff, even if the queue is idle."""
+"""The attempt ended in an error. The entry waits for its whole backoff, even if the queue is idle."""
 IMMEDIATE: Final = frozenset({WaitReason.CONFLICT, WaitReason.POSTPONED, WaitReason.MORE_MEMBERS})
-"""The key is active again at once, and keeps its position in the queue."""
+"""The entry is active again at once, and keeps its position in the queue."""
 WAIT_REASONS: Final = tuple(reason.value for reason in WaitReason if reason not in IMMEDIATE)
 """The reasons that listings and metrics show."""
 
@@ -83,7 +83,7 @@ PREEMPTION_LEAD: Final = "preemption: "
 
 
 class Wait(Frozen):
-    """One wait of a key. It ends at `until`, or when the key is activated."""
+    """One wait of an entry. It ends at `until`, or when the entry is activated."""
 
     reason: WaitReason
     message: str = ""
@@ -92,7 +92,7 @@ class Wait(Frozen):
     reasons: tuple[str, ...] = ()
     """The filters' rejection reasons, which select the queueing hints. For NOT_ELIGIBLE, the reason for that."""
     shared: bool = False
-    """Whether the rejection also applies to every key that looks the same to the filters."""
+    """Whether the rejection also applies to every entry that looks the same to the filters."""
     size: int = 1
     """The number of items that the attempt tried to place. Large groups back off longer."""
 
@@ -102,4 +102,4 @@ class Wait(Frozen):
 
 
 NOT_TRIED: Final = Wait(WaitReason.POSTPONED)
-"""The placeholder for a key that has no wait yet. Its reason is in IMMEDIATE, so listings do not show it."""
+"""The placeholder for an entry that has no wait yet. Its reason is in IMMEDIATE, so listings do not show it."""

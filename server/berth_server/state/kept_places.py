@@ -83,7 +83,7 @@ class Standing(Frozen):
     name: str
     priority: int
     order: tuple[int, int, str]
-    """The sort key of the recipient in the queue (`QueueKey.order`). Smaller goes first."""
+    """The sort key of the recipient in the queue (`QueueEntry.order`). Smaller goes first."""
     pools: tuple[PoolKey, ...]
     members: frozenset[str]
     """The UIDs of the recipient's pending items."""

@@ -129,8 +129,8 @@ class Reservation:
     """Only for a caller's reservation: the highest priority that a preemption has evicted for this place, if any."""
 
     @property
-    def key(self) -> str:
-        """The key of the reservations that end together: the UID of their tree's root, or the ID of a single one."""
+    def hold_id(self) -> str:
+        """Identifies the reservations that end together: the UID of their tree's root, or the ID of a single one."""
         return self.group or self.id
 
     @property

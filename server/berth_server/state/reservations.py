@@ -91,10 +91,10 @@ class Reservations:
         """Return the reservations of a tree in decision order. The list is empty after `commit`."""
         return list(self._by_group.get(root, {}).values())
 
-    def of_key(self, key: str) -> list[Reservation]:
-        """Return the reservations that end together. `key` is the ID of a single one, or the UID of a tree's root."""
-        single = self._by_id.get(key)
-        return [single] if single else self.of_group(root=key)
+    def of_hold(self, hold_id: str) -> list[Reservation]:
+        """Return the reservations that end together, which have this `Reservation.hold_id`."""
+        single = self._by_id.get(hold_id)
+        return [single] if single else self.of_group(root=hold_id)
 
     def pre_binding(self) -> frozenset[str]:
         """Return the UIDs of the drivers' items that wait for their claims."""

@@ -199,7 +199,8 @@ async def test_a_pod_that_kept_capacity_blocks_waits_as_unschedulable(blocked, f
     ]
     harness = await settled(await leader(*things, preemption=PreemptionConfig(enabled=True)))
     await settled(harness, *blocked)
-    (wait,) = [harness.service.queue.wait_of(key.uid) for key in harness.service.queue.all_keys() if "small" in key.uid]
+    queue = harness.service.queue
+    (wait,) = [queue.wait_of(entry.uid) for entry in queue.all_entries() if "small" in entry.uid]
     assert wait.reason is WaitReason.UNSCHEDULABLE
     assert "were reserved for pods that have waited longer" in wait.message
     assert "changed" not in wait.message

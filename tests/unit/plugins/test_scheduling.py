@@ -173,7 +173,7 @@ async def test_preemption_frees_what_a_filter_of_use_needs():
 
 def queued(harness):
     harness.service.run_due_timers()
-    return [row.key.uid.rpartition("/")[2] for row in harness.service.queue.rows()]
+    return [row.entry.uid.rpartition("/")[2] for row in harness.service.queue.rows()]
 
 
 async def test_the_queue_is_ordered_by_priority_then_by_the_plugin():

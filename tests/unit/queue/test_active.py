@@ -1,15 +1,15 @@
-"""The order of active keys."""
+"""The order of active entries."""
 
 import pytest
 
 from berth_server.queue.active import ActiveQueue
-from berth_server.queue.key import QueueKey
-from testkit.queueing.queue_keys import key
+from berth_server.queue.entry import QueueEntry
+from testkit.queueing.queue_entries import entry
 
 
-def active_of(*keys: QueueKey) -> ActiveQueue:
+def active_of(*entries: QueueEntry) -> ActiveQueue:
     active = ActiveQueue()
-    for one in keys:
+    for one in entries:
         active.push(one)
     return active
 
@@ -22,53 +22,58 @@ def drain(active: ActiveQueue) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    ("keys", "want"),
+    ("entries", "want"),
     [
         pytest.param([], [], id="empty"),
-        pytest.param([key("a", arrival=2), key("b", arrival=1)], ["b", "a"], id="arrival"),
-        pytest.param([key("b"), key("a")], ["a", "b"], id="uid"),
-        pytest.param([key("a"), key("b", priority=1, arrival=9)], ["b", "a"], id="priority before arrival"),
-        pytest.param([key("a", priority=-1), key("b")], ["b", "a"], id="negative priority"),
+        pytest.param([entry("a", arrival=2), entry("b", arrival=1)], ["b", "a"], id="arrival"),
+        pytest.param([entry("b"), entry("a")], ["a", "b"], id="uid"),
+        pytest.param([entry("a"), entry("b", priority=1, arrival=9)], ["b", "a"], id="priority before arrival"),
+        pytest.param([entry("a", priority=-1), entry("b")], ["b", "a"], id="negative priority"),
         pytest.param(
-            [key("a1", arrival=1), key("a2", arrival=2), key("a3", arrival=3), key("b", pool="ns/js", arrival=9)],
+            [
+                entry("a1", arrival=1),
+                entry("a2", arrival=2),
+                entry("a3", arrival=3),
+                entry("b", pool="ns/js", arrival=9),
+            ],
             ["a1", "b", "a2", "a3"],
             id="pools take turns",
         ),
         pytest.param(
-            [key("a", pool="b/x"), key("b", pool="a/y"), key("c", pool="a/x")],
+            [entry("a", pool="b/x"), entry("b", pool="a/y"), entry("c", pool="a/x")],
             ["c", "b", "a"],
             id="heads of one age: by namespace, then runtime",
         ),
         pytest.param(
             [
-                key("a1", arrival=1),
-                key("a2", arrival=8),
-                key("b1", pool="ns/js", arrival=2),
-                key("b2", pool="ns/js", arrival=3),
+                entry("a1", arrival=1),
+                entry("a2", arrival=8),
+                entry("b1", pool="ns/js", arrival=2),
+                entry("b2", pool="ns/js", arrival=3),
             ],
             ["a1", "b1", "b2", "a2"],
             id="each round by the oldest head",
         ),
         pytest.param(
-            [key("a1"), key("a2"), key("b", pool="ns/js", priority=1), key("c", pool="x/y")],
+            [entry("a1"), entry("a2"), entry("b", pool="ns/js", priority=1), entry("c", pool="x/y")],
             ["b", "a1", "c", "a2"],
             id="turns are within a priority",
         ),
     ],
 )
-def test_order(keys: list[QueueKey], want: list[str]) -> None:
+def test_order(entries: list[QueueEntry], want: list[str]) -> None:
     """`pop` and `in_order` give the same order, and `in_order` does not change the queue."""
-    active = active_of(*keys)
+    active = active_of(*entries)
     assert list(active.in_order()) == want
     assert len(active) == len(want)
     assert drain(active) == want
     assert len(active) == 0
 
 
-def test_a_key_that_returns_waits_for_the_next_round() -> None:
-    """A pool whose only key conflicts again and again does not take the turns of others."""
-    lone = key("lone")
-    active = active_of(lone, key("b1", pool="ns/js", arrival=1), key("b2", pool="ns/js", arrival=2))
+def test_a_entry_that_returns_waits_for_the_next_round() -> None:
+    """A pool whose only entry conflicts again and again does not take the turns of others."""
+    lone = entry("lone")
+    active = active_of(lone, entry("b1", pool="ns/js", arrival=1), entry("b2", pool="ns/js", arrival=2))
     got = []
     for _ in range(4):
         uid = active.pop()
@@ -80,15 +85,15 @@ def test_a_key_that_returns_waits_for_the_next_round() -> None:
 
 def test_listing_goes_on_within_the_round() -> None:
     """The pool that just had its turn is listed last, although its head is the oldest."""
-    active = active_of(key("a1", arrival=1), key("a2", arrival=2), key("b", pool="ns/js", arrival=9))
+    active = active_of(entry("a1", arrival=1), entry("a2", arrival=2), entry("b", pool="ns/js", arrival=9))
     assert active.pop() == "a1"
     assert list(active.in_order()) == ["b", "a2"]
 
 
 def test_a_pool_that_emptied_loses_its_turn_alone() -> None:
     """The empty pool's turn is skipped, and the other pools keep their order."""
-    gone = key("gone", pool="ns/b", arrival=2)
-    active = active_of(key("a1", arrival=1), key("a2", arrival=4), gone, key("c", pool="ns/c", arrival=3))
+    gone = entry("gone", pool="ns/b", arrival=2)
+    active = active_of(entry("a1", arrival=1), entry("a2", arrival=4), gone, entry("c", pool="ns/c", arrival=3))
     assert active.pop() == "a1"
     active.discard(gone)
     assert list(active.in_order()) == ["c", "a2"]
@@ -96,9 +101,9 @@ def test_a_pool_that_emptied_loses_its_turn_alone() -> None:
 
 
 def test_a_discarded_priority_is_forgotten() -> None:
-    """A priority level is dropped with its last key."""
-    urgent = key("urgent", priority=7)
-    active = active_of(urgent, key("a"))
+    """A priority level is dropped with its last entry."""
+    urgent = entry("urgent", priority=7)
+    active = active_of(urgent, entry("a"))
     active.discard(urgent)
     assert (len(active), list(active.in_order())) == (1, ["a"])
     assert drain(active) == ["a"]

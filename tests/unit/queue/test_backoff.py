@@ -7,17 +7,17 @@ import pytest
 
 from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_OTHER
 from berth_server.queue.backoff import backoff
-from berth_server.queue.key import KeyState, PendingRow
+from berth_server.queue.entry import EntryState, PendingRow
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import Wait
-from testkit.queueing.queue_keys import FULL, LONG, NOW, RELEASED, attempt, fail, key, queue_in, queue_of
+from testkit.queueing.queue_entries import FULL, LONG, NOW, RELEASED, attempt, entry, fail, queue_in, queue_of
 from testkit.queueing.waits import delayed, failed, not_eligible
 
 FIGURES = [1.0, 2.0, 4.0, 8.0, 10.0, 10.0, 10.0, 10.0, 10.0, 10.0]
 
 
 def only_row(queue: PendingQueue) -> PendingRow:
-    """Return the row of a queue with one key."""
+    """Return the row of a queue with one entry."""
     (row,) = queue.rows()
     return row
 
@@ -40,7 +40,7 @@ def test_the_count_has_no_limit() -> None:
 @pytest.mark.parametrize("outcome", [FULL, failed()], ids=["unschedulable", "error"])
 def test_backoff_grows_across_jumps_of_the_clock(outcome: Wait | None, jitter: float) -> None:
     """The failure count survives long gaps between attempts, and the backoff starts when the attempt ends."""
-    queue = queue_of(key("a"), jitter=lambda: jitter)
+    queue = queue_of(entry("a"), jitter=lambda: jitter)
     now = NOW
     got = []
     for _ in FIGURES:
@@ -48,28 +48,28 @@ def test_backoff_grows_across_jumps_of_the_clock(outcome: Wait | None, jitter: f
         ended = now + 3.0
         queue.done(number, outcome, ended)
         queue.activate("a", ended)
-        assert queue.state_of("a") is KeyState.BACKOFF
+        assert queue.state_of("a") is EntryState.BACKOFF
         got.append(queue.next_due() - ended)
         now = ended + 2 * FIGURES[-1]
     assert got == pytest.approx([full * (1 - jitter / 10) for full in FIGURES])
 
 
 def test_a_stream_of_wakeups_ends_no_backoff() -> None:
-    """An event moves a key from unschedulable to backoff, but does not shorten the backoff."""
-    queue, _ = queue_in(KeyState.UNSCHEDULABLE)
+    """An event moves an entry from unschedulable to backoff, but does not shorten the backoff."""
+    queue, _ = queue_in(EntryState.UNSCHEDULABLE)
     due = NOW + 1.0
     assert queue.happened(RELEASED, NOW) == 1
     for tick in range(100):
         queue.happened(RELEASED, NOW + tick / 1000)
         queue.activate("a", NOW + tick / 1000)
-    assert queue.state_of("a") is KeyState.BACKOFF
+    assert queue.state_of("a") is EntryState.BACKOFF
     assert queue.next_due() == due
     assert only_row(queue).attempts == 1
 
 
 def test_backoff_ends_inclusively_at_its_time() -> None:
-    """A timer that is set for that very moment finds the key active."""
-    queue = queue_of(key("a"))
+    """A timer that is set for that very moment finds the entry active."""
+    queue = queue_of(entry("a"))
     fail(queue, NOW, failed())
     assert queue.pop(NOW + 0.999) == []
     assert not queue.ready(NOW + 0.999)
@@ -78,8 +78,8 @@ def test_backoff_ends_inclusively_at_its_time() -> None:
 
 
 def test_goes_early_when_nothing_else_is_active() -> None:
-    """An idle scheduler pops a key during its backoff. The count is kept, so the next backoff is longer."""
-    queue, _ = queue_in(KeyState.BACKOFF)
+    """An idle scheduler pops an entry during its backoff. The count is kept, so the next backoff is longer."""
+    queue, _ = queue_in(EntryState.BACKOFF)
     assert queue.ready(NOW)
     number = attempt(queue, NOW)
     queue.done(number, FULL, NOW)
@@ -88,25 +88,25 @@ def test_goes_early_when_nothing_else_is_active() -> None:
 
 
 def test_the_earliest_goes_early_and_only_after_the_active() -> None:
-    """The keys are in different pools, so none can take another's capacity. One pop gives the order of single pops."""
-    queue = queue_of(key("long", pool="ns/js"))
+    """The entries are in different pools, so none takes another's capacity. One pop gives the order of single pops."""
+    queue = queue_of(entry("long", pool="ns/js"))
     fail(queue, NOW)
     queue.activate("long", NOW)
     fail(queue, NOW)
     queue.activate("long", NOW)
-    queue.add(key("short", pool="ns/go"), NOW)
+    queue.add(entry("short", pool="ns/go"), NOW)
     fail(queue, NOW)
     queue.activate("short", NOW)
-    queue.add(key("error", priority=9), NOW)
+    queue.add(entry("error", priority=9), NOW)
     fail(queue, NOW, failed())
-    queue.add(key("active"), NOW)
-    assert [popped.key.uid for popped in queue.pop(NOW, limit=9)] == ["active", "short", "long"]
-    assert queue.state_of("error") is KeyState.BACKOFF
+    queue.add(entry("active"), NOW)
+    assert [popped.entry.uid for popped in queue.pop(NOW, limit=9)] == ["active", "short", "long"]
+    assert queue.state_of("error") is EntryState.BACKOFF
 
 
 def test_a_failing_server_is_not_hurried() -> None:
-    """Only keys that may now fit are popped early, not those whose last attempt had an error."""
-    queue = queue_of(key("a"))
+    """Only entries that may now fit are popped early, not those whose last attempt had an error."""
+    queue = queue_of(entry("a"))
     fail(queue, NOW, failed())
     queue.activate("a", NOW)
     queue.happened(RELEASED, NOW)
@@ -116,7 +116,7 @@ def test_a_failing_server_is_not_hurried() -> None:
 
 def test_errors_and_verdicts_count_apart() -> None:
     """Errors and unschedulable results have separate backoff counts."""
-    queue = queue_of(key("a"))
+    queue = queue_of(entry("a"))
     now = NOW
     got = []
     outcomes: list[Wait | None] = [FULL, FULL, failed(), failed(), failed(), FULL, failed()]
@@ -135,7 +135,7 @@ def test_errors_and_verdicts_count_apart() -> None:
 )
 def test_other_outcomes_end_a_row_of_errors_only(outcome: Wait | None) -> None:
     """These outcomes show that the servers respond, but not that the item fits."""
-    queue = queue_of(key("a"))
+    queue = queue_of(entry("a"))
     fail(queue, NOW)
     queue.activate("a", NOW)
     fail(queue, NOW, failed())
@@ -146,8 +146,8 @@ def test_other_outcomes_end_a_row_of_errors_only(outcome: Wait | None) -> None:
 
 @pytest.mark.parametrize("outcome", [not_eligible("x", ""), RESERVED_FOR_OTHER], ids=lambda o: o.reason.value)
 def test_an_earlier_backoff_still_counts(outcome: Wait | None) -> None:
-    """A key that was popped early and then held or reserved for another caller keeps its original backoff."""
-    queue, _ = queue_in(KeyState.BACKOFF)
+    """An entry that was popped early and then held or reserved for another caller keeps its original backoff."""
+    queue, _ = queue_in(EntryState.BACKOFF)
     queue.done(attempt(queue, NOW), outcome, NOW)
     queue.activate("a", NOW)
     assert only_row(queue).not_before == NOW + 1.0
@@ -156,14 +156,14 @@ def test_an_earlier_backoff_still_counts(outcome: Wait | None) -> None:
 @pytest.mark.parametrize("outcome", [CONFLICT, delayed(NOW + LONG)], ids=lambda o: o.reason.value)
 def test_an_earlier_backoff_holds_back_no_other_wait(outcome: Wait | None) -> None:
     """A conflict is retried at once, and a retry delay has its own timing."""
-    queue, _ = queue_in(KeyState.BACKOFF)
+    queue, _ = queue_in(EntryState.BACKOFF)
     queue.done(attempt(queue, NOW), outcome, NOW)
     queue.activate("a", NOW)
-    assert queue.state_of("a") is KeyState.ACTIVE
+    assert queue.state_of("a") is EntryState.ACTIVE
 
 
 def _by_add(queue: PendingQueue) -> None:
-    queue.add(key("a"), NOW, reset=True)
+    queue.add(entry("a"), NOW, reset=True)
 
 
 def _by_activate(queue: PendingQueue) -> None:
@@ -174,19 +174,19 @@ def _by_activate(queue: PendingQueue) -> None:
 @pytest.mark.parametrize("outcome", [FULL, failed()], ids=["unschedulable", "error"])
 def test_a_new_spec_starts_anew(outcome: Wait | None, change: Callable[[PendingQueue], None]) -> None:
     """The counters and the backoff belonged to the old spec, so they are reset."""
-    queue = queue_of(key("a"))
+    queue = queue_of(entry("a"))
     fail(queue, NOW, outcome)
     change(queue)
     row = only_row(queue)
-    assert (row.state, row.attempts, row.errors) == (KeyState.ACTIVE, 0, 0)
+    assert (row.state, row.attempts, row.errors) == (EntryState.ACTIVE, 0, 0)
     assert queue.next_due() == inf
 
 
 def test_success_starts_anew() -> None:
     """A Run that is bound, fails and is queued again does not inherit its earlier backoff."""
-    queue, _ = queue_in(KeyState.BACKOFF)
+    queue, _ = queue_in(EntryState.BACKOFF)
     queue.done(attempt(queue, NOW), None, NOW)
-    queue.add(key("a"), NOW)
+    queue.add(entry("a"), NOW)
     assert only_row(queue).attempts == 0
     fail(queue, NOW)
     queue.activate("a", NOW)

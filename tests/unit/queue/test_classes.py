@@ -1,4 +1,4 @@
-"""The keys of a class wait together. One is tried for all, in queue order; a key that cannot be tried is skipped."""
+"""The entries of a class wait together. One is tried for all, in queue order; one that cannot be tried is skipped."""
 
 from collections.abc import Callable
 
@@ -8,10 +8,10 @@ from hypothesis import strategies as st
 
 from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_OTHER
 from berth_server.queue.backoff import LIMIT
-from berth_server.queue.key import KeyState
+from berth_server.queue.entry import EntryState
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import Wait
-from testkit.queueing.queue_keys import FULL, HINTS, LONELY, NOW, RELEASED, key
+from testkit.queueing.queue_entries import FULL, HINTS, LONELY, NOW, RELEASED, entry
 from testkit.queueing.waits import delayed, failed, not_eligible, rejected
 
 LATER = NOW + 60.0
@@ -19,15 +19,15 @@ HELD = not_eligible("MemberOfGroup", "waits for its group")
 
 
 def alike(*uids: str, unlike: tuple[str, ...] = ()) -> PendingQueue:
-    """Build a queue with `uids` in one class, in that order, followed by the `unlike` keys, which are not in it."""
+    """Build a queue with `uids` in one class, in that order, followed by the `unlike` entries, which are not in it."""
     queue = PendingQueue(HINTS, lambda: 0.0, signature=lambda uid: None if uid in unlike else ("runs", 1))
     for arrival, uid in enumerate((*uids, *unlike)):
-        queue.add(key(uid, arrival=arrival), NOW)
+        queue.add(entry(uid, arrival=arrival), NOW)
     return queue
 
 
 def full(*uids: str, unlike: tuple[str, ...] = ()) -> PendingQueue:
-    """Build the same queue with every key waiting for capacity. Only the first key of the class was tried."""
+    """Build the same queue with every entry waiting for capacity. Only the first entry of the class was tried."""
     queue = alike(*uids, unlike=unlike)
     assert attempt(queue, NOW, FULL) == uids[0]
     while queue.ready(NOW):
@@ -36,7 +36,7 @@ def full(*uids: str, unlike: tuple[str, ...] = ()) -> PendingQueue:
 
 
 def attempt(queue: PendingQueue, now: float, outcome: Wait | None) -> str | None:
-    """Try the next key and return its UID, or None if there is none. For `Forget`, capacity is reserved first."""
+    """Try the next entry and return its UID, or None if there is none. For `Forget`, capacity is reserved first."""
     popped = queue.pop(now)
     if not popped:
         return None
@@ -45,11 +45,11 @@ def attempt(queue: PendingQueue, now: float, outcome: Wait | None) -> str | None
     if outcome is None:
         queue.reserved(number, now)
     queue.done(number, outcome, now)
-    return popped[0].key.uid
+    return popped[0].entry.uid
 
 
 def told(queue: PendingQueue) -> list[str]:
-    """Take the UIDs of all keys whose result has not been reported yet."""
+    """Take the UIDs of all entries whose result has not been reported yet."""
     found = []
     while queue.has_unreported:
         one = queue.take_unreported()
@@ -59,19 +59,19 @@ def told(queue: PendingQueue) -> list[str]:
 
 
 def test_one_verdict_is_that_of_all() -> None:
-    """The other keys are not tried. They get the same reasons, and their results are queued for reporting."""
+    """The other entries are not tried. They get the same reasons, and their results are queued for reporting."""
     queue = full("a", "b", "c")
-    assert [(row.key.uid, row.state, row.reasons, row.attempts) for row in queue.rows()] == [
-        ("a", KeyState.UNSCHEDULABLE, ("Full",), 1),
-        ("b", KeyState.UNSCHEDULABLE, ("Full",), 0),
-        ("c", KeyState.UNSCHEDULABLE, ("Full",), 0),
+    assert [(row.entry.uid, row.state, row.reasons, row.attempts) for row in queue.rows()] == [
+        ("a", EntryState.UNSCHEDULABLE, ("Full",), 1),
+        ("b", EntryState.UNSCHEDULABLE, ("Full",), 0),
+        ("c", EntryState.UNSCHEDULABLE, ("Full",), 0),
     ]
     assert [queue.take_unreported(), queue.take_unreported()] == [("b", FULL.message), ("c", FULL.message)]
     assert not queue.has_unreported
 
 
 def test_a_cure_lets_them_be_tried_one_after_the_other_until_a_verdict() -> None:
-    """Keys are tried in queue order, and the result of the first one that does not fit applies to the rest."""
+    """Entries are tried in queue order, and the result of the first one that does not fit applies to the rest."""
     queue = full("a", "b", "c", "d", "e")
     assert queue.happened(RELEASED, LATER) == 1
     assert attempt(queue, LATER, None) == "a"
@@ -82,13 +82,13 @@ def test_a_cure_lets_them_be_tried_one_after_the_other_until_a_verdict() -> None
 
 
 def test_the_next_one_waits_for_no_bind() -> None:
-    """The next key is popped as soon as the previous one is reserved. Only the decisions are serialized."""
+    """The next entry is popped as soon as the previous one is reserved. Only the decisions are serialized."""
     queue = full("a", "b", "c")
     queue.happened(RELEASED, LATER)
     (first,) = queue.pop(LATER, limit=3)
     assert queue.pop(LATER, limit=3) == []
     queue.reserved(first.attempt, LATER)
-    assert [one.key.uid for one in queue.pop(LATER, limit=3)] == ["b"]
+    assert [one.entry.uid for one in queue.pop(LATER, limit=3)] == ["b"]
 
 
 @pytest.mark.parametrize(
@@ -115,14 +115,14 @@ def test_the_head_is_tried_while_any_member_is_out_of_backoff() -> None:
     queue = full("a", "b", "c")
     for _ in "bc":
         queue.happened(RELEASED, NOW + 0.5)
-        assert queue.state_of("a") is KeyState.ACTIVE
+        assert queue.state_of("a") is EntryState.ACTIVE
         assert attempt(queue, NOW + 0.5, FULL) == "a"
     queue.happened(RELEASED, NOW + 0.5)
-    assert queue.state_of("a") is KeyState.BACKOFF
+    assert queue.state_of("a") is EntryState.BACKOFF
 
 
 def test_a_conflict_keeps_its_turn() -> None:
-    """After a conflict, the same key is retried at once."""
+    """After a conflict, the same entry is retried at once."""
     queue = full("a", "b")
     queue.happened(RELEASED, LATER)
     assert attempt(queue, LATER, CONFLICT) == "a"
@@ -135,30 +135,30 @@ def _deleted(queue: PendingQueue) -> None:
 
 
 def _moved(queue: PendingQueue) -> None:
-    queue.add(key("a", pool="ns/js"), LATER)
+    queue.add(entry("a", pool="ns/js"), LATER)
 
 
 @pytest.mark.parametrize("change", [_deleted, _moved])
 @pytest.mark.parametrize("in_flight", [False, True], ids=["active", "in flight"])
-def test_a_turn_is_not_lost_with_its_key(change: Callable[[PendingQueue], None], *, in_flight: bool) -> None:
-    """If the head is deleted or changes pool before it reserves capacity, the next key is tried."""
+def test_a_turn_is_not_lost_with_its_entry(change: Callable[[PendingQueue], None], *, in_flight: bool) -> None:
+    """If the head is deleted or changes pool before it reserves capacity, the next entry is tried."""
     queue = full("a", "b")
     queue.happened(RELEASED, LATER)
     if in_flight:
         queue.pop(LATER)
     change(queue)
-    assert "b" in {one.key.uid for one in queue.pop(LATER, limit=2)}
+    assert "b" in {one.entry.uid for one in queue.pop(LATER, limit=2)}
 
 
 def test_newcomers_fall_in_line() -> None:
-    """A new key waits for its turn while its class is being tried, and joins the class while it is unschedulable."""
+    """A new entry waits for its turn while its class is being tried, and joins the class while it is unschedulable."""
     queue = full("a", "b")
-    queue.add(key("later", arrival=9), LATER)
+    queue.add(entry("later", arrival=9), LATER)
     assert queue.pop(LATER) == []
     assert [queue.take_unreported(), queue.take_unreported()] == [("b", FULL.message), ("later", FULL.message)]
     queue.happened(RELEASED, LATER)
     (first,) = queue.pop(LATER)
-    queue.add(key("last", arrival=10), LATER)
+    queue.add(entry("last", arrival=10), LATER)
     assert queue.pop(LATER) == []
     queue.reserved(first.attempt, LATER)
     assert attempt(queue, LATER, FULL) == "b"
@@ -175,7 +175,7 @@ def test_others_are_told_when_the_reasons_change() -> None:
         assert sorted(told(queue)) == want
 
 
-def test_a_key_that_changed_is_tried_itself() -> None:
+def test_a_entry_that_changed_is_tried_itself() -> None:
     """The class's result does not apply, because the change may affect the filters."""
     queue = full("a", "b")
     queue.activate("b", LATER)
@@ -183,11 +183,11 @@ def test_a_key_that_changed_is_tried_itself() -> None:
 
 
 def test_likeness_is_that_of_the_moment() -> None:
-    """A key whose signature has changed is evaluated alone, and the next key of its old class is still tried."""
+    """An entry whose signature has changed is evaluated alone, and the next entry of its old class is still tried."""
     signature = dict.fromkeys("abc", ("plain",))
     queue = PendingQueue(HINTS, lambda: 0.0, signature=lambda uid: signature[uid])
     for arrival, uid in enumerate("abc"):
-        queue.add(key(uid, arrival=arrival), NOW)
+        queue.add(entry(uid, arrival=arrival), NOW)
     attempt(queue, NOW, FULL)
     assert queue.pop(NOW) == []
     signature["a"] = ("repelled",)
@@ -214,7 +214,7 @@ def test_an_event_in_flight_opens_the_class_again() -> None:
     in_flight=st.booleans(),
 )
 def test_every_slot_is_used_in_queue_order(rooms: list[int], asides: list[Wait | None], *, in_flight: bool) -> None:
-    """Keys are tried while slots are free, however many an event frees and whatever happens to the head."""
+    """Entries are tried while slots are free, however many an event frees and whatever happens to the head."""
     is_undisturbed = not any(asides)
     uids = [f"u{number:02}" for number in range(40)]
     queue, now, free = full(*uids), LATER, 0
@@ -237,7 +237,7 @@ def test_every_slot_is_used_in_queue_order(rooms: list[int], asides: list[Wait |
             else:
                 queue.reserved(one.attempt, now)
                 queue.done(one.attempt, None, now)
-                placed.append(one.key.uid)
+                placed.append(one.entry.uid)
                 free -= 1
         assert free == 0
         now += 60.0
@@ -246,21 +246,21 @@ def test_every_slot_is_used_in_queue_order(rooms: list[int], asides: list[Wait |
         assert placed == uids[: len(placed)]
 
 
-def test_important_keys_that_never_fit_delay_nobody_for_long() -> None:
-    """200 high-priority keys of distinct classes are woken ten times a second, and each decision takes 10 ms."""
+def test_important_entries_that_never_fit_delay_nobody_for_long() -> None:
+    """200 high-priority entries of distinct classes are woken ten times a second, and each decision takes 10 ms."""
     never = [f"never{number}" for number in range(200)]
     queue = PendingQueue(HINTS, lambda: 0.0)
     for uid in never:
-        queue.add(key(uid, priority=9), NOW)
+        queue.add(entry(uid, priority=9), NOW)
     now, fits_since, tick = NOW, NOW + 20.0, 0
     while now - fits_since <= LIMIT:
         now, tick = now + 0.01, tick + 1
         if tick % 10 == 0:
             queue.happened(RELEASED, now)
         if "fits" not in queue and now >= fits_since:
-            queue.add(key("fits"), now)
+            queue.add(entry("fits"), now)
         for one in queue.pop(now):
-            if one.key.uid == "fits":
+            if one.entry.uid == "fits":
                 return
             queue.done(one.attempt, FULL, now + 0.01)
-    pytest.fail("the key that fits was not tried within the longest backoff")
+    pytest.fail("the entry that fits was not tried within the longest backoff")

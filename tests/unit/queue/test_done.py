@@ -1,4 +1,4 @@
-"""A key's state after an attempt: every outcome, with and without events while it is in flight."""
+"""An entry's state after an attempt: every outcome, with and without events while it is in flight."""
 
 from math import inf
 
@@ -6,26 +6,26 @@ import pytest
 
 from berth_server.objects.changes import ChangeKind
 from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_OTHER
+from berth_server.queue.entry import EntryState
 from berth_server.queue.events import ClusterEvent
-from berth_server.queue.key import KeyState
 from berth_server.queue.wait import Wait
-from testkit.queueing.queue_keys import (
+from testkit.queueing.queue_entries import (
     FOREIGN,
     FULL,
     LONELY,
     NOW,
     RELEASED,
     attempt,
+    entry,
     event,
     fail,
-    key,
     queue_in,
     queue_of,
 )
 from testkit.queueing.waits import delayed, failed, not_eligible, rejected
 
-ACTIVE, BACKOFF, UNSCHEDULABLE = KeyState.ACTIVE, KeyState.BACKOFF, KeyState.UNSCHEDULABLE
-RETRY_DELAY = KeyState.RETRY_DELAY
+ACTIVE, BACKOFF, UNSCHEDULABLE = EntryState.ACTIVE, EntryState.BACKOFF, EntryState.UNSCHEDULABLE
+RETRY_DELAY = EntryState.RETRY_DELAY
 HELD = not_eligible("MemberOfGroup", "waits for its group")
 
 
@@ -45,14 +45,14 @@ HELD = not_eligible("MemberOfGroup", "waits for its group")
 )
 def test_first_outcome(
     outcome: Wait | None,
-    want_state: KeyState | None,
+    want_state: EntryState | None,
     want_attempts: int,
     want_errors: int,
     want_not_before: float | None,
     want_words: tuple[tuple[str, ...], str] | None,
 ) -> None:
     """Nothing happened in flight: the outcome alone decides."""
-    queue, number = queue_in(KeyState.IN_FLIGHT)
+    queue, number = queue_in(EntryState.IN_FLIGHT)
     assert queue.done(number, outcome, NOW)
     assert queue.state_of("a") is want_state
     assert queue.inflight_events == 0
@@ -79,10 +79,10 @@ def test_first_outcome(
     ],
 )
 def test_what_happens_in_flight_takes_effect_at_the_end(
-    outcome: Wait | None, want: tuple[KeyState | None, ...], disturbance: str
+    outcome: Wait | None, want: tuple[EntryState | None, ...], disturbance: str
 ) -> None:
     """An activation or a matching event counts as if it came right after the outcome. Other events are ignored."""
-    queue, number = queue_in(KeyState.IN_FLIGHT)
+    queue, number = queue_in(EntryState.IN_FLIGHT)
     queue.mark_snapshot(number, NOW)
     match disturbance:
         case "cure":
@@ -91,7 +91,7 @@ def test_what_happens_in_flight_takes_effect_at_the_end(
             queue.happened(FOREIGN, NOW)
         case _:
             assert queue.activate("a", NOW, reset=disturbance == "spec change")
-    assert queue.state_of("a") is KeyState.IN_FLIGHT
+    assert queue.state_of("a") is EntryState.IN_FLIGHT
     queue.done(number, outcome, NOW)
     wants = dict(zip(["cure", "activation", "spec change", "stranger"], want, strict=True))
     assert queue.state_of("a") is wants[disturbance]
@@ -100,7 +100,7 @@ def test_what_happens_in_flight_takes_effect_at_the_end(
 
 def test_a_remembered_activation_is_spent_once() -> None:
     """The next attempt does not inherit what happened during the one before."""
-    queue, number = queue_in(KeyState.IN_FLIGHT)
+    queue, number = queue_in(EntryState.IN_FLIGHT)
     queue.activate("a", NOW, reset=True)
     queue.done(number, FULL, NOW)
     fail(queue, NOW)
@@ -123,10 +123,10 @@ def test_a_remembered_activation_is_spent_once() -> None:
 )
 @pytest.mark.parametrize("waits", [True, False], ids=["waiting", "in flight"])
 def test_an_event_cures_alike_in_flight_and_after(
-    outcome: Wait, event: ClusterEvent, want: KeyState, *, waits: bool
+    outcome: Wait, event: ClusterEvent, want: EntryState, *, waits: bool
 ) -> None:
     """It makes no difference whether the event comes just before or just after the attempt ends."""
-    queue, number = queue_in(KeyState.IN_FLIGHT)
+    queue, number = queue_in(EntryState.IN_FLIGHT)
     if waits:
         queue.done(number, outcome, NOW)
         assert queue.happened(event, NOW) == (want is BACKOFF)
@@ -137,8 +137,8 @@ def test_an_event_cures_alike_in_flight_and_after(
 
 
 def test_only_the_last_look_counts() -> None:
-    """Events from before the attempt's latest snapshot do not requeue the key."""
-    queue, number = queue_in(KeyState.IN_FLIGHT)
+    """Events from before the attempt's latest snapshot do not requeue the entry."""
+    queue, number = queue_in(EntryState.IN_FLIGHT)
     queue.happened(RELEASED, NOW)
     assert queue.mark_snapshot(number, NOW)
     assert queue.inflight_events == 0
@@ -148,7 +148,7 @@ def test_only_the_last_look_counts() -> None:
 
 def test_several_reasons_are_cured_by_any() -> None:
     """Resolving any one reason may be enough to make the item fit."""
-    queue, number = queue_in(KeyState.IN_FLIGHT)
+    queue, number = queue_in(EntryState.IN_FLIGHT)
     queue.done(number, rejected(("Hopeless", "Lonely", "Full"), ""), NOW)
     assert queue.happened(event(ChangeKind.TARGET_ADDED, "ns/js"), NOW + 5) == 1
     assert queue.state_of("a") is ACTIVE
@@ -158,18 +158,18 @@ def test_several_reasons_are_cured_by_any() -> None:
     "outcome", [FULL, None, failed(), CONFLICT, delayed(inf)], ids=lambda o: o.reason.value if o else "done"
 )
 def test_the_end_of_an_attempt_that_is_over(outcome: Wait | None) -> None:
-    """Done for an old attempt neither restores a removed key nor affects a new key with the same UID."""
-    queue, old = queue_in(KeyState.IN_FLIGHT)
+    """Done for an old attempt neither restores a removed entry nor affects a new entry with the same UID."""
+    queue, old = queue_in(EntryState.IN_FLIGHT)
     queue.happened(RELEASED, NOW)
     queue.remove("a", NOW)
     assert queue.inflight_events == 0
     assert not queue.mark_snapshot(old, NOW)
     assert not queue.done(old, outcome, NOW)
     assert len(queue) == 0
-    queue.add(key("a"), NOW)
+    queue.add(entry("a"), NOW)
     new = attempt(queue, NOW)
     assert not queue.done(old, outcome, NOW)
-    assert queue.state_of("a") is KeyState.IN_FLIGHT
+    assert queue.state_of("a") is EntryState.IN_FLIGHT
     assert queue.done(new, FULL, NOW)
     assert not queue.done(new, outcome, NOW)
     assert queue.state_of("a") is UNSCHEDULABLE
@@ -177,21 +177,21 @@ def test_the_end_of_an_attempt_that_is_over(outcome: Wait | None) -> None:
 
 def test_an_unknown_reason_changes_nothing() -> None:
     """It raises KeyError, and the attempt can still be ended with an error."""
-    queue, number = queue_in(KeyState.IN_FLIGHT)
+    queue, number = queue_in(EntryState.IN_FLIGHT)
     with pytest.raises(KeyError):
         queue.done(number, rejected(("Full", "Typo"), ""), NOW)
-    assert queue.state_of("a") is KeyState.IN_FLIGHT
+    assert queue.state_of("a") is EntryState.IN_FLIGHT
     assert queue.done(number, failed("bug"), NOW)
 
 
 def test_a_verdict_needs_a_reason() -> None:
-    """Without a reason, no event could ever wake the key."""
+    """Without a reason, no event could ever wake the entry."""
     with pytest.raises(ValueError, match="reason"):
         rejected((), "")
 
 
 def test_a_conflict_keeps_its_turn() -> None:
     """The loser of a race is tried before those that came later."""
-    queue = queue_of(key("a", arrival=1), key("b", arrival=2))
+    queue = queue_of(entry("a", arrival=1), entry("b", arrival=2))
     queue.done(attempt(queue, NOW), CONFLICT, NOW)
     attempt(queue, NOW, "a")

@@ -3,7 +3,7 @@
 from berth_server.objects.changes import ChangeKind
 from berth_server.placement.context.cycle_result import CONFLICT
 from berth_server.queue.inflight import InFlightLog
-from testkit.queueing.queue_keys import FOREIGN, FULL, HINTS, NOW, RELEASED, event, fail, key, queue_of
+from testkit.queueing.queue_entries import FOREIGN, FULL, HINTS, NOW, RELEASED, entry, event, fail, queue_of
 
 ADDED = event(ChangeKind.TARGET_ADDED, "ns/js")
 FULL_CURES = HINTS["Full"]
@@ -15,7 +15,7 @@ def test_keeps_nothing_while_nothing_is_in_flight() -> None:
     log.append(RELEASED)
     assert len(log) == 0
     log.mark_snapshot(1)
-    assert not log.has_missed_event(1, key("a"), FULL_CURES)
+    assert not log.has_missed_event(1, entry("a"), FULL_CURES)
 
 
 def test_keeps_what_the_oldest_attempt_has_not_seen() -> None:
@@ -25,14 +25,18 @@ def test_keeps_what_the_oldest_attempt_has_not_seen() -> None:
     log.append(RELEASED)
     log.mark_snapshot(2)
     log.append(ADDED)
-    assert (len(log), log.has_missed_event(1, key("a"), FULL_CURES), log.has_missed_event(2, key("a"), FULL_CURES)) == (
+    assert (
+        len(log),
+        log.has_missed_event(1, entry("a"), FULL_CURES),
+        log.has_missed_event(2, entry("a"), FULL_CURES),
+    ) == (
         2,
         True,
         False,
     )
     log.mark_snapshot(1)
     assert len(log) == 1
-    assert log.has_missed_event(2, key("a"), HINTS["Lonely"])
+    assert log.has_missed_event(2, entry("a"), HINTS["Lonely"])
     log.end(2)
     assert len(log) == 0
     log.append(ADDED)
@@ -50,8 +54,8 @@ def test_a_repeated_event_counts_at_its_newest_place() -> None:
     log.mark_snapshot(2)
     log.append(RELEASED)
     assert len(log) == 2
-    assert log.has_missed_event(2, key("a"), FULL_CURES)
-    assert not log.has_missed_event(2, key("a", pool="ns/js"), FULL_CURES)
+    assert log.has_missed_event(2, entry("a"), FULL_CURES)
+    assert not log.has_missed_event(2, entry("a", pool="ns/js"), FULL_CURES)
     log.end(1)
     assert len(log) == 1
 
@@ -65,13 +69,13 @@ def test_newest_of_a_kind_survives_the_trimming_of_older_ones() -> None:
     log.append(ADDED)
     log.end(1)
     assert len(log) == 1
-    assert log.has_missed_event(2, key("a"), HINTS["Lonely"])
+    assert log.has_missed_event(2, entry("a"), HINTS["Lonely"])
 
 
 def test_a_storm_beside_stuck_attempts_is_bounded() -> None:
-    """100,000 events of four kinds take four entries, while one key is removed, eight attempts end and one lingers."""
-    queue = queue_of(*(key(f"a{number}") for number in range(10)))
-    attempts = {popped.key.uid: popped.attempt for popped in queue.pop(NOW, limit=10)}
+    """100,000 events of four kinds are logged as four, while an entry is removed, eight attempts end and one stays."""
+    queue = queue_of(*(entry(f"a{number}") for number in range(10)))
+    attempts = {popped.entry.uid: popped.attempt for popped in queue.pop(NOW, limit=10)}
     storm = [RELEASED, FOREIGN, ADDED, event(ChangeKind.CANDIDATE_AVAILABLE, "ns/py")]
     for number in range(100_000):
         queue.happened(storm[number % len(storm)], NOW)

@@ -5,12 +5,24 @@ from math import inf
 import pytest
 
 from berth_server.placement.context.cycle_result import CONFLICT
-from berth_server.queue.key import KeyState
-from testkit.queueing.queue_keys import FULL, LONELY, LONG, NOW, RELEASED, attempt, drain, fail, key, queue_in, queue_of
+from berth_server.queue.entry import EntryState
+from testkit.queueing.queue_entries import (
+    FULL,
+    LONELY,
+    LONG,
+    NOW,
+    RELEASED,
+    attempt,
+    drain,
+    entry,
+    fail,
+    queue_in,
+    queue_of,
+)
 from testkit.queueing.waits import delayed, failed
 
-ACTIVE, BACKOFF, UNSCHEDULABLE = KeyState.ACTIVE, KeyState.BACKOFF, KeyState.UNSCHEDULABLE
-IN_FLIGHT, RETRY_DELAY = KeyState.IN_FLIGHT, KeyState.RETRY_DELAY
+ACTIVE, BACKOFF, UNSCHEDULABLE = EntryState.ACTIVE, EntryState.BACKOFF, EntryState.UNSCHEDULABLE
+IN_FLIGHT, RETRY_DELAY = EntryState.IN_FLIGHT, EntryState.RETRY_DELAY
 
 
 @pytest.mark.parametrize("by_add", [True, False], ids=["add", "activate"])
@@ -31,11 +43,11 @@ IN_FLIGHT, RETRY_DELAY = KeyState.IN_FLIGHT, KeyState.RETRY_DELAY
         pytest.param(IN_FLIGHT, 0.0, True, IN_FLIGHT, id="in flight, spec changed"),
     ],
 )
-def test_activation(state: KeyState, after: float, want: KeyState, *, reset: bool, by_add: bool) -> None:
-    """Activation ends a wait, but ends a backoff only if the spec changed. The key is never duplicated."""
+def test_activation(state: EntryState, after: float, want: EntryState, *, reset: bool, by_add: bool) -> None:
+    """Activation ends a wait, but ends a backoff only if the spec changed. The entry is never duplicated."""
     queue, _ = queue_in(state)
     if by_add:
-        queue.add(key("a"), NOW + after, reset=reset)
+        queue.add(entry("a"), NOW + after, reset=reset)
     else:
         assert queue.activate("a", NOW + after, reset=reset)
     assert queue.state_of("a") is want
@@ -43,15 +55,15 @@ def test_activation(state: KeyState, after: float, want: KeyState, *, reset: boo
     assert drain(queue, NOW + after) == ([] if state is IN_FLIGHT else ["a"])
 
 
-@pytest.mark.parametrize("state", KeyState)
-def test_counts_and_rows_say_where_a_key_is(state: KeyState) -> None:
+@pytest.mark.parametrize("state", EntryState)
+def test_counts_and_rows_say_where_a_entry_is(state: EntryState) -> None:
     queue, _ = queue_in(state)
-    assert queue.counts() == {one: int(one is state) for one in KeyState}
+    assert queue.counts() == {one: int(one is state) for one in EntryState}
     assert [row.state for row in queue.rows()] == [state]
 
 
-@pytest.mark.parametrize("state", KeyState)
-def test_a_removed_key_leaves_nothing(state: KeyState) -> None:
+@pytest.mark.parametrize("state", EntryState)
+def test_a_removed_entry_leaves_nothing(state: EntryState) -> None:
     """Whatever its state, nothing brings it back."""
     queue, number = queue_in(state)
     if state is IN_FLIGHT:
@@ -67,26 +79,26 @@ def test_a_removed_key_leaves_nothing(state: KeyState) -> None:
     queue.remove("a", NOW)
 
 
-@pytest.mark.parametrize("state", KeyState)
-def test_a_known_key_takes_on_its_new_values(state: KeyState) -> None:
+@pytest.mark.parametrize("state", EntryState)
+def test_a_known_entry_takes_on_its_new_values(state: EntryState) -> None:
     """Priority, pool and arrival can change in any state."""
     queue, number = queue_in(state)
-    moved = key("a", pool="ns/js", priority=5, arrival=9)
+    moved = entry("a", pool="ns/js", priority=5, arrival=9)
     queue.add(moved, NOW)
     if state is IN_FLIGHT:
         queue.done(number, CONFLICT, NOW)
-    queue.add(key("b", priority=4), NOW)
+    queue.add(entry("b", priority=4), NOW)
     if queue.state_of("a") is ACTIVE:
         assert drain(queue) == ["a", "b"]
     else:
         assert drain(queue) == ["b", "a"]
-    assert [row.key for row in queue.rows()] == [moved, key("b", priority=4)]
+    assert [row.entry for row in queue.rows()] == [moved, entry("b", priority=4)]
 
 
-def test_a_key_in_flight_waits_in_its_new_pool() -> None:
+def test_a_entry_in_flight_waits_in_its_new_pool() -> None:
     """Events in its old pool no longer wake it."""
     queue, number = queue_in(IN_FLIGHT)
-    queue.add(key("a", pool="ns/js"), NOW)
+    queue.add(entry("a", pool="ns/js"), NOW)
     queue.done(number, FULL, NOW)
     fail(queue, NOW)
     assert queue.happened(RELEASED, NOW) == 0
@@ -94,17 +106,17 @@ def test_a_key_in_flight_waits_in_its_new_pool() -> None:
 
 
 def test_pops_at_most_as_many_as_asked_and_none_twice() -> None:
-    """Keys in flight cannot be popped."""
-    queue = queue_of(*(key(f"a{n}", arrival=n) for n in range(5)))
-    assert [one.key.uid for one in queue.pop(NOW, limit=3)] == ["a0", "a1", "a2"]
-    assert [one.key.uid for one in queue.pop(NOW, limit=3)] == ["a3", "a4"]
+    """Entries in flight cannot be popped."""
+    queue = queue_of(*(entry(f"a{n}", arrival=n) for n in range(5)))
+    assert [one.entry.uid for one in queue.pop(NOW, limit=3)] == ["a0", "a1", "a2"]
+    assert [one.entry.uid for one in queue.pop(NOW, limit=3)] == ["a3", "a4"]
     assert queue.pop(NOW, limit=3) == []
     assert not queue.ready(NOW)
 
 
 def test_attempts_have_numbers_of_their_own() -> None:
-    """Attempt numbers are unique across all keys and retries."""
-    queue = queue_of(key("a"), key("b"))
+    """Attempt numbers are unique across all entries and retries."""
+    queue = queue_of(entry("a"), entry("b"))
     first = queue.pop(NOW, limit=2)
     for one in first:
         queue.done(one.attempt, CONFLICT, NOW)
@@ -123,16 +135,16 @@ def test_retry_delay_ends_at_its_time_and_never_early() -> None:
 
 
 def test_due_timers_fall_in_line_by_priority() -> None:
-    """A key whose backoff ended goes before a less important one that was active all along."""
-    queue = queue_of(key("urgent", priority=1))
+    """An entry whose backoff ended goes before a less important one that was active all along."""
+    queue = queue_of(entry("urgent", priority=1))
     fail(queue, NOW, failed())
-    queue.add(key("plain"), NOW)
+    queue.add(entry("plain"), NOW)
     assert drain(queue, NOW + 1.0) == ["urgent", "plain"]
 
 
 def test_next_due_is_the_earliest_timer_of_all() -> None:
     """One timer is enough to drive the queue."""
-    queue = queue_of(key("a", priority=3), key("b", priority=2), key("c", priority=1))
+    queue = queue_of(entry("a", priority=3), entry("b", priority=2), entry("c", priority=1))
     assert queue.next_due() == inf
     queue.done(attempt(queue, NOW, "a"), delayed(NOW + 5), NOW)
     assert queue.next_due() == NOW + 5
@@ -149,16 +161,16 @@ def test_rows_are_in_the_order_of_what_comes_next() -> None:
     queue = queue_of()
     outcomes = {"e": failed(until=NOW + 2), "v": FULL, "u2": LONELY, "u1": FULL}
     for uid, outcome in outcomes.items():
-        queue.add(key(uid, arrival=int(uid[1:] or 0)), NOW)
+        queue.add(entry(uid, arrival=int(uid[1:] or 0)), NOW)
         fail(queue, NOW, outcome)
     queue.activate("v", NOW)
-    queue.add(key("r"), NOW)
+    queue.add(entry("r"), NOW)
     queue.done(attempt(queue, NOW, "r"), delayed(NOW + 1), NOW)
-    queue.add(key("f"), NOW)
+    queue.add(entry("f"), NOW)
     attempt(queue, NOW, "f")
-    queue.add(key("a1", arrival=1), NOW)
-    queue.add(key("a9", arrival=9, priority=9), NOW)
-    got = [(row.key.uid, row.state, row.position, row.not_before) for row in queue.rows()]
+    queue.add(entry("a1", arrival=1), NOW)
+    queue.add(entry("a9", arrival=9, priority=9), NOW)
+    got = [(row.entry.uid, row.state, row.position, row.not_before) for row in queue.rows()]
     assert got == [
         ("a9", ACTIVE, 1, None),
         ("a1", ACTIVE, 2, None),

@@ -1,4 +1,4 @@
-"""A key in backoff goes before later keys of its pool, within a budget of work."""
+"""An entry in backoff goes before later entries of its pool, within a budget of work."""
 
 from dataclasses import replace
 
@@ -6,7 +6,7 @@ import pytest
 
 from berth_server.queue.allowance import BURST_WORK, POSTPONED_WORK, WORK_PER_SECOND, Allowance
 from berth_server.queue.wait import Wait, WaitReason
-from testkit.queueing.queue_keys import FULL, NOW, RELEASED, attempt, drain, fail, key, pool_of, queue_of
+from testkit.queueing.queue_entries import FULL, NOW, RELEASED, attempt, drain, entry, fail, pool_of, queue_of
 from testkit.queueing.waits import failed
 
 
@@ -21,28 +21,28 @@ def woken(first, outcome=FULL):
 @pytest.mark.parametrize(
     ("other", "want"),
     [
-        pytest.param(key("b", priority=0, arrival=0), "a", id="lower priority"),
-        pytest.param(key("b", priority=5, arrival=9), "a", id="younger"),
-        pytest.param(key("b", priority=5, arrival=0), "b", id="older"),
-        pytest.param(key("b", priority=9, arrival=9), "b", id="higher priority"),
-        pytest.param(key("b", pool="ns/js"), "b", id="another pool"),
+        pytest.param(entry("b", priority=0, arrival=0), "a", id="lower priority"),
+        pytest.param(entry("b", priority=5, arrival=9), "a", id="younger"),
+        pytest.param(entry("b", priority=5, arrival=0), "b", id="older"),
+        pytest.param(entry("b", priority=9, arrival=9), "b", id="higher priority"),
+        pytest.param(entry("b", pool="ns/js"), "b", id="another pool"),
     ],
 )
 def test_who_goes_first(other, want, is_group):
-    queue = woken(replace(key("a", priority=5, arrival=1), is_group=is_group))
+    queue = woken(replace(entry("a", priority=5, arrival=1), is_group=is_group))
     queue.add(other, NOW)
     assert drain(queue)[0] == want
 
 
 def test_a_group_goes_first_in_each_of_its_pools():
-    queue = woken(replace(key("a", priority=5), is_group=True, others=(pool_of("ns/js"),)))
-    queue.add(key("b", pool="ns/js"), NOW)
+    queue = woken(replace(entry("a", priority=5), is_group=True, others=(pool_of("ns/js"),)))
+    queue.add(entry("b", pool="ns/js"), NOW)
     assert drain(queue) == ["a", "b"]
 
 
 def test_a_backoff_after_an_error_is_kept():
-    queue = woken(key("a", priority=5), failed())
-    queue.add(key("b"), NOW)
+    queue = woken(entry("a", priority=5), failed())
+    queue.add(entry("b"), NOW)
     assert drain(queue) == ["b"]
 
 
@@ -57,8 +57,8 @@ def test_a_backoff_after_an_error_is_kept():
 )
 @pytest.mark.parametrize("seconds", [0, 30], ids=["quick", "slow"])
 def test_the_work_of_failed_early_attempts_spends_the_budget(share, priority, want, seconds):
-    queue = woken(key("a", priority=priority))
-    queue.add(key("b", arrival=1), NOW)
+    queue = woken(entry("a", priority=priority))
+    queue.add(entry("b", arrival=1), NOW)
     early = attempt(queue, NOW)
     queue.count_work(early, int(share * BURST_WORK))
     queue.done(early, FULL, NOW + seconds)
@@ -73,34 +73,34 @@ def test_the_budget_recovers():
 
 
 @pytest.mark.parametrize(("priority", "want"), [(5, True), (0, False)], ids=["higher priority", "equal priority"])
-def test_an_attempt_is_postponed_for_a_key_that_is_woken_after_its_pop(priority, want):
-    queue = queue_of(key("a", priority=priority))
+def test_an_attempt_is_postponed_for_a_entry_that_is_woken_after_its_pop(priority, want):
+    queue = queue_of(entry("a", priority=priority))
     fail(queue, NOW)
-    queue.add(key("b", arrival=1), NOW)
+    queue.add(entry("b", arrival=1), NOW)
     number = attempt(queue, NOW, "b")
     assert not queue.is_outranked(number, NOW)
     queue.happened(RELEASED, NOW)
     assert queue.is_outranked(number, NOW) is want
     queue.done(number, Wait(WaitReason.POSTPONED), NOW)
     popped = queue.pop(NOW, 1) + queue.pop(NOW, 1)
-    assert [(each.key.uid, queue.is_outranked(each.attempt, NOW)) for each in popped] == [("a", False), ("b", False)]
+    assert [(each.entry.uid, queue.is_outranked(each.attempt, NOW)) for each in popped] == [("a", False), ("b", False)]
 
 
 @pytest.mark.parametrize("batches", [1, 2], ids=["one batch at a time", "two batches in flight"])
 @pytest.mark.parametrize("is_group", [False, True], ids=["items", "groups"])
-def test_a_batch_passes_none_of_several_woken_keys(is_group, batches):
-    queue = queue_of(*(replace(key(uid, priority=5), is_group=is_group) for uid in "abc"))
+def test_a_batch_passes_none_of_several_woken_entries(is_group, batches):
+    queue = queue_of(*(replace(entry(uid, priority=5), is_group=is_group) for uid in "abc"))
     for _ in "abc":
         fail(queue, NOW)
     queue.happened(RELEASED, NOW)
-    queue.add(key("z"), NOW)
+    queue.add(entry("z"), NOW)
     planned = []
     for _ in range(4):
         for popped in [one for _ in range(batches) for one in queue.pop(NOW, 2)]:
             if queue.is_outranked(popped.attempt, NOW):
                 queue.done(popped.attempt, Wait(WaitReason.POSTPONED), NOW)
             else:
-                planned.append(popped.key.uid)
+                planned.append(popped.entry.uid)
                 queue.done(popped.attempt, None, NOW)
     assert planned == list("abcz")
 
@@ -120,18 +120,18 @@ def quiet(_):
 @pytest.mark.parametrize(
     ("wait", "then", "other", "want"),
     [
-        pytest.param(FULL, freed, key("b"), True, id="capacity is freed"),
-        pytest.param(FULL, changed, key("b"), True, id="the item changes"),
-        pytest.param(Wait(WaitReason.NOT_ELIGIBLE), changed, key("b"), True, id="its caller begins to wait"),
-        pytest.param(Wait(WaitReason.POSTPONED), quiet, key("b"), True, id="it was postponed itself"),
-        pytest.param(FULL, quiet, key("b"), False, id="nothing happens"),
-        pytest.param(failed(), changed, key("b"), False, id="it backs off after an error"),
-        pytest.param(FULL, freed, key("b", priority=5, arrival=9), False, id="equal priority"),
-        pytest.param(FULL, freed, key("b", pool="ns/js"), False, id="another pool"),
+        pytest.param(FULL, freed, entry("b"), True, id="capacity is freed"),
+        pytest.param(FULL, changed, entry("b"), True, id="the item changes"),
+        pytest.param(Wait(WaitReason.NOT_ELIGIBLE), changed, entry("b"), True, id="its caller begins to wait"),
+        pytest.param(Wait(WaitReason.POSTPONED), quiet, entry("b"), True, id="it was postponed itself"),
+        pytest.param(FULL, quiet, entry("b"), False, id="nothing happens"),
+        pytest.param(failed(), changed, entry("b"), False, id="it backs off after an error"),
+        pytest.param(FULL, freed, entry("b", priority=5, arrival=9), False, id="equal priority"),
+        pytest.param(FULL, freed, entry("b", pool="ns/js"), False, id="another pool"),
     ],
 )
-def test_a_key_whose_done_is_late_still_goes_first(wait, then, other, want):
-    queue = woken(key("a", priority=5))
+def test_a_entry_whose_done_is_late_still_goes_first(wait, then, other, want):
+    queue = woken(entry("a", priority=5))
     late = attempt(queue, NOW, "a")
     queue.mark_snapshot(late, NOW)
     queue.placed_nothing(late, wait)
@@ -141,7 +141,7 @@ def test_a_key_whose_done_is_late_still_goes_first(wait, then, other, want):
 
 
 def test_a_done_that_never_comes_delays_others_only_within_the_budget():
-    queue = queue_of(key("a", priority=5), key("b"))
+    queue = queue_of(entry("a", priority=5), entry("b"))
     queue.placed_nothing(attempt(queue, NOW, "a"), FULL)
     freed(queue)
     for _ in range(BURST_WORK // POSTPONED_WORK):

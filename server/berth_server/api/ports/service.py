@@ -1,6 +1,6 @@
 """The interface of the scheduler for RPC handlers and drivers.
 
-A key is a queue entry: an item or a tree of groups. An attempt is a driver's work on one key, from Pop to Done. A hold
+A queue entry is an item or a tree of groups. An attempt is a driver's work on one entry, from Pop to Done. A hold
 is the reservation of an item, or all reservations of a tree, before it is bound.
 """
 
@@ -16,7 +16,7 @@ LONGEST_WRITE_SECONDS: Final = 34
 STALL_SECONDS: Final = 0.5
 """A write that takes longer has stalled, usually in an admission webhook. Other writes no longer wait for it."""
 LEASE_SECONDS: Final = 60.0
-"""How long a driver may take, by default, between popping a key and calling Done."""
+"""How long a driver may take, by default, between popping an entry and calling Done."""
 
 
 class Service(Protocol):
@@ -98,14 +98,14 @@ class Service(Protocol):
         ...
 
     async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> "Sequence[results.PoppedItem]":
-        """Pop the next keys from the queue. If there are none, wait up to `wait` seconds.
+        """Pop the next entries from the queue. If there are none, wait up to `wait` seconds.
 
         Each attempt expires after `lease` seconds.
         """
         ...
 
     async def done(self, attempt_id: str) -> None:
-        """End an attempt, and requeue its key according to the results of Plan and Bind. Raises ATTEMPT_OVER."""
+        """End an attempt, and requeue its entry according to the results of Plan and Bind. Raises ATTEMPT_OVER."""
         ...
 
     def abandon(self, attempt_ids: "Sequence[str]") -> None:
@@ -135,7 +135,7 @@ class Placing(Protocol):
     """The part of `Service` that a driver needs, in process or over gRPC. Raises `PlacementError`."""
 
     async def pop(self, *, max_items: int, wait: float) -> "Sequence[results.PoppedItem]":
-        """Pop the next keys from the queue. If there are none, wait up to `wait` seconds."""
+        """Pop the next entries from the queue. If there are none, wait up to `wait` seconds."""
         ...
 
     async def plan(self, request: "requests.PlanRequest") -> Decided:
@@ -155,5 +155,5 @@ class Placing(Protocol):
         ...
 
     async def done(self, attempt_id: str) -> None:
-        """End an attempt, and requeue its key according to the results."""
+        """End an attempt, and requeue its entry according to the results."""
         ...

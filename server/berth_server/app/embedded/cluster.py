@@ -12,7 +12,7 @@ from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.decode import DecodeError
 from berth_server.placement.service import PlacementService
-from berth_server.queue.key import KeyState
+from berth_server.queue.entry import EntryState
 
 Manifest = Mapping[str, Any]
 _POLL_SECONDS: Final = 0.01
@@ -69,7 +69,7 @@ class EmbeddedCluster:
         """Wait until no entry of the scheduling queue is active or in flight, except those that wait for claims."""
         while True:
             await asyncio.sleep(_POLL_SECONDS)
-            # A key that waits for a warm-up is set aside only while caches are filled, so it still counts as work.
+            # An entry that waits for a warm-up is set aside only while caches are filled, so it still counts as work.
             if self._service.queueing.work.is_idle() and not self._service.cycle.warm_ups.is_busy:
                 return
 
@@ -84,16 +84,16 @@ class EmbeddedCluster:
         """Retry the entries that are in backoff without waiting, until a round of retries changes nothing."""
         while True:
             generation_before = self._service.state.generation
-            await self._retry_backed_off_keys()
+            await self._retry_backed_off_entries()
             if self._service.state.generation == generation_before:
                 return
 
-    async def _retry_backed_off_keys(self) -> None:
+    async def _retry_backed_off_entries(self) -> None:
         service = self._service
         service.run_due_timers()
-        backed_off = [row for row in service.queue.rows() if row.state is KeyState.BACKOFF]
+        backed_off = [row for row in service.queue.rows() if row.state is EntryState.BACKOFF]
         for row in backed_off:
-            service.queue.activate(row.key.uid, service.clock.monotonic(), reset=True)
+            service.queue.activate(row.entry.uid, service.clock.monotonic(), reset=True)
         await service.drain()  # waits for the writes in flight
         await self.until_idle()
 

@@ -4,8 +4,8 @@ Trying 1,000 members in each of 50 racks would take 50,000 scheduling cycles. Bu
 array can hold the resource usage of all racks, and one plugin call can evaluate them all. `counting` and
 `mixed_evaluator` call this module; they check the minimums and explain the rejections.
 
-- A row's *key* says how good the row is for the next member of a shape. The smallest key is best. A key has one or more
-  parts, which compare like a tuple, so the keys of many rows are an array [parts, rows].
+- A row's sort key says how good the row is for the next member of a shape. The smallest key is best. A key has one or
+  more parts, which compare like a tuple, so the keys of many rows are an array [parts, rows].
 - The *grid* has one *line* for each domain, and in it one *cell* for each row. Short lines are padded with NO_ROW.
   Cells are numbered through the whole grid, so `cell // width` is a cell's line.
 
@@ -38,13 +38,13 @@ class _Offers(NamedTuple):
     """Some offers. A cell appears once for each member that it bids for."""
 
     cells: Rows
-    keys: Int64s
+    sort_keys: Int64s
     """Indexed by [part of the key, offer]."""
 
     def where(self, is_selected: NDArray[np.bool_]) -> "_Offers":
         """Return the selected offers."""
         positions = np.flatnonzero(is_selected)
-        return _Offers(self.cells[positions], self.keys.take(positions, axis=1))
+        return _Offers(self.cells[positions], self.sort_keys.take(positions, axis=1))
 
 
 class _Race:
@@ -58,19 +58,19 @@ class _Race:
         self._winner_count = winner_count
         # Each line has its best keys on the left, and receives new offers on the right. The initial value lets every
         # feasible offer into the race, and no other.
-        self._keys = np.full((line_count, winner_count + width), INFEASIBLE - 1, np.int64)
+        self._sort_keys = np.full((line_count, winner_count + width), INFEASIBLE - 1, np.int64)
 
     def enter(self, offers: _Offers) -> None:
         """Add at most one offer for each cell."""
         lines, columns = np.divmod(offers.cells, self._width)
-        self._keys[lines, self._winner_count + columns] = offers.keys[0]
-        self._keys.partition(self._winner_count - 1, axis=1)  # moves the best keys of each line to the left
+        self._sort_keys[lines, self._winner_count + columns] = offers.sort_keys[0]
+        self._sort_keys.partition(self._winner_count - 1, axis=1)  # moves the best keys of each line to the left
 
     def contenders(self, offers: _Offers) -> _Offers:
         """Return the offers that are at least as good as the worst key that still wins in their line."""
         lines = offers.cells // self._width
-        worst_winning_keys = self._keys[lines, self._winner_count - 1]
-        return offers.where(offers.keys[0] <= worst_winning_keys)
+        worst_winning_keys = self._sort_keys[lines, self._winner_count - 1]
+        return offers.where(offers.sort_keys[0] <= worst_winning_keys)
 
 
 class BatchPlacer:
@@ -118,10 +118,10 @@ class BatchPlacer:
 
     def _place_one(self, shape: Shape) -> Rows:
         """Place one member in each domain, on the cell with the smallest key."""
-        keys = self._current_keys(shape)
-        best_cells = self._best_cell_of_each_line(keys)
+        sort_keys = self._current_keys(shape)
+        best_cells = self._best_cell_of_each_line(sort_keys)
         best_rows = self._row_of_cell[best_cells]
-        fits = keys[0].take(best_cells) != INFEASIBLE
+        fits = sort_keys[0].take(best_cells) != INFEASIBLE
 
         shape.put_members(best_rows[fits])
         self._change_log.append(best_cells[fits])
@@ -129,11 +129,11 @@ class BatchPlacer:
         row_of_line = np.where(fits, best_rows, NO_ROW)
         return row_of_line[:, np.newaxis]
 
-    def _best_cell_of_each_line(self, keys: Int64s) -> Rows:
-        grid = keys[0].reshape(-1, self._width)
+    def _best_cell_of_each_line(self, sort_keys: Int64s) -> Rows:
+        grid = sort_keys[0].reshape(-1, self._width)
         best_cells: Rows = grid.argmin(axis=1) + self._first_cell_of_line
         # Each later part of the key breaks the ties that the earlier ones left. INFEASIBLE is larger than any key.
-        for part in keys[1:]:
+        for part in sort_keys[1:]:
             best_of_line = grid.take(best_cells)[:, np.newaxis]
             is_tied_for_best = grid == best_of_line
             grid = np.where(is_tied_for_best, part.reshape(grid.shape), INFEASIBLE)
@@ -185,13 +185,13 @@ class BatchPlacer:
             array[:] = saved
 
         all_cells = np.concatenate([of_round.cells for of_round in rounds])
-        all_keys = np.concatenate([of_round.keys for of_round in rounds], axis=1)
+        all_keys = np.concatenate([of_round.sort_keys for of_round in rounds], axis=1)
         return race.contenders(_Offers(all_cells, all_keys))
 
     def _cells_by_line_and_key(self, offers: _Offers) -> Rows:
         """Return the cells of the offers, sorted by line, then by key, and then by cell."""
         lines = offers.cells // self._width
-        least_significant_first = (offers.cells, *offers.keys[::-1], lines)
+        least_significant_first = (offers.cells, *offers.sort_keys[::-1], lines)
         return offers.cells[np.lexsort(least_significant_first)]
 
     def _ranks_within_lines(self, sorted_lines: Rows) -> Rows:
@@ -212,14 +212,14 @@ class BatchPlacer:
     def _current_keys(self, shape: Shape) -> Int64s:
         """Return the keys of all cells for the next member. Only the cells that changed are re-evaluated."""
         if shape in self._cached_keys:
-            keys, applied_entries = self._cached_keys[shape]
+            sort_keys, applied_entries = self._cached_keys[shape]
             if applied_entries < len(self._change_log):
                 changed_cells = np.concatenate(self._change_log[applied_entries:])
-                keys[:, changed_cells] = shape.sort_keys.of_rows(self._row_of_cell[changed_cells])
+                sort_keys[:, changed_cells] = shape.sort_keys.of_rows(self._row_of_cell[changed_cells])
         else:
-            keys = self._initial_keys(shape)
-        self._cached_keys[shape] = keys, len(self._change_log)
-        return keys
+            sort_keys = self._initial_keys(shape)
+        self._cached_keys[shape] = sort_keys, len(self._change_log)
+        return sort_keys
 
     def _initial_keys(self, shape: Shape) -> Int64s:
         """Return the keys of all cells, with INFEASIBLE for the padding. Raises IncomparableError."""
@@ -229,9 +229,9 @@ class BatchPlacer:
         self._require_equal_scaled_scores(shape, real_cells[is_feasible])
 
         part_count = len(real_keys)
-        keys = np.full((part_count, len(self._row_of_cell)), INFEASIBLE, np.int64)
-        keys[:, real_cells] = real_keys
-        return keys
+        sort_keys = np.full((part_count, len(self._row_of_cell)), INFEASIBLE, np.int64)
+        sort_keys[:, real_cells] = real_keys
+        return sort_keys
 
     def _require_equal_scaled_scores(self, shape: Shape, feasible_cells: Rows) -> None:
         """Raise IncomparableError if a score that is scaled relative to other rows differs within a line.
@@ -251,14 +251,14 @@ def _next_offers(offers: _Offers, new_keys: Int64s) -> _Offers:
     A member may improve a row's key, as with a score that prefers full Nodes. The next member then takes that row too,
     but not before the first one has. So an offer's key is the row's worst key so far.
     """
-    return _Offers(offers.cells, _worse_keys(offers.keys, new_keys))
+    return _Offers(offers.cells, _worse_keys(offers.sort_keys, new_keys))
 
 
-def _worse_keys(keys: Int64s, other_keys: Int64s) -> Int64s:
+def _worse_keys(sort_keys: Int64s, other_keys: Int64s) -> Int64s:
     """Compare two arrays of keys column by column, and return the lexicographically larger key of each pair."""
     # Go from the last part to the first, so that an earlier part overrides the later ones unless it ties.
-    is_larger = keys[-1] > other_keys[-1]
-    for part in reversed(range(len(keys) - 1)):
-        is_tie = keys[part] == other_keys[part]
-        is_larger = (keys[part] > other_keys[part]) | (is_tie & is_larger)
-    return np.where(is_larger, keys, other_keys)
+    is_larger = sort_keys[-1] > other_keys[-1]
+    for part in reversed(range(len(sort_keys) - 1)):
+        is_tie = sort_keys[part] == other_keys[part]
+        is_larger = (sort_keys[part] > other_keys[part]) | (is_tie & is_larger)
+    return np.where(is_larger, sort_keys, other_keys)

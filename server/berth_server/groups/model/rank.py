@@ -10,7 +10,7 @@ from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.headcount import headcount
 from berth_server.groups.model.seats import counted_seat
 from berth_server.objects.group import Group
-from berth_server.queue.key import Rank
+from berth_server.queue.entry import Rank
 from berth_server.state.cluster import ClusterState
 
 

@@ -8,7 +8,7 @@ In reading order:
 - `pending`: the entry point. It explains one item, or all pending items.
 - `grouping`: groups items by cause.
 - `explainer`: evaluates one item, and builds its answer from the dry run.
-- `queue_view`: an item's key, wait and position in the queue.
+- `queue_view`: an item's entry, wait and position in the queue.
 - `matrix`: the table of each plugin's result for each candidate.
 - `reason`: chooses the answer's reason and its sentence.
 - `wait_cause`: the cause of an item, in a form that items with the same problem share.

@@ -113,8 +113,8 @@ class _RivalTally:
         self._needs = _amounts_of(item, like=item)
         self._largest_capacity = largest_capacity
         self._class_keys = [(plugin, plugin.class_key(item)) for plugin in cycle.profile.filters]
-        queue_key = reader.queue_key(item)
-        self._order_in_queue = queue_key.order if queued else queue_key.last_of_level().order
+        queue_entry = reader.queue_entry(item)
+        self._order_in_queue = queue_entry.order if queued else queue_entry.last_of_level().order
 
         self.total_seconds = 0.0
         """The sum of the rivals' maximum run times. It is infinite if a rival declares none."""
@@ -138,7 +138,7 @@ class _RivalTally:
         """Whether `other` is later in the queue, and the filters treat it like the item. Else it may fit first."""
         if other.group is not None:
             return False
-        is_later = self._reader.queue_key(other).order > self._order_in_queue
+        is_later = self._reader.queue_entry(other).order > self._order_in_queue
         return is_later and all(plugin.class_key(other) == key for plugin, key in self._class_keys)
 
     def fewest_to_fill(self, free: _Amounts) -> int:

@@ -214,7 +214,7 @@ class PendingExplainer:
     def _is_unqueued(self, item: Item) -> bool:
         if item.assigned or not _is_pending(item) or item.uid in self._reader.state.reserved:
             return False
-        return self._explainer.queue.key_of(item) not in self._service.queue
+        return self._explainer.queue.entry_uid_of(item) not in self._service.queue
 
     def _row_of_unqueued(self, item: Item, wait: WaitCause) -> PendingItem:
         is_ours = self._reader.kind(item).eligibility.is_ours(item)

@@ -1,4 +1,4 @@
-"""What the queue knows about one item: under which key it is queued, what it waits for, and its position.
+"""What the queue knows about one item: under which entry it is queued, what it waits for, and its position.
 
 A waiting member of a group has no entry of its own in the queue. The root of its tree is queued for all members.
 """
@@ -41,7 +41,7 @@ class QueueView:
         """What this process's queue says about the cluster. A standby or a reader does not see the leader's queue."""
         return self._source_if_leader if self._reader.replica.leader else QueueSource.NONE
 
-    def key_of(self, item: Item) -> str:
+    def entry_uid_of(self, item: Item) -> str:
         """Return the UID under which the item is queued: its own, or that of its tree's root."""
         state = self._reader.state
         group = self._group_of(item)
@@ -56,8 +56,8 @@ class QueueView:
 
     def wait_of(self, item: Item) -> Wait | None:
         """Return what holds the item or its tree back in the queue."""
-        key = self.key_of(item)
-        root = self._reader.state.groups.get(key)
+        entry_uid = self.entry_uid_of(item)
+        root = self._reader.state.groups.get(entry_uid)
 
         # A label on the item, its group or its root can leave it to a caller. The queue learns that only in an attempt,
         # and a cluster from files has no driver to make one. So the labels are read here.
@@ -65,21 +65,21 @@ class QueueView:
         may_have_label = [subject for subject in item_and_groups if subject is not None]
         # With `only_present`, a caller that is between two calls does not count as waiting in line.
         wait_for_caller = why_left_to_caller(self._reader, may_have_label, only_present=True)
-        return wait_for_caller or self._queue.wait_of(key)
+        return wait_for_caller or self._queue.wait_of(entry_uid)
 
     async def place_of(self, item: Item) -> QueuePlace | None:
         """Return the queue position of the item or its tree, or None if this replica has not queued it."""
-        key = self.key_of(item)
-        if self.source is QueueSource.NONE or key not in self._queue:
+        entry_uid = self.entry_uid_of(item)
+        if self.source is QueueSource.NONE or entry_uid not in self._queue:
             return None
-        if self.source is QueueSource.FILES and item.message and self._queue.wait_of(key) is None:
+        if self.source is QueueSource.FILES and item.message and self._queue.wait_of(entry_uid) is None:
             return None  # a real scheduler has tried it, from a queue that the files do not have
 
-        found = await self._find_entry(key, item)
+        found = await self._find_entry(entry_uid, item)
         if found is None:
             return None
-        # The item may have been deleted, or have got another key, during a pause.
-        if item.uid not in self._reader.state.items or key != self.key_of(item):
+        # The item may have been deleted, or have got another entry, during a pause.
+        if item.uid not in self._reader.state.items or entry_uid != self.entry_uid_of(item):
             return None
 
         row = pending_item_of_row(self._reader, self._queue.row(*found.listed))
@@ -87,12 +87,12 @@ class QueueView:
         _rejections, _, wait_detail = row.message.rpartition(PREEMPTION_LEAD)
         return QueuePlace(row, found.count_in_state, found.count_in_state_and_pool, wait_detail=wait_detail)
 
-    async def _find_entry(self, key: str, item: Item) -> _FoundEntry | None:
+    async def _find_entry(self, entry_uid: str, item: Item) -> _FoundEntry | None:
         """Find the item's entry. The queue is listed state by state, so read on to the end of that entry's state.
 
         Positions count from 1 in each state, so the last position is the number of entries.
         """
-        own_entry = None
+        own_record = None
         own_listing = None
         last_position = 0
         last_position_in_pool = 0
@@ -101,14 +101,14 @@ class QueueView:
             if listed is None:  # the time of this step is used up
                 await pause()
                 continue
-            entry, position, position_in_pool = listed
-            if own_entry is not None and entry.state is not own_entry.state:
+            record, position, position_in_pool = listed
+            if own_record is not None and record.state is not own_record.state:
                 break
-            if entry.key.uid == key:
-                own_entry = entry
+            if record.entry.uid == entry_uid:
+                own_record = record
                 own_listing = listed
             last_position = position
-            if entry.key.pool == item.pool:
+            if record.entry.pool == item.pool:
                 last_position_in_pool = position_in_pool
 
         if own_listing is None:

@@ -28,7 +28,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.service import PlacementService
-from berth_server.queue.key import PendingRow
+from berth_server.queue.entry import PendingRow
 from berth_server.state.journal import Table, Undo
 from berth_server.state.reservation_records import Reservation
 

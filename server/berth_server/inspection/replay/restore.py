@@ -40,11 +40,11 @@ def _load_state(service: PlacementService, dump: Dump) -> None:
 
 def _load_queue(service: PlacementService, dump: Dump) -> None:
     state = service.state
-    for entry in dump.queue:
+    for row in dump.queue:
         # The queue was listed after the state was captured, so it may contain newer items.
-        is_in_state = entry.key.uid in state.items or state.groups.get(entry.key.uid) is not None
+        is_in_state = row.entry.uid in state.items or state.groups.get(row.entry.uid) is not None
         if is_in_state:
-            service.queue.restore(entry)
+            service.queue.restore(row)
 
 
 class StateRewinder:

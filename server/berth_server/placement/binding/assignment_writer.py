@@ -10,7 +10,7 @@ The outcome of the write decides what becomes of the reserved capacity:
 The outcome also goes to three others:
 
 - The client of Bind gets the answer in the task's `WriteResult`.
-- The queue learns how the key waits, because the same result is recorded on the driver's attempt, if there is one.
+- The queue learns how the entry waits, because the same result is recorded on the driver's attempt, if there is one.
 - `health` counts the binds that were refused or have stalled. If there are too many, its brake pauses the item's
   workload.
 
@@ -189,9 +189,9 @@ class AssignmentWriter:
             was_refused_before = self._health.failures(reservation.item.uid).refused_in_workload is not None
             self._count_refusal(reservation, BindFailure(status, "the admission webhooks and the API server"), error)
             if was_refused_before:
-                # A webhook that fails closed gives a 500 each time. So from the second one on, the key backs off.
+                # A webhook that fails closed gives a 500 each time. So from the second one on, the entry backs off.
                 return CycleResult(wait_after_refused_bind(status), answer, cause=status, detail=str(error))
-        # The key waits until the reservation ends, just as if another owner had reserved the item.
+        # The entry waits until the reservation ends, just as if another owner had reserved the item.
         return CycleResult(RESERVED_FOR_OTHER, answer)
 
     # --- a definite failure ---------------------------------------------------------------------------------------

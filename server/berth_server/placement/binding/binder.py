@@ -169,7 +169,7 @@ class Binder:
         """Wait for a bind that has been started. The tasks are shielded, so that a cancelled call leaves them alone."""
         if reservation.state is State.PRE_BINDING:
             if is_from_driver:
-                # Claims can take minutes, and a driver must go on with other keys.
+                # Claims can take minutes, and a driver must go on with other entries.
                 raise waiting_for_claims(reservation.item.title)
             result = await asyncio.shield(self._pre_bind_tasks.task_of(reservation))
         elif reservation.state is State.BINDING:

@@ -1,15 +1,15 @@
-"""Keeps the queue keys that are held back because binds keep failing, and activates them again.
+"""Keeps the queue entries that are held back because binds keep failing, and activates them again.
 
 `health` pauses a workload for one of two reasons. Too many binds have stalled. Or binds keep being refused, and have
 engaged the brake of the workload's tenant.
 
-Each paused workload has its keys lined up. While any line has keys, a timer goes through the lines again and again.
-Each round treats a line in the first of these ways that applies:
+Each paused workload has its entries lined up. While any line has entries, a timer goes through the lines again and
+again. Each round treats a line in the first of these ways that applies:
 
-1. Too many binds are still stalled: no key is activated.
-2. The tenant's brake is not engaged: the pause is over, and the keys are activated.
-3. The workload has had no refusal since its last success: the keys that were never refused are activated, if any.
-4. Otherwise one key may be activated as a *probe*, whose bind shows whether the refusals have ended.
+1. Too many binds are still stalled: no entry is activated.
+2. The tenant's brake is not engaged: the pause is over, and the entries are activated.
+3. The workload has had no refusal since its last success: the entries that were never refused are activated, if any.
+4. Otherwise one entry may be activated as a *probe*, whose bind shows whether the refusals have ended.
 
 Probes have two limits: one in PROBE_SECONDS for each tenant, and one in each round for all tenants together. When a
 success has released one tenant's brake, the next round lifts the second limit for the tenants with the same cause.
@@ -29,15 +29,15 @@ from berth_server.objects.workload import Workload
 from berth_server.placement.binding.failures import BindFailure
 from berth_server.placement.binding.scope_records import ScopeRecord, ScopeRecords
 from berth_server.placement.context.timers import Deadlines, Timers
-from berth_server.queue.key import KeyState
+from berth_server.queue.entry import EntryState
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import WaitReason
 
 PROBE_SECONDS: Final = 5.0
 """The time between the probes of one tenant. All tenants together get one probe in each round."""
 _ROUND_SECONDS: Final = STALL_SECONDS
-_KEYS_A_ROUND: Final = 512
-"""The most keys that one round activates after stalls.
+_ENTRIES_A_ROUND: Final = 512
+"""The most entries that one round activates after stalls.
 
 A whole backlog might only be put back again, and an API server binds fewer than this in a round.
 """
@@ -46,14 +46,14 @@ _NEXT_ROUND: Final = ""
 
 
 class _Line(Mutable):
-    """The UIDs of one workload's keys that are held back. The dicts serve as ordered sets, oldest first."""
+    """The UIDs of one workload's entries that are held back. The dicts serve as ordered sets, oldest first."""
 
     untried: dict[str, None] = msgspec.field(default_factory=dict)
-    """The keys whose own bind was never refused."""
+    """The entries whose own bind was never refused."""
     refused: dict[str, None] = msgspec.field(default_factory=dict)
-    """The keys whose own bind was refused."""
+    """The entries whose own bind was refused."""
     waits_for_stalls: bool = False
-    """Whether the keys wait because of stalls. Then a round activates only a limited number."""
+    """Whether the entries wait because of stalls. Then a round activates only a limited number."""
 
     @property
     def is_empty(self) -> bool:
@@ -74,7 +74,7 @@ class BrakeLines:
         self._by_workload: dict[Workload, _Line] = {}
         """In the order in which the workloads get probes."""
         self._probes: dict[Workload, str] = {}
-        """Workload -> the UID of the key that may pass as its probe, until that key's attempt has ended."""
+        """Workload -> the UID of the entry that may pass as its probe, until that entry's attempt has ended."""
         self._shared_next_probe_at = -inf
         """The limit that all tenants share: the monotonic time before which none may have the next probe."""
         self._fixed_cause: BindFailure | None = None
@@ -82,7 +82,7 @@ class BrakeLines:
         self._round_timer: Deadlines[str] = timers.deadlines(lambda _: self._run_round())
 
     def add(self, workload: Workload, uid: str, *, was_refused: bool) -> None:
-        """Put a key into the line of its workload."""
+        """Put an entry into the line of its workload."""
         line = self._by_workload.setdefault(workload, _Line())
         line.waits_for_stalls = self._records.has_too_many_stalls(workload)
         if was_refused:
@@ -92,7 +92,7 @@ class BrakeLines:
         self.schedule_round(_ROUND_SECONDS)
 
     def is_probe(self, workload: Workload, uid: str) -> bool:
-        """Whether a round has chosen this key as the workload's probe."""
+        """Whether a round has chosen this entry as the workload's probe."""
         return self._probes.get(workload) == uid
 
     def end_probe(self, workload: Workload) -> None:
@@ -113,10 +113,10 @@ class BrakeLines:
     def _run_round(self) -> None:
         self._end_unused_probes()
 
-        keys_left = _KEYS_A_ROUND
+        entries_left = _ENTRIES_A_ROUND
         for workload, line in list(self._by_workload.items()):
-            released_count = self._release_keys(workload, line, keys_left)
-            keys_left -= released_count
+            released_count = self._release_entries(workload, line, entries_left)
+            entries_left -= released_count
             if line.is_empty:
                 del self._by_workload[workload]
             elif released_count > 0:
@@ -132,35 +132,35 @@ class BrakeLines:
         A probe that found no capacity has cost the API server nothing.
         """
         for workload, uid in list(self._probes.items()):
-            if self._queue.state_of(uid) not in (KeyState.ACTIVE, KeyState.IN_FLIGHT):
+            if self._queue.state_of(uid) not in (EntryState.ACTIVE, EntryState.IN_FLIGHT):
                 del self._probes[workload]
                 self._records.get(workload.tenant).next_probe_at = -inf
 
-    def _release_keys(self, workload: Workload, line: _Line, keys_left: int) -> int:
-        """Take the keys that may be tried out of a line, and activate them. Return how many have left the line."""
+    def _release_entries(self, workload: Workload, line: _Line, entries_left: int) -> int:
+        """Take the entries that may be tried out of a line, and activate them. Return how many have left the line."""
         if self._records.has_too_many_stalls(workload):
             return 0
 
         now = self._clock.monotonic()
-        uids = self._choose_keys(workload, line, keys_left, now)
+        uids = self._choose_entries(workload, line, entries_left, now)
         for uid in uids:
             line.remove(uid)
             if self._queue.waits_for(uid, WaitReason.BRAKE):
                 self._queue.activate(uid, now)
         return len(uids)
 
-    def _choose_keys(self, workload: Workload, line: _Line, keys_left: int, now: float) -> list[str]:
-        """Return the keys that leave the line now. If that is a probe, it counts as begun."""
+    def _choose_entries(self, workload: Workload, line: _Line, entries_left: int, now: float) -> list[str]:
+        """Return the entries that leave the line now. If that is a probe, it counts as begun."""
         tenant = self._records.get(workload.tenant)
         if tenant.cause is None:  # the brake is not engaged
-            return _within_limit(chain(line.refused, line.untried), line, keys_left)
+            return _within_limit(chain(line.refused, line.untried), line, entries_left)
         if line.untried and not self._records.get(workload).refused:
             # The tenant's brake is engaged, but this workload has had no refusal since its last success.
-            return _within_limit(line.untried, line, keys_left)
+            return _within_limit(line.untried, line, entries_left)
         if not self._is_probe_due(tenant, now):
             return []
 
-        self._drop_keys_that_left_the_queue(line)
+        self._drop_entries_that_left_the_queue(line)
         probe = self._choose_probe(line)
         if probe is None:
             return []
@@ -168,7 +168,7 @@ class BrakeLines:
         return [probe]
 
     def _begin_probe(self, workload: Workload, uid: str, tenant: ScopeRecord, now: float) -> None:
-        """Let a key pass the brake, and put off the next probe under both limits."""
+        """Let an entry pass the brake, and put off the next probe under both limits."""
         self._probes[workload] = uid
         tenant.next_probe_at = now + PROBE_SECONDS
         self._shared_next_probe_at = now + _ROUND_SECONDS
@@ -180,20 +180,20 @@ class BrakeLines:
             return True  # the same cause has just ended for another tenant, so the limit for all tenants is lifted
         return now >= self._shared_next_probe_at
 
-    def _drop_keys_that_left_the_queue(self, line: _Line) -> None:
+    def _drop_entries_that_left_the_queue(self, line: _Line) -> None:
         line.untried = {uid: None for uid in line.untried if uid in self._queue}
         line.refused = {uid: None for uid in line.refused if uid in self._queue}
 
     def _choose_probe(self, line: _Line) -> str | None:
-        """Return the key that is most likely to be bound: the newest untried one, or else the oldest refused one."""
+        """Return the entry that is most likely to be bound: the newest untried one, or else the oldest refused one."""
         for uid in chain(reversed(line.untried), line.refused):
             if self._queue.waits_for(uid, WaitReason.BRAKE):
                 return uid
         return None
 
 
-def _within_limit(uids: Iterable[str], line: _Line, keys_left: int) -> list[str]:
+def _within_limit(uids: Iterable[str], line: _Line, entries_left: int) -> list[str]:
     """Return all UIDs. After stalls, return only as many as this round may still activate."""
     if not line.waits_for_stalls:
         return list(uids)
-    return list(islice(uids, max(keys_left, 0)))
+    return list(islice(uids, max(entries_left, 0)))

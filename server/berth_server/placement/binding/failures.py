@@ -85,7 +85,7 @@ def is_transient(error: KubeError) -> bool:
 
 
 def wait_after_refused_bind(status: str, what: str = "the assignment") -> Wait:
-    """Return how the queue key waits after a refused bind. `status` is the result of `status_of`."""
+    """Return how the queue entry waits after a refused bind. `status` is the result of `status_of`."""
     if status == UNREACHABLE.status:
         return Wait(WaitReason.BIND_REFUSED, "the API server could not be reached")
     return Wait(WaitReason.BIND_REFUSED, f"the API server refuses {what}: {status}")

@@ -55,7 +55,7 @@ class GroupBinder:
 
         is_from_driver = bool(request.attempt_id)  # only a driver's calls belong to an attempt
         if is_from_driver and binding.waits_for_claims:
-            # A driver must go on with other keys. The task continues without it.
+            # A driver must go on with other entries. The task continues without it.
             raise waiting_for_claims(root.title)
 
         result = await asyncio.shield(binding.task)

@@ -5,11 +5,11 @@ load. But the API server does not say what else it would refuse, so only what ha
 
 Two things pause a workload:
 
-- Too many binds have stalled. Then no key of the workload is tried, because each stalled bind holds capacity, and maybe
-  a connection.
-- Binds keep being refused. Then one key is tried every few seconds, as a probe. A probe that is bound ends the pause.
+- Too many binds have stalled. Then no entry of the workload is tried, because each stalled bind holds capacity, and
+  maybe a connection.
+- Binds keep being refused. Then one entry is tried every few seconds, as a probe. A probe that is bound ends the pause.
 
-Otherwise all keys are tried, because a partial limit would let lower priorities take the capacity.
+Otherwise all entries are tried, because a partial limit would let lower priorities take the capacity.
 
 `scope_records` adds up troubled binds by the item's workload, by its tenant, and by its kind, such as "Pod". A stall
 counts in all three scopes, and each has a limit on stalls. For refusals, each scope has its own part in the brake:
@@ -21,7 +21,8 @@ counts in all three scopes, and each has a limit on stalls. For refusals, each s
 - The kind pauses nothing. But once it has reached the same limits, a single refusal with the same cause engages the
   brake of any further tenant. That helps if Berth has lost a right in the whole cluster.
 
-`item_failures` has the record of one item, `scope_records` those of the scopes, and `brake_lines` the keys that wait.
+`item_failures` has the record of one item, `scope_records` those of the scopes, and `brake_lines` the entries that
+wait.
 """
 
 from itertools import islice
@@ -63,10 +64,10 @@ class BindHealth:
         """The candidates on which binds have failed, so that similar items try others first."""
         self._failures: dict[str, ItemFailures] = {}
         """By the UID of the item."""
-        self._records = ScopeRecords(on_brake_released=self._resume_keys)
+        self._records = ScopeRecords(on_brake_released=self._resume_entries)
         self._lines = BrakeLines(self._records, queue, reader.clock, timers)
 
-    def _resume_keys(self) -> None:
+    def _resume_entries(self) -> None:
         self._lines.schedule_round(delay=0.0)
 
     # --- recording outcomes ---------------------------------------------------------------------------------------
@@ -170,7 +171,7 @@ class BindHealth:
         was_paused = self._records.has_too_many_stalls(workload)
         self._records.remove_stall(workload, item.uid)
         if was_paused and not self._records.has_too_many_stalls(workload):
-            self._resume_keys()
+            self._resume_entries()
 
     def _is_stalled(self, item: Item) -> bool:
         """Whether the item's bind counts as stalled. The widest scope, its kind, has every stall."""
@@ -195,23 +196,23 @@ class BindHealth:
         return self._records.is_empty
 
     def hold_back_if_paused(self, uid: str, item: Item) -> Wait | None:
-        """Hold back the key with this UID if its workload is paused, and return its wait. Otherwise return None.
+        """Hold back the entry with this UID if its workload is paused, and return its wait. Otherwise return None.
 
-        `item` is the key's item, or a member of its tree.
+        `item` is the entry's item, or a member of its tree.
         """
         workload = workload_of(item)
         if self._may_be_tried(uid, item, workload):
             return None
         self._lines.add(workload, uid, was_refused=self._was_refused(item.uid))
-        # `BrakeLines` activates the key when the pause ends. This deadline only serves to refresh its status message,
+        # `BrakeLines` activates the entry when the pause ends. This deadline only serves to refresh its status message,
         # so it follows NOTE_PAUSE_SECONDS, the least time between two messages of an item.
         until = self._clock.monotonic() + NOTE_PAUSE_SECONDS
         return Wait(WaitReason.BRAKE, f"scheduling is paused: {self.reason_for(item)}", until)
 
-    def _may_be_tried(self, key_uid: str, item: Item, workload: Workload) -> bool:
+    def _may_be_tried(self, entry_uid: str, item: Item, workload: Workload) -> bool:
         if self._records.has_too_many_stalls(workload):
             return False
-        return self._lines.is_probe(workload, key_uid) or self.brake_cause_for(item) is None
+        return self._lines.is_probe(workload, entry_uid) or self.brake_cause_for(item) is None
 
     def failures(self, uid: str) -> ItemFailures:
         """Return the recent failures of an item."""

@@ -35,7 +35,7 @@ class ClaimReleaser(PostFilter):
 
     @override
     async def run(self, request: PostFilterRequest) -> PostFilterResult:
-        """Free at most one claim for each waiting item. The writes are not awaited: their watch events wake the key."""
+        """Free at most one claim for each waiting item. The writes are not awaited: their events wake the entry."""
         freed_claim = None
         for item in _waiting_items(request):
             if not self._reader.profile_of(item, request.profile).may_release(item):
@@ -48,7 +48,7 @@ class ClaimReleaser(PostFilter):
 
         # The text of a result is appended to the status message of the waiting items.
         if freed_claim is not None:
-            # A freed claim concerns this key alone, so the other keys of its class must not share that result.
+            # A freed claim concerns this entry alone, so the other entries of its class must not share that result.
             return PostFilterResult(f"; freeing {freed_claim}", shared=False)
         if self._next is None:
             return PostFilterResult("", shared=True)

@@ -41,7 +41,7 @@ class ScopeRecord(Mutable):
     cause: BindFailure | None = None
     """For a tenant or a kind: the failure that has engaged its brake, or None if the brake is not engaged."""
     next_probe_at: float = -inf
-    """For a tenant whose brake is engaged: the monotonic time from which one of its keys may be tried again."""
+    """For a tenant whose brake is engaged: the monotonic time from which one of its entries may be tried again."""
 
 
 class ScopeRecords:
@@ -105,7 +105,7 @@ class ScopeRecords:
             self._clean_up(scope)
 
     def has_too_many_stalls(self, workload: Workload) -> bool:
-        """Whether so many binds have stalled that no key of the workload may be tried."""
+        """Whether so many binds have stalled that no entry of the workload may be tried."""
         tenant = workload.tenant
         stalls_of_tenant = len(self.get(tenant).stalled)
         if stalls_of_tenant == 0:

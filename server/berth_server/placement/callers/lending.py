@@ -63,25 +63,27 @@ class Lending:
         return False
 
     async def _find_overtaken_priority(self, old: Reservation, item: Item, assumed: Assumptions) -> int | None:
-        """Return the priority of a key that was waiting when `old` was reserved, and would lose its place to `item`.
+        """Return the priority of an entry that was waiting when `old` was reserved, and would lose its place to `item`.
 
-        Each such key is evaluated twice: as if `old` were released, and as if it were transferred. The key loses if
-        fewer of its items are placed after the transfer. Return None if no key loses.
+        Each such entry is evaluated twice: as if `old` were released, and as if it were transferred. The entry loses if
+        fewer of its items are placed after the transfer. Return None if no entry loses.
         """
         state = self._reader.state
         pause = ShortSteps(self._reader.clock)
-        all_keys = (row.key for row in self._queue.rows())
-        keys_ahead = [key for key in all_keys if key.priority > item.priority and key.arrival <= old.created_at]
+        all_entries = (row.entry for row in self._queue.rows())
+        entries_ahead = [
+            entry for entry in all_entries if entry.priority > item.priority and entry.arrival <= old.created_at
+        ]
 
         if_released = Trial(state, without=[old.item.uid])
         if_transferred = Trial(state, without=[old.item.uid])
         if_transferred.place(item, old.candidate.uid, assumed)
 
-        for key in keys_ahead:
+        for entry in entries_ahead:
             await pause()
-            if key.uid == old.item.uid:
+            if entry.uid == old.item.uid:
                 continue
-            tree = await self._tree_to_place(key.uid, pause)
+            tree = await self._tree_to_place(entry.uid, pause)
             if tree is None:
                 continue
             placed_if_released = await self._count_placed(tree, if_released, pause)
@@ -89,14 +91,14 @@ class Lending:
                 continue
             placed_if_transferred = await self._count_placed(tree, if_transferred, pause)
             if placed_if_transferred < placed_if_released:
-                return key.priority
+                return entry.priority
         return None
 
-    async def _tree_to_place(self, key_uid: str, pause: Pause) -> Tree | None:
-        """Return what the driver's attempt on a key would try to place, or None if it would not try."""
-        root = self._reader.state.groups.get(key_uid)
+    async def _tree_to_place(self, entry_uid: str, pause: Pause) -> Tree | None:
+        """Return what the driver's attempt on an entry would try to place, or None if it would not try."""
+        root = self._reader.state.groups.get(entry_uid)
         if root is None:
-            return self._single_item_as_tree(key_uid)
+            return self._single_item_as_tree(entry_uid)
 
         assembled = await self._trees.assembled_in_steps(root, pause)
         if not isinstance(assembled, ReadyTree):

@@ -1,8 +1,8 @@
 """Implements WaitForReservation, with which a caller waits in the ordinary queue.
 
 On a busy cluster, the driver fills a freed place before a caller's next Plan arrives. So the caller takes a turn
-instead. Its item or tree has a key in the queue already, which the driver leaves alone. While the caller has a turn,
-the driver's attempts treat that key like any other, and reserve for the caller: see `cycle.left_to_callers`.
+instead. Its item or tree has an entry in the queue already, which the driver leaves alone. While the caller has a turn,
+the driver's attempts treat that entry like any other, and reserve for the caller: see `cycle.left_to_callers`.
 
 This module checks a call, and sleeps until an attempt has reserved or the time is up. `turns` keeps the turn between
 two calls.

@@ -27,7 +27,7 @@ from berth_server.placement.callers.loss_messages import BIND_FAILED, BOUND, LOS
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import unknown_reservation
 from berth_server.placement.groups.trees import Trees
-from berth_server.queue.key import Rank
+from berth_server.queue.entry import Rank
 from berth_server.state.reservation_ids import ID_PATTERN, ITEM_DIGITS, is_id_of, item_digits
 from berth_server.state.reservation_records import End, Reservation
 from berth_server.state.reservations import Reservations
@@ -49,14 +49,14 @@ class _Ending(NamedTuple):
 class Losses:
     """The causes of recent losses. Only the owner of a reservation learns how it ended.
 
-    A `key` is the ID of a reservation, or the UID of the root of its tree.
+    A `hold_id` is the ID of a reservation, or the UID of the root of its tree.
     """
 
     def __init__(self, reader: Reader, reservations: Reservations) -> None:
         self._reader = reader
         self._reservations = reservations
         self._endings: OrderedDict[tuple[str, str], _Ending] = OrderedDict()
-        """By (key, owner), the oldest first."""
+        """By (hold ID, owner), the oldest first."""
 
     # --- remembering ----------------------------------------------------------------------------------------------
 
@@ -90,9 +90,9 @@ class Losses:
         ending = self._endings.get((reservation_id, owner))
         return "" if ending is None else ending.heir_id
 
-    def was_lost(self, key: str, owner: str) -> bool:
+    def was_lost(self, hold_id: str, owner: str) -> bool:
         """Whether the reservation is known to have ended for another cause than a bind or a failed bind."""
-        ending = self._endings.get((key, owner))
+        ending = self._endings.get((hold_id, owner))
         return ending is not None and ending.loss not in (BOUND, BIND_FAILED)
 
     def root_of_bound_member(self, reservation_id: str, owner: str) -> str:
@@ -116,11 +116,11 @@ class Losses:
 
         return self.add_cause(error, reservation_id, owner)
 
-    def add_cause(self, error: PlacementError, key: str, owner: str) -> PlacementError:
+    def add_cause(self, error: PlacementError, hold_id: str, owner: str) -> PlacementError:
         """Return the error of a call, with the cause if the reservation has ended. The error's reason stays."""
-        if self._reservations.of_key(key):
+        if self._reservations.of_hold(hold_id):
             return error  # it has not ended
-        ending = self._find_ending(key, owner)
+        ending = self._find_ending(hold_id, owner)
         return error if ending is None else _with_cause(error, ending.loss)
 
     def _ending_of_tree(self, root_uid: str, owner: str) -> _Ending | None:
@@ -134,17 +134,17 @@ class Losses:
         # The queue ranks such trees specially, and gives every other tree the rank FRESH.
         return root is not None and rank_of(state, self._reader.kinds, root) is not Rank.FRESH
 
-    def _find_ending(self, key: str, owner: str) -> _Ending | None:
+    def _find_ending(self, hold_id: str, owner: str) -> _Ending | None:
         """Return how a reservation has ended, or None if that is unknown."""
-        remembered = self._endings.get((key, owner))
-        if remembered is None and self._is_id_of_earlier_leader(key):
-            return self._infer_ending_from_item(key, owner)
+        remembered = self._endings.get((hold_id, owner))
+        if remembered is None and self._is_id_of_earlier_leader(hold_id):
+            return self._infer_ending_from_item(hold_id, owner)
         return remembered
 
     # --- the reservations of earlier leaders ----------------------------------------------------------------------
 
-    def _is_id_of_earlier_leader(self, key: str) -> bool:
-        return ID_PATTERN.match(key) is not None and not key.startswith(self._reservations.id_prefix)
+    def _is_id_of_earlier_leader(self, hold_id: str) -> bool:
+        return ID_PATTERN.match(hold_id) is not None and not hold_id.startswith(self._reservations.id_prefix)
 
     def _infer_ending_from_item(self, reservation_id: str, owner: str) -> _Ending:
         """Find the item that an earlier leader's ID stands for, and read from it how the reservation has ended."""

@@ -51,20 +51,20 @@ class ReservationRecords:
         self._log = context.telemetry.log
         self._reporter = reporter
         self._due_records = context.timers.deadlines(self._ask_reporter_to_store)
-        """When to record each hold, by `Reservation.key`: the UID of a tree's root, or a single reservation's ID."""
+        """When to record each hold, by `Reservation.hold_id`."""
 
     def store_soon(self, reservation: Reservation) -> None:
         """Record a new or changed reservation in a second, unless it has been bound or has ended by then."""
         if reservation.item.kind == POD:
-            self._due_records.set_earliest(reservation.key, self._reader.clock.monotonic() + NOMINATE_SECONDS)
+            self._due_records.set_earliest(reservation.hold_id, self._reader.clock.monotonic() + NOMINATE_SECONDS)
 
     async def store_now(self, reservations: Sequence[Reservation]) -> None:
         """Write the pending records and removals for these reservations now, and wait. A failure is retried later."""
-        hold_keys = dict.fromkeys(reservation.key for reservation in reservations)
-        for key in hold_keys:
-            if key in self._due_records:
-                self._due_records.cancel(key)
-                self._ask_reporter_to_store(key)
+        hold_ids = dict.fromkeys(reservation.hold_id for reservation in reservations)
+        for hold_id in hold_ids:
+            if hold_id in self._due_records:
+                self._due_records.cancel(hold_id)
+                self._ask_reporter_to_store(hold_id)
 
         owed_uids = set(self._reporter.uids_owed_a_write())
         uids_to_write = [reservation.item.uid for reservation in reservations if reservation.item.uid in owed_uids]
@@ -102,14 +102,14 @@ class ReservationRecords:
             some_have_failed = bool(self._reporter.uids_owed_a_write())
             await asyncio.sleep(_RETRY_PAUSE_SECONDS if some_have_failed else 0)
 
-    def _ask_reporter_to_store(self, hold_key: str) -> None:
-        """Have the reporter write the records of the hold with this `Reservation.key`."""
+    def _ask_reporter_to_store(self, hold_id: str) -> None:
+        """Have the reporter write the records of the hold with this `Reservation.hold_id`."""
         state = self._reader.state
-        members = self._reservations.of_key(hold_key)
+        members = self._reservations.of_hold(hold_id)
         if not all(_can_be_recorded(member) for member in members):
             return
 
-        placed_count = placed_members(state, hold_key)
+        placed_count = placed_members(state, hold_id)
         for member in members:
             message = _record_as_message(member, hold_size=len(members), placed_count=placed_count)
             is_already_written = state.items[member.item.uid].message.endswith(message)

@@ -171,7 +171,7 @@ class Renewer:
 
     def _members_of_hold(self, reservation: Reservation) -> Sequence[Reservation]:
         """Return the reservations that are renewed with this one. There are none while they are being bound."""
-        members = self._reservations.of_key(reservation.key)
+        members = self._reservations.of_hold(reservation.hold_id)
         if not members:
             return ()
         first_member = members[0]

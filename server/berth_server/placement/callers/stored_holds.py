@@ -44,7 +44,7 @@ class _HoldIdentity(NamedTuple):
     """What the records of one hold have in common."""
 
     root_uid: str
-    queue_key_uid: str
+    entry_uid: str
     """The UID of the root, or of the single Pod."""
     owner: str
     created_at: int

@@ -6,13 +6,13 @@ While a caller has a turn, the driver's attempts reserve for it. The caller is *
        ▲                                    │
        └────────the call is repeated────────┘
 
-While a caller is *expected*, its key keeps its position and all capacity that was freed or kept for it, but evicts
+While a caller is *expected*, its entry keeps its position and all capacity that was freed or kept for it, but evicts
 nobody. That bridges a broken connection, a change of leader, and the gap between two short waits. A caller that gives
 up is gone at once.
 
-Only a key with the label `berth.dev/placed-by` waits for its caller to come back, except after `expect_repeat`. While
-such a key has no turn, the status of its items ends with the words NO_CALLER, from which a new leader knows whom to
-expect. `line` handles the calls themselves.
+Only an entry with the label `berth.dev/placed-by` waits for its caller to come back, except after `expect_repeat`.
+While such an entry has no turn, the status of its items ends with the words NO_CALLER, from which a new leader knows
+whom to expect. `line` handles the calls themselves.
 """
 
 from collections.abc import Sequence
@@ -30,7 +30,7 @@ from berth_server.placement.cycle.left_to_callers import keep_places, placers_of
 from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.parts import PreemptionParts
-from berth_server.placement.queueing.group_keys import GroupKeys
+from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.status.reporter import Reporter
 from berth_server.state.kept_places import KeptPlace
 from berth_server.state.reservation_records import End, Reservation
@@ -45,10 +45,15 @@ def may_be_turn_of(turn: Waiter, owner: str) -> bool:
 
 
 class Turns:
-    """The only writer of `Reader.waiters`. Each `uid` is that of a queue key: an item, or the root of a tree."""
+    """The only writer of `Reader.waiters`. Each `uid` is that of a queue entry: an item, or the root of a tree."""
 
     def __init__(
-        self, context: ContextParts, holds: GroupHolds, keys: GroupKeys, reporter: Reporter, preemption: PreemptionParts
+        self,
+        context: ContextParts,
+        holds: GroupHolds,
+        entries: GroupEntries,
+        reporter: Reporter,
+        preemption: PreemptionParts,
     ) -> None:
         self._context = context
         self._reader = context.reader
@@ -56,7 +61,7 @@ class Turns:
         self._waiters = context.reader.waiters
         self._trees = Trees(context.reader)
         self._holds = holds
-        self._keys = keys
+        self._entries = entries
         self._reporter = reporter
         self._preemption = preemption
         self._return_deadlines = context.timers.deadlines(self.end)
@@ -65,7 +70,7 @@ class Turns:
     # --- the life of a turn ---------------------------------------------------------------------------------------
 
     def begin(self, uid: str, waiter: Waiter) -> None:
-        """Start a turn, or continue the one that the key has."""
+        """Start a turn, or continue the one that the entry has."""
         is_new_turn = uid not in self._waiters
         self._waiters.present[uid] = waiter
         self._waiters.expected.pop(uid, None)
@@ -74,12 +79,12 @@ class Turns:
         self.remember_member(uid, waiter.member)
         if is_new_turn:
             self._update_statuses(uid)
-        self._activate_key(uid)
+        self._activate_entry(uid)
 
     def interrupt(self, uid: str) -> None:
         """Handle a call that has ended unserved: expect its caller back, and keep the places that it has won.
 
-        If the key has no label, the turn ends instead, and the driver places the key.
+        If the entry has no label, the turn ends instead, and the driver places the entry.
         """
         if not self._has_placed_by_label(uid):
             self.end(uid)
@@ -116,7 +121,7 @@ class Turns:
         self._update_statuses(uid)  # a gang may have more members than were reserved
 
     def end(self, uid: str) -> None:
-        """End a turn unserved. Unless the driver may place the key, nothing more is evicted or kept for it."""
+        """End a turn unserved. Unless the driver may place the entry, nothing more is evicted or kept for it."""
         waiter = self._waiters.present.pop(uid, None)
         if waiter is None:
             waiter = self._waiters.expected.pop(uid)
@@ -129,7 +134,7 @@ class Turns:
 
         self._update_statuses(uid)
         self._forget_member(uid)
-        self._activate_key(uid)
+        self._activate_entry(uid)
 
     def _expect_back(self, uid: str, waiter: Waiter) -> None:
         waiter.back_by = self._reader.clock.monotonic() + RETURN_SECONDS
@@ -143,7 +148,7 @@ class Turns:
         return [reservation for reservation in existing if self._reservations.is_revocable(reservation)]
 
     def _call_off_evictions(self, uid: str) -> list[Placed]:
-        """End the key's preemption if it is still sending its writes, and return the places that it had chosen.
+        """End the entry's preemption if it is still sending its writes, and return the places that it had chosen.
 
         The capacity that its earlier evictions free in those places should stay the caller's.
         """
@@ -152,11 +157,11 @@ class Turns:
             return []
         places = list(preemption.plan.placed)
         self._preemption.end(uid, why="its caller has no call open", result="cancelled")
-        self._activate_key(uid)
+        self._activate_entry(uid)
         return places
 
     def _free_kept_capacity(self, uid: str) -> None:
-        """End the key's standing reservation, and free the places that were kept between two calls."""
+        """End the entry's standing reservation, and free the places that were kept between two calls."""
         state = self._reader.state
         standing = state.kept_places.standing(uid)
         if standing is not None:
@@ -172,24 +177,24 @@ class Turns:
     def expect_callers(self) -> None:
         """Give callers time to reconnect after a change of leader.
 
-        A new leader does not know who was waiting. It assumes a caller for each labelled key whose status shows a
+        A new leader does not know who was waiting. It assumes a caller for each labelled entry whose status shows a
         rejection without the words NO_CALLER.
         """
-        for uid in self._keys_of_rejected_items():
+        for uid in self._entries_of_rejected_items():
             if not self._has_placed_by_label(uid) or uid in self._waiters:
                 continue
             if not self._status_says_no_caller(uid):
                 self._expect_back(uid, Waiter(UNKNOWN_OWNER))
                 self._update_statuses(uid)
 
-    def _keys_of_rejected_items(self) -> list[str]:
-        """Return, without duplicates, the keys of the waiting items whose status shows a rejection."""
+    def _entries_of_rejected_items(self) -> list[str]:
+        """Return, without duplicates, the entries of the waiting items whose status shows a rejection."""
         waiting = [item for item in self._reader.state.items.values() if is_waiting(item)]
-        uids = [self._keys.key_of(item) for item in waiting if shows_rejection(item)]
+        uids = [self._entries.entry_uid_of(item) for item in waiting if shows_rejection(item)]
         return list(dict.fromkeys(uids))
 
     def _status_says_no_caller(self, uid: str) -> bool:
-        """Whether the status of all rejected, labelled items of a key ends with NO_CALLER.
+        """Whether the status of all rejected, labelled items of an entry ends with NO_CALLER.
 
         One item is not enough, because a leader may have crashed halfway through the writes for a gang.
         """
@@ -200,7 +205,7 @@ class Turns:
         return all(says_no_caller(item.message) for item in rejected)
 
     def _update_statuses(self, uid: str) -> None:
-        """Add or remove the words NO_CALLER in the status of the key's items."""
+        """Add or remove the words NO_CALLER in the status of the entry's items."""
         for item in self._waiting_items(uid):
             self._reporter.correct_no_caller_ending(item)
 
@@ -247,14 +252,14 @@ class Turns:
         root = self._reader.state.groups.get(root_uid)
         return root is not None and bool(self._holds.unbound(root))
 
-    # --- keys -----------------------------------------------------------------------------------------------------
+    # --- entries -----------------------------------------------------------------------------------------------------
 
-    def _activate_key(self, uid: str) -> None:
-        """Have the queue try the key at once, whatever backoff it had."""
+    def _activate_entry(self, uid: str) -> None:
+        """Have the queue try the entry at once, whatever backoff it had."""
         self._context.queue.activate(uid, self._reader.clock.monotonic(), reset=True)
 
     def _waiting_items(self, uid: str) -> Sequence[Item]:
-        """Return the waiting members of a tree, or else the key's item."""
+        """Return the waiting members of a tree, or else the entry's item."""
         state = self._reader.state
         root = state.groups.get(uid)
         if root is not None:
@@ -264,7 +269,7 @@ class Turns:
         return []
 
     def _has_placed_by_label(self, uid: str) -> bool:
-        """Whether the key has the label that makes the driver leave it alone while no caller waits for it.
+        """Whether the entry has the label that makes the driver leave it alone while no caller waits for it.
 
         For a tree, a label on any group or waiting member is enough. `Trees.is_labelled` asks only about one item and
         the groups above it.

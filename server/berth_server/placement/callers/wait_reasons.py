@@ -1,7 +1,7 @@
 """Tells a caller why its WaitForReservation has no reservations yet.
 
 No single place always knows the reason. So this module takes the first answer from three sources: the item or tree
-itself, its key in the queue, and the status of its items.
+itself, its entry in the queue, and the status of its items.
 """
 
 from collections.abc import Sequence
@@ -41,7 +41,8 @@ class WaitReasons:
             return result
         if result := self._reason_from_queue(subject.uid):
             return result
-        # In a busy cluster, an event has often woken the key. Only the status then has the result of the last attempt.
+        # In a busy cluster, an event has often woken the entry. Only the status then has the result of the last
+        # attempt.
         if result := _reason_from_status(self._subjects.waiting_items(current, waiter.member)):
             return result
         return WaitResult(reason=QUEUED, message=f"{subject.title} still waits for its next attempt")

@@ -23,7 +23,7 @@ Reading the state:
 
 The records of work:
 
-- `attempts`: the keys that drivers have popped and not yet finished.
+- `attempts`: the entries that drivers have popped and not yet finished.
 - `cycle_result`: what a scheduling or binding cycle returns.
 - `decision_results`, `decision_ring`: describe decisions, and keep the recent ones for watchers and dumps.
 

@@ -25,7 +25,7 @@ class Arrivals:
         return 0 if arrival is None else self._ordinals[arrival][uid]
 
     def updated(self, change: Update) -> None:
-        """Follow a change of the state. Subscribe this to `Ingest`, before whatever builds the keys of the queue."""
+        """Follow a change of the state. Subscribe this to `Ingest`, before whatever builds the entries of the queue."""
         item = change.after or change.before
         if item is not None:
             if is_waiting(change.after):

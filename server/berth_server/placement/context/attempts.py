@@ -1,6 +1,6 @@
 """Tracks scheduling attempts, and the result of the latest scheduling or binding cycle of each.
 
-An attempt starts when a driver pops a key (a queue entry: a Pod, a Run or a tree of groups). It ends when the driver
+An attempt starts when a driver pops a queue entry (a Pod, a Run or a tree of groups). It ends when the driver
 calls Done or when its lease (its time limit) expires. Done carries no result, because the server has already recorded
 the result. A call that arrives after the lease has expired fails with ATTEMPT_OVER and changes nothing.
 
@@ -9,7 +9,7 @@ The attempt on a tree has a child attempt, a *part*, for each reserved member, b
 The life of an attempt, by the methods of `Attempts`:
 
     Pop          `start`        the lease begins
-    Plan         `begin_cycle`  unless a key of higher priority has been woken since the Pop, and must go first
+    Plan         `begin_cycle`  unless an entry of higher priority has been woken since the Pop, and must go first
     Plan, Bind   `record`       each cycle's result replaces the earlier one; progress can `extend` the lease
     Done         `end`          also when the lease expires
 
@@ -42,7 +42,7 @@ _UNDECIDED = (Done.NOTHING, WaitReason.POSTPONED)
 
 
 class Attempt(Mutable):
-    """One queue key between Pop and Done. Times are monotonic seconds."""
+    """One queue entry between Pop and Done. Times are monotonic seconds."""
 
     id: str
     number: int
@@ -143,10 +143,10 @@ class Attempts:
     # --- cycles ----------------------------------------------------------------------------------------------------
 
     def begin_cycle(self, attempt_id: str, uid: str | None, trace: object = None) -> Attempt | None:
-        """Tell the queue that a cycle is starting, so that only later cluster events can reactivate the key.
+        """Tell the queue that a cycle is starting, so that only later cluster events can reactivate the entry.
 
         Returns the attempt and raises errors in the same way as `of`. Also raises PlacementError RESERVATION_CONFLICT
-        if a key of higher priority must be tried first.
+        if an entry of higher priority must be tried first.
         """
         attempt = self.of(attempt_id, uid)
         if attempt is None:
@@ -172,10 +172,10 @@ class Attempts:
 
         is_child = attempt_id not in self._attempts
         if result.code is Done.RESERVED:
-            # Other keys with the same scheduling inputs may fit too.
+            # Other entries with the same scheduling inputs may fit too.
             self._queue.reserved(attempt.number, self._clock.monotonic())
         elif isinstance(result.outcome, Wait) and not is_child:
-            # Only whole keys wait in the queue, so it needs no result of a single member.
+            # Only whole entries wait in the queue, so it needs no result of a single member.
             self._queue.placed_nothing(attempt.number, result.outcome)
         return result
 

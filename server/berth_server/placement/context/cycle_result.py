@@ -1,6 +1,6 @@
 """The result of a scheduling or binding cycle, for an item or a tree of groups.
 
-A cycle has two audiences. The client of the call gets the `answer`. The queue needs the `outcome`: either the key is
+A cycle has two audiences. The client of the call gets the `answer`. The queue needs the `outcome`: either the entry is
 finished (`Done`), or it must wait and be tried again (`Wait`). For example, if no Node fits, the answer has the
 diagnosis, and the outcome is a `Wait` with the reason Unschedulable.
 
@@ -19,7 +19,7 @@ T_co = TypeVar("T_co", covariant=True)
 
 
 class Done(Enum):
-    """The ends of a cycle after which its key does not wait. This is not the driver's call Done."""
+    """The ends of a cycle after which its entry does not wait. This is not the driver's call Done."""
 
     NOTHING = auto()
     """No cycle ran, or the call must not change the attempt's result."""
@@ -36,13 +36,13 @@ class Done(Enum):
 FAILED_BINDS: Final = (WaitReason.PRE_BIND_FAILED, WaitReason.BIND_REFUSED, WaitReason.ERROR, WaitReason.CONFLICT)
 """The ways in which a bind fails, worst first."""
 CONFLICT: Final = Wait(WaitReason.CONFLICT)
-"""The cluster has changed between the decision and its reservation or bind. The key is tried again at once."""
+"""The cluster has changed between the decision and its reservation or bind. The entry is tried again at once."""
 RESERVED_FOR_OTHER: Final = Wait(WaitReason.RESERVED_FOR_OTHER, reasons=(WaitReason.RESERVED_FOR_OTHER.value,))
 """Another owner has reserved the item, or the item's last bind has an unknown outcome."""
 
 
 class CycleResult(Struct, Generic[T_co], frozen=True):
-    """What becomes of the key, and the answer for the caller."""
+    """What becomes of the entry, and the answer for the caller."""
 
     outcome: Done | Wait
     answer: T_co | Exception
@@ -70,7 +70,7 @@ class CycleResult(Struct, Generic[T_co], frozen=True):
 
 
 def put_back(reason: WaitReason, message: str, until: float) -> CycleResult[Any]:
-    """Return the result that sends a key back to the queue undecided, until the monotonic time `until`."""
+    """Return the result that sends an entry back to the queue undecided, until the monotonic time `until`."""
     text = f"{message}: call Done, and it returns to the queue."
     error = PlacementError(Reason.RESERVATION_CONFLICT, text, metadata={"why": POSTPONED})
     return CycleResult(Wait(reason, message, until), error)

@@ -62,8 +62,8 @@ class Dependencies(Frozen):
 class ContextParts:
     """The shared objects. They decide nothing: three callbacks lead to the packages that do.
 
-    `signature` returns what puts the queue key with a UID into its class. `reservation_ended` is called after each end
-    of a reservation, and `lease_expired` with each attempt that its driver has not finished in time.
+    `signature` returns what puts the queue entry with a UID into its class. `reservation_ended` is called after each
+    end of a reservation, and `lease_expired` with each attempt that its driver has not finished in time.
     """
 
     def __init__(
@@ -88,7 +88,7 @@ class ContextParts:
         self.decisions = DecisionRing(given.replica.instance, self.state, clock, given.tracer)
 
         self.notifier = Notifier(clock)
-        """The queue notifies it to wake the calls of Pop that wait for a key."""
+        """The queue notifies it to wake the calls of Pop that wait for an entry."""
         self.queue = PendingQueue(
             hints, given.jitter, wakeup, signature, self.notifier.notify, order_lapsed=given.metrics.order_lapses.inc
         )

@@ -38,7 +38,7 @@ from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.manifests import ManifestItemBuilder
 from berth_server.placement.context.replica import Replica
 from berth_server.placement.context.waiters import Waiters
-from berth_server.queue.key import QueueKey
+from berth_server.queue.entry import QueueEntry
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 
@@ -233,10 +233,12 @@ class Reader:
         """Whether a QueueSort plugin orders the queue."""
         return any(engine.profile.queue_order is not None for engine in self.default_engines.values())
 
-    def queue_key(self, item: Item) -> QueueKey:
-        """Return the key under which an item without a group waits."""
+    def queue_entry(self, item: Item) -> QueueEntry:
+        """Return the entry under which an item without a group waits."""
         ordinal = self.arrivals.ordinal(item.uid)  # orders the items that were created in the same second
-        return QueueKey(item.uid, item.pool, item.priority, item.arrival, sort_key=self.sort_key(item), ordinal=ordinal)
+        return QueueEntry(
+            item.uid, item.pool, item.priority, item.arrival, sort_key=self.sort_key(item), ordinal=ordinal
+        )
 
     def sort_key(self, item: Item) -> int:
         """Return the item's place in the queue among those of its priority. Smaller goes first."""

@@ -1,8 +1,8 @@
 """The table of the callers that wait in the queue. `placement.callers.turns` writes it, and the cycles read it.
 
-A controller that calls WaitForReservation gets a turn for its item or tree. When the driver's attempt on that key finds
-a place, it reserves the place for the controller and wakes the call. The turn lasts while the call is open, and for
-some seconds after a call that ended without reservations. `callers.turns` explains these two states, present and
+A controller that calls WaitForReservation gets a turn for its item or tree. When the driver's attempt on that entry
+finds a place, it reserves the place for the controller and wakes the call. The turn lasts while the call is open, and
+for some seconds after a call that ended without reservations. `callers.turns` explains these two states, present and
 expected.
 """
 
@@ -19,7 +19,7 @@ from berth_server.state.reservation_records import Reservation
 
 
 class Waiter(Mutable, eq=False):
-    """A caller's turn. A driver's attempt on its key reserves for this owner, and binds nothing."""
+    """A caller's turn. A driver's attempt on its entry reserves for this owner, and binds nothing."""
 
     owner: str = ""
     """Empty if the caller has waited at the previous leader, and has yet to find this one."""
@@ -57,12 +57,12 @@ class Waiter(Mutable, eq=False):
 
 
 class Waiters(Mutable):
-    """All turns. Each table is by the UID of the queue key. A key is never both present and expected."""
+    """All turns. Each table is by the UID of the queue entry. An entry is never both present and expected."""
 
     present: dict[str, Waiter] = msgspec.field(default_factory=dict)
-    """The keys whose caller has a call open."""
+    """The entries whose caller has a call open."""
     expected: dict[str, Waiter] = msgspec.field(default_factory=dict)
-    """The keys that keep their turn between two calls, for example while the caller replaces a broken connection."""
+    """The entries that keep their turn between two calls, for example while the caller replaces a broken connection."""
     named_by: dict[str, Item] = msgspec.field(default_factory=dict)
     """The member by which a caller has named a tree, for as long as the caller's turn or hold lasts.
 
@@ -70,7 +70,7 @@ class Waiters(Mutable):
     """
 
     def get(self, uid: str) -> Waiter | None:
-        """Return the turn of a key, whether its caller is present or expected."""
+        """Return the turn of an entry, whether its caller is present or expected."""
         return self.present.get(uid) or self.expected.get(uid)
 
     def __contains__(self, uid: str) -> bool:

@@ -3,7 +3,7 @@
 The label says that a caller, such as a controller, places the item through the API. The cycles of items and of trees
 use these functions. The result depends on the caller's turn in the queue (see `context.waiters`):
 
-- No caller waits: the attempt leaves the key alone. See `why_left_to_caller`.
+- No caller waits: the attempt leaves the entry alone. See `why_left_to_caller`.
 - A caller has a call open: the attempt reserves for that caller, and binds nothing. See `hand_over_to_caller`.
 - The caller is between two calls: the attempt only keeps the places until it is back. See `keep_for_expected_caller`.
 """
@@ -22,7 +22,7 @@ from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.waiters import Waiter
 from berth_server.placement.cycle.quota import Quota
-from berth_server.queue.key import Rank
+from berth_server.queue.entry import Rank
 from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.kept_places import KeptPlace
 
@@ -30,7 +30,7 @@ WAITING_FOR_CALLER: Final = "WaitingForCaller"
 PARTLY_BOUND: Final = "PartlyBound"
 TOO_MANY_HELD: Final = "TooManyHeld"
 RESERVED_RETRY_SECONDS: Final = 1.0
-"""When to try a key again that no event would wake, such as the rest of a tree after its caller's bind."""
+"""When to try an entry again that no event would wake, such as the rest of a tree after its caller's bind."""
 
 
 def placers_of(subjects: Sequence[Item | Group]) -> list[str]:
@@ -39,10 +39,10 @@ def placers_of(subjects: Sequence[Item | Group]) -> list[str]:
 
 
 def why_left_to_caller(reader: Reader, subjects: Sequence[Item | Group], *, only_present: bool = False) -> Wait | None:
-    """Return the wait of a key that the driver must leave to a caller, or None if the driver may try the key.
+    """Return the wait of an entry that the driver must leave to a caller, or None if the driver may try the entry.
 
-    `subjects` is one item, or the groups and waiting members of a tree. The driver may try a key that has no label, or
-    whose caller waits in line. Unless `only_present`, a caller that is between two calls counts as waiting.
+    `subjects` is one item, or the groups and waiting members of a tree. The driver may try an entry that has no label,
+    or whose caller waits in line. Unless `only_present`, a caller that is between two calls counts as waiting.
     """
     waiters = reader.waiters.present if only_present else reader.waiters
     placers = placers_of(subjects)
@@ -83,7 +83,7 @@ def is_left_to_caller(wait: Wait | None) -> bool:
 
 
 def result_left_to_caller(title: str, wait: Wait) -> CycleResult[Any]:
-    """Return the result of an attempt on a key that is left to a caller."""
+    """Return the result of an attempt on an entry that is left to a caller."""
     error = PlacementError(Reason.RESERVED_BY_OTHER, f"{title} {wait.message}.", metadata={"why": WAITING_FOR_CALLER})
     return CycleResult(wait, error)
 
@@ -96,12 +96,12 @@ def hand_over_to_caller(
     reserved = [own_reservation] if own_reservation else context.reservations.of_group(subject.uid)
     waiter.serve(reserved)
 
-    # Record the success first, so that the queue knows that the next key of the same class may fit too.
+    # Record the success first, so that the queue knows that the next entry of the same class may fit too.
     context.attempts.record(attempt_id, CycleResult(Done.RESERVED, answer=None))
 
     until = None
     if isinstance(subject, Group):
-        # A tree may have members beyond those that were reserved, and no event would wake its key for them.
+        # A tree may have members beyond those that were reserved, and no event would wake its entry for them.
         until = context.reader.clock.monotonic() + RESERVED_RETRY_SECONDS
     reason = WaitReason.RESERVED_FOR_OTHER
     return result_left_to_caller(
@@ -110,9 +110,9 @@ def hand_over_to_caller(
 
 
 def over_quota(context: ContextParts, error: PlacementError, subject: Item | Group) -> CycleResult[Any]:
-    """Return the result of an attempt on a key that fits, but whose caller must first bind or release something else.
+    """Return the result of an attempt on an entry that fits, but whose caller must first bind or release a hold.
 
-    The key stays in line. For example, two Nodes arrive at once for two Pods, and the caller may hold only one.
+    The entry stays in line. For example, two Nodes arrive at once for two Pods, and the caller may hold only one.
     """
     until = context.reader.clock.monotonic() + RESERVED_RETRY_SECONDS
     message = f"waits because {error.message.removesuffix('.')}"
@@ -122,7 +122,7 @@ def over_quota(context: ContextParts, error: PlacementError, subject: Item | Gro
 def keep_for_expected_caller(
     context: ContextParts, quota: Quota, subject: Item | Group, placed: Sequence[Placed]
 ) -> CycleResult[Any] | None:
-    """If the key's caller is between two calls, keep the places until it is back, and return the attempt's result.
+    """If the entry's caller is between two calls, keep the places until it is back, and return the attempt's result.
 
     Return None if no caller is expected.
     """

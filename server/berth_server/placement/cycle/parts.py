@@ -14,9 +14,9 @@ class CycleParts:
         reader = context.reader
         telemetry = context.telemetry
         self.warm_ups = WarmUps(reader, context.queue, telemetry.log)
-        """Puts a key back while slow work for its plugins, such as device selectors, is done in the background."""
+        """Puts an entry back while slow work for its plugins, such as device selectors, is done in the background."""
         self.rivals = Rivals(reader, context.ingest)
-        """Puts a key back while another scheduler may be binding to the same capacity."""
+        """Puts an entry back while another scheduler may be binding to the same capacity."""
         self.quota = Quota(reader, context.reservations, context.given.reservations)
         """Limits how much one caller may reserve."""
         self.reserver = Reserver(

@@ -65,7 +65,7 @@ _OUTCOME_OF_INELIGIBLE: Final[Mapping[IneligibleReason, Done | WaitReason]] = {
     IneligibleReason.SCHEDULING_GATED: Done.SETTLED,
     IneligibleReason.NOT_JUDGED: WaitReason.NOT_JUDGED,
 }
-"""What becomes of the queue key of an ineligible item: it is done, or it waits for this reason."""
+"""What becomes of the queue entry of an ineligible item: it is done, or it waits for this reason."""
 
 
 class _EarlierDryRuns(NamedTuple):
@@ -139,7 +139,7 @@ class Planner:
         return result
 
     async def _run_post_filter(self, item: Item, request: PlanRequest, attempt: Attempt, result: _Result) -> _Result:
-        """Run PostFilter after a cycle that has found no place, and add its outcome to the key's wait."""
+        """Run PostFilter after a cycle that has found no place, and add its outcome to the entry's wait."""
         wait = result.outcome
         assert isinstance(wait, Wait)
         pause = self._attempts.lease_renewing_pause(attempt.id)

@@ -1,7 +1,7 @@
 """The PostFilter extension point, which runs when a scheduling attempt finds no place for an item or a tree of groups.
 
 A PostFilter changes the cluster so that a later attempt may succeed. For example, preemption evicts Pods, and
-`binding.releaser` frees claims. It runs only for a key that a driver has popped. Dry runs, and Plan or ReserveGroup
+`binding.releaser` frees claims. It runs only for an entry that a driver has popped. Dry runs, and Plan or ReserveGroup
 without an attempt, never reach it.
 """
 
@@ -29,12 +29,12 @@ class PostFilterRequest(Frozen):
 
 
 class PostFilterResult(Frozen):
-    """How the key waits for its next attempt. The current attempt has failed in any case."""
+    """How the entry waits for its next attempt. The current attempt has failed in any case."""
 
     suffix: str = ""
     """The text to append to the message."""
     shared: bool = True
-    """Whether the result also applies to the keys that have the same signature and `PostFilter.class_key`."""
+    """Whether the result also applies to the entries that have the same signature and `PostFilter.class_key`."""
     reason: WaitReason = WaitReason.UNSCHEDULABLE
     until: float | None = None
     """When to try again even without an event, in monotonic seconds."""
@@ -56,6 +56,6 @@ class PostFilter(Protocol):
     def class_key(self, uid: str) -> Hashable:
         """Return what `run` reads of the queued item or tree with this UID, besides the inputs of the filters.
 
-        For example, preemption reads the priority. Keys that differ in this value do not share a result.
+        For example, preemption reads the priority. Entries that differ in this value do not share a result.
         """
         ...

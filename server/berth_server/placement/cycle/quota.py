@@ -62,7 +62,7 @@ class Quota(Frozen):
         waiter = self._reader.waiters.get(replaced)
         serves_own_wait = waiter is not None and waiter.owner == owner
         moment = _Moment.SERVING_WAIT if serves_own_wait else _Moment.NEW_CALL
-        if error := self._refusal(items, owner, moment, except_key=replaced):
+        if error := self._refusal(items, owner, moment, except_entry_uid=replaced):
             raise error
 
     def counts_against_share(self, waiter: Waiter) -> bool:
@@ -75,25 +75,27 @@ class Quota(Frozen):
             return False
         return not _needs_new_candidates(self._reader, waiter.items)
 
-    def check_wait(self, waiter: Waiter, key: str, *, continues_turn: bool = False) -> None:
+    def check_wait(self, waiter: Waiter, entry_uid: str, *, continues_turn: bool = False) -> None:
         """Raise PlacementError TOO_MANY_HELD if a caller may not wait for the items of `waiter`.
 
         With `continues_turn`, the call repeats a wait that was admitted earlier, so the share is not checked again.
         """
         needs_share_check = waiter.is_counted and not continues_turn
         items = waiter.items if needs_share_check else ()
-        if error := self._refusal(items, waiter.owner, _Moment.NEW_CALL, except_key=key):
+        if error := self._refusal(items, waiter.owner, _Moment.NEW_CALL, except_entry_uid=entry_uid):
             raise error
 
-    def refusal_in_line(self, key: str, items: Sequence[Item]) -> PlacementError | None:
-        """Return TOO_MANY_HELD if a caller waits for this key, and may not be given places for `items` now."""
-        waiter = self._reader.waiters.get(key)
+    def refusal_in_line(self, entry_uid: str, items: Sequence[Item]) -> PlacementError | None:
+        """Return TOO_MANY_HELD if a caller waits for this entry, and may not be given places for `items` now."""
+        waiter = self._reader.waiters.get(entry_uid)
         if waiter is None or not waiter.owner:  # a new leader does not know the owner until the caller is back
             return None
-        return self._refusal(items, waiter.owner, _Moment.SERVING_WAIT, except_key=key)
+        return self._refusal(items, waiter.owner, _Moment.SERVING_WAIT, except_entry_uid=entry_uid)
 
-    def _refusal(self, items: Sequence[Item], owner: str, moment: _Moment, *, except_key: str) -> PlacementError | None:
-        """Return the error if the owner may not add `items` to its holds and waits, other than that of `except_key`."""
+    def _refusal(
+        self, items: Sequence[Item], owner: str, moment: _Moment, *, except_entry_uid: str
+    ) -> PlacementError | None:
+        """Return the error if the owner may not add `items` to its holds and waits, apart from `except_entry_uid`."""
         identity = identity_of(owner)
         if identity in TRUSTED:
             return None
@@ -101,7 +103,7 @@ class Quota(Frozen):
         reservations = self._counted_reservations(identity)
         waits = self._open_waits(identity) if moment is _Moment.NEW_CALL else self._waits_with_kept_places(identity)
         holds = waits | _items_by_hold(reservations)  # a wait counts like a hold
-        holds.pop(except_key, None)
+        holds.pop(except_entry_uid, None)
 
         excess = self._excess_of_count(len(holds)) or self._excess_of_share(holds.values(), items)
         if excess is None:
@@ -125,7 +127,7 @@ class Quota(Frozen):
         return counted
 
     def _open_waits(self, identity: str) -> dict[str, list[Item]]:
-        """Return the items that count for each wait of a caller that has a call open, by the UID of the key.
+        """Return the items that count for each wait of a caller that has a call open, by the UID of the entry.
 
         A turn between two calls is left out. The caller's wait may have run out, and it may turn to something else.
         """

@@ -4,14 +4,14 @@ For example, a Pod ends and frees 4 cpu on a Node. One Pod of Berth and one of k
 same event wakes both schedulers, and the API server accepts both binds, so the Node is overcommitted.
 
 Another scheduler ignores Berth's kept places unless a guard keeps it away. So without a guard, Berth lets the rival go
-first: it puts its own key back for a few seconds, and then sees whether the capacity is still free.
+first: it puts its own entry back for a few seconds, and then sees whether the capacity is still free.
 
-A key is put back only if all of this holds:
+An entry is put back only if all of this holds:
 
 1. No guard protects its place.
 2. Capacity was freed there within the last HEAD_START_SECONDS.
-3. The key has given way for less than MAX_YIELD_SECONDS.
-4. In a trial, the rivals that fit there leave too little for the key's items, or are too many to try (MAX_CYCLES).
+3. The entry has given way for less than MAX_YIELD_SECONDS.
+4. In a trial, the rivals that fit there leave too little for the entry's items, or are too many to try (MAX_CYCLES).
 
 Preemption runs similar trials, with `place_rival` and `place_beside_rivals`.
 """
@@ -45,9 +45,9 @@ from berth_server.state.trial import Trial
 HEAD_START_SECONDS: Final = 3.0
 """How long after capacity is freed a rival goes first. One that takes longer has seen Berth's bind by then."""
 LOOK_AGAIN_SECONDS: Final = 0.5
-"""How often a key that gives way is tried again."""
+"""How often an entry that gives way is tried again."""
 MAX_YIELD_SECONDS: Final = 10.0
-"""How long one key gives way in all. On a busy candidate, the key gives way to one rival after another."""
+"""How long one entry gives way in all. On a busy candidate, the entry gives way to one rival after another."""
 MAX_CYCLES: Final = 64
 """The most cycles that one attempt runs for rivals, one for each, without a pause. Beyond that, it assumes a race."""
 _SCORE_MARGIN: Final = 10
@@ -66,18 +66,18 @@ def has_extender(state: ClusterState, kind: str) -> bool:
 
 
 class _YieldTimes:
-    """Since when each queue key has given way, so that a stream of rivals cannot starve a key."""
+    """Since when each queue entry has given way, so that a stream of rivals cannot starve an entry."""
 
     def __init__(self) -> None:
         self._began_at: dict[str, float] = {}
-        """By the UID of the key. The earliest time comes first."""
+        """By the UID of the entry. The earliest time comes first."""
 
     def has_yielded_enough(self, uid: str, now: float) -> bool:
         return uid in self._began_at and now >= self._began_at[uid] + MAX_YIELD_SECONDS
 
     def note_yield(self, uid: str, now: float) -> None:
         self._began_at.setdefault(uid, now)
-        # Forget the keys that never came back, because they were deleted or no longer fit.
+        # Forget the entries that never came back, because they were deleted or no longer fit.
         while True:
             oldest_uid = next(iter(self._began_at))
             if self._began_at[oldest_uid] >= now - 2 * MAX_YIELD_SECONDS:
@@ -123,7 +123,7 @@ class Rivals:
         return self._table.in_pool(pool)
 
     def postponed(self, uid: str, placed: Sequence[Placed], profile: str) -> CycleResult[Any] | None:
-        """Return the result that puts a key back because a rival may be taking its place right now, or else None."""
+        """Return the result that puts an entry back because a rival may be taking its place right now, or else None."""
         if not self._freed_at:
             return None
         now = self._reader.clock.monotonic()
@@ -154,10 +154,10 @@ class Rivals:
         return freed_at is not None and now < freed_at + HEAD_START_SECONDS
 
     def _next_look(self, at_risk: Sequence[Placed], now: float) -> float:
-        """Return when to try a key again.
+        """Return when to try an entry again.
 
-        The intervals count from when the capacity was freed. So all keys that wait for this capacity return at the same
-        moment, and the queue's order decides among them.
+        The intervals count from when the capacity was freed. So all entries that wait for this capacity return at the
+        same moment, and the queue's order decides among them.
         """
         freed_at = max(self._freed_at[member.candidate] for member in at_risk)
         intervals_passed = floor((now - freed_at) / LOOK_AGAIN_SECONDS)

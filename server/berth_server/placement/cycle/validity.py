@@ -109,19 +109,19 @@ def _settle_contest(reader: Reader, reservations: Reservations, own: Reservation
 
 def _find_contenders(reader: Reader, reservations: Reservations, own: Reservation) -> list[_Contender]:
     """Return the contender of `own`, and those that may be in its way and are invalid too."""
-    misfits_by_key = {own.key: [own]}  # the reservations of a tree share their key
+    misfits_by_hold = {own.hold_id: [own]}  # the reservations of a tree share their hold ID
     for other in reservations:
         is_bound_later = other.is_callers or other.state is State.PRE_BINDING  # any other is bound at once
-        if other.key == own.key or not is_bound_later:
+        if other.hold_id == own.hold_id or not is_bound_later:
             continue
         if not reservations.is_revocable(other):
             continue  # a bind has been sent for it or its tree
         if _may_be_in_the_way(reader, other, own) and _is_known_to_misfit(reader, other):
-            misfits_by_key.setdefault(other.key, []).append(other)
+            misfits_by_hold.setdefault(other.hold_id, []).append(other)
 
     contenders = []
-    for key, misfits in misfits_by_key.items():
-        item_uids = {held.item.uid for held in (*misfits, *reservations.of_key(key))}
+    for hold_id, misfits in misfits_by_hold.items():
+        item_uids = {held.item.uid for held in (*misfits, *reservations.of_hold(hold_id))}
         contenders.append(_Contender(misfits, item_uids))
     return contenders
 
@@ -156,7 +156,8 @@ def may_repel(item: Item, other: Item) -> bool:
     if item.kind != POD:
         return is_same_namespace and bool(item.effects or other.effects)  # for Runs, assume that any term may conflict
     shares_claim = is_same_namespace and not set(item.claim_names).isdisjoint(other.claim_names)
-    # `blocking_keys` returns the topology keys of the anti-affinity terms and spread constraints between the two Pods.
+    # `blocking_keys` returns the topology hold IDs of the anti-affinity terms and spread constraints between the two
+    # Pods.
     return shares_claim or bool(blocking_keys(item, other))
 
 

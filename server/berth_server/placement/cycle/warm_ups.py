@@ -3,9 +3,9 @@
 A *warm-up* is slow work that a plugin does ahead of a cycle, in short steps, so that the cycle finds the results in a
 cache. For example, it evaluates a claim's CEL selector on thousands of devices. See `WarmsUp.warm_up`.
 
-A driver plans one key after another, so a key with a long warm-up delays all keys behind it. Each namespace may use a
-share of the driver's time. Beyond that its keys go back to the queue, and are warmed up in the background. The clock
-decides only when a key is tried, never what the result is.
+A driver plans one entry after another, so an entry with a long warm-up delays all entries behind it. Each namespace may
+use a share of the driver's time. Beyond that its entries go back to the queue, and are warmed up in the background. The
+clock decides only when an entry is tried, never what the result is.
 """
 
 import asyncio
@@ -27,9 +27,9 @@ _BURST_SECONDS: Final = 0.2
 _SHARE: Final = 0.2
 """The warm-ups of a namespace may take _BURST_SECONDS at once, and then this share of the time."""
 _SIDE_BY_SIDE: Final = 4
-"""How many keys of a namespace take turns in the background, so that a short warm-up can overtake a long one."""
+"""How many entries of a namespace take turns in the background, so that a short warm-up can overtake a long one."""
 _RETRY_SECONDS: Final = 60.0
-"""A fallback: the end of the warm-up activates the key."""
+"""A fallback: the end of the warm-up activates the entry."""
 
 
 class _TimeBudgets:
@@ -54,7 +54,7 @@ class _TimeBudgets:
 
 
 class WarmUps:
-    """Runs the warm-ups of queued keys, with one background task for each namespace that is over its share."""
+    """Runs the warm-ups of queued entries, with one background task for each namespace that is over its share."""
 
     def __init__(self, reader: Reader, queue: PendingQueue, log: Log) -> None:
         self._reader = reader
@@ -62,14 +62,14 @@ class WarmUps:
         self._log = log
         self._budgets = _TimeBudgets()
         self._deferred: dict[str, dict[str, Iterator[None]]] = {}
-        """The remaining steps, by namespace and key. Each namespace in it has one task."""
+        """The remaining steps, by namespace and entry. Each namespace in it has one task."""
         self._finished: set[str] = set()
-        """The keys that have just been warmed up. They are not put back again, whatever has changed since."""
+        """The entries that have just been warmed up. They are not put back again, whatever has changed since."""
         self._tasks = Tasks()
 
     @property
     def is_busy(self) -> bool:
-        """Whether a key waits for its warm-up."""
+        """Whether an entry waits for its warm-up."""
         return bool(self._deferred)
 
     def try_now(self, namespace: str, items: Sequence[Item]) -> bool:
@@ -91,7 +91,7 @@ class WarmUps:
         return is_done
 
     def postponed(self, uid: str, namespace: str, items: Sequence[Item]) -> CycleResult[Any] | None:
-        """Return None if the key's items are warmed up, or else the result that puts the key back until they are."""
+        """Return None if the entry's items are warmed up, or else a result that puts the entry back until they are."""
         if uid in self._finished:
             self._finished.remove(uid)
             return None
@@ -115,7 +115,7 @@ class WarmUps:
         self._deferred[namespace][uid] = self._steps_of(items)
 
     async def _run_in_background(self, namespace: str) -> None:
-        """Run the deferred warm-ups of a namespace in turns, and activate each key when its warm-up has ended."""
+        """Run the deferred warm-ups of a namespace in turns, and activate each entry when its warm-up has ended."""
         steps_by_uid = self._deferred[namespace]
         while steps_by_uid:
             first_in_line = list(islice(steps_by_uid.items(), _SIDE_BY_SIDE))
@@ -128,19 +128,19 @@ class WarmUps:
         del self._deferred[namespace]
 
     def _run_for_a_while(self, uid: str, steps: Iterator[None]) -> bool:
-        """Continue a key's warm-up for a moment. Return whether it has ended, or is no longer needed."""
+        """Continue an entry's warm-up for a moment. Return whether it has ended, or is no longer needed."""
         try:
             if uid not in self._queue:
                 return True
             return self._run_steps(steps, until=self._reader.clock.monotonic() + STEP_SECONDS)
-        except Exception:  # noqa: BLE001 -- a bug: the key's attempt reports it too, and the others go on
+        except Exception:  # noqa: BLE001 -- a bug: the entry's attempt reports it too, and the others go on
             self._log.exception("internal error during a warm-up", run_uid=uid)
             return True
 
     def _activate(self, uid: str) -> None:
         self._finished.add(uid)
-        # A key that has left the queue gets no further attempt, which would have removed it from the set.
-        self._finished = {key for key in self._finished if key in self._queue}
+        # An entry that has left the queue gets no further attempt, which would have removed it from the set.
+        self._finished = {entry for entry in self._finished if entry in self._queue}
         self._queue.activate(uid, self._reader.clock.monotonic())
 
     def _steps_of(self, items: Sequence[Item]) -> Iterator[None]:

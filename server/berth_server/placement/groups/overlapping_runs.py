@@ -1,8 +1,8 @@
 """Tries, one after another, the gang runs that overlap in one PodGroup.
 
-For example, two Jobs of a CronJob wait at the same time, and their Pods name the same PodGroup. They share one key of
+For example, two Jobs of a CronJob wait at the same time, and their Pods name the same PodGroup. They share one entry of
 the queue, but the first Job must not block the second. So `GroupPlacer` tries each run, and this module merges their
-failures into the one `Wait` that a key can have.
+failures into the one `Wait` that an entry can have.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
@@ -25,7 +25,7 @@ _PRECEDENCE: Final = (
     WaitReason.NOT_JUDGED,
     WaitReason.NOT_ELIGIBLE,
 )
-"""The reasons that concern only one run, so that another run may still fit. The key gets the first that any run has."""
+"""The reasons that concern only one run, so that another may still fit. The entry gets the first that any run has."""
 
 
 async def try_each_run(
@@ -34,7 +34,7 @@ async def try_each_run(
     """Try the runs in order, until one is placed, preempts, or fails for a reason that concerns the whole tree.
 
     `runs` has the UIDs of each run's pending members, and `cycle` tries the run of the member that it is given. If no
-    run is placed, the key waits for every event, and the earliest time, that may help any of the runs.
+    run is placed, the entry waits for every event, and the earliest time, that may help any of the runs.
     """
     result_of_wait: dict[Wait, GroupCycleResult] = {}
     wait_of_member: dict[str, Wait] = {}
@@ -50,17 +50,17 @@ async def try_each_run(
         for uid in member_uids:
             wait_of_member[uid] = wait
         if wait.reason in _FREES_CAPACITY:
-            break  # a key has one preemption at a time, and another run would take what it frees
+            break  # an entry has one preemption at a time, and another run would take what it frees
 
     waits = result_of_wait.keys()
     main_wait = min(waits, key=lambda wait: _PRECEDENCE.index(wait.reason))
-    wait_of_key = _merge_waits(main_wait, waits)
-    return structs.replace(result_of_wait[main_wait], outcome=wait_of_key, by_member=wait_of_member)
+    wait_of_entry = _merge_waits(main_wait, waits)
+    return structs.replace(result_of_wait[main_wait], outcome=wait_of_entry, by_member=wait_of_member)
 
 
 def _merge_waits(main_wait: Wait, waits: Collection[Wait]) -> Wait:
-    """Extend the main wait, so that the key is woken whenever any of the runs would be."""
-    # The filters' reasons select the events that wake the key, so the key needs those of every run.
+    """Extend the main wait, so that the entry is woken whenever any of the runs would be."""
+    # The filters' reasons select the events that wake the entry, so the entry needs those of every run.
     reasons = list(main_wait.reasons)
     for wait in waits:
         if wait.reason in REJECTED:
@@ -68,5 +68,5 @@ def _merge_waits(main_wait: Wait, waits: Collection[Wait]) -> Wait:
     distinct_reasons = tuple(dict.fromkeys(reasons))
 
     deadlines = [wait.until for wait in waits if wait.until is not None]
-    # The queue applies a `shared` wait to every key that looks the same to the filters. This wait is for these runs.
+    # The queue applies a `shared` wait to every entry that looks the same to the filters. This wait is for these runs.
     return replace(main_wait, reasons=distinct_reasons, until=min(deadlines, default=None), shared=False)

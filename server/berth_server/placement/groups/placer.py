@@ -205,7 +205,7 @@ class GroupPlacer:
         return self._ownership.refuse_driver(ready) if attempt else None
 
     def _postpone_for_warm_up(self, members: Sequence[Item], attempt: Attempt | None) -> GroupCycleResult | None:
-        """Return a result that requeues the key if its device selectors are being evaluated in the background."""
+        """Return a result that requeues the entry if its device selectors are being evaluated in the background."""
         if attempt is None or not members:
             return None
         return self._warm_ups.postponed(attempt.uid, members[0].namespace, members)

@@ -1,7 +1,7 @@
 """Builds the results of a tree's scheduling cycle.
 
 A `GroupCycleResult` has two parts, because a cycle has two audiences. The first part is for the queue: a `Wait`, which
-says why the tree's key waits, or a `Done`. The second part is the response to the call, or the error that it raises.
+says why the tree's entry waits, or a `Done`. The second part is the response to the call, or the error that it raises.
 """
 
 from collections.abc import Sequence
@@ -49,7 +49,7 @@ def build_conflict(ready: ReadyTree, plan: PlanGroupResult) -> GroupCycleResult:
 
 
 def build_wait_without_placement(ready: ReadyTree, outcome: Outcome, rejections: Rejections) -> Wait:
-    """Return why the key of a tree waits after an evaluation without a placement."""
+    """Return why the entry of a tree waits after an evaluation without a placement."""
     if outcome.verdict is OutcomeCode.UNSCHEDULABLE:
         reasons = rejections.reasons(ready, outcome)
         message = rejections.with_first_rejection(outcome.message, ready)

@@ -47,7 +47,7 @@ RETRY_SECONDS: Final = (0.2, 1.0, 3.0)
 KEEP_SECONDS: Final = 60.0
 """How long capacity stays held after the last victim has gone, if the preemptor does not use it."""
 GIVE_WAY_SECONDS: Final = 15.0
-"""How long a key may not preempt after a higher priority has taken over its victims.
+"""How long an entry may not preempt after a higher priority has taken over its victims.
 
 It is longer than the backoff of that higher priority, which must plan first.
 """
@@ -76,8 +76,8 @@ class Actuator:
         self._departures = self._validator.departures
 
         self.table = OngoingTable()
-        self.ongoing = self.table.by_key
-        """The preemptions in progress, by the UID of the preemptor's queue key."""
+        self.ongoing = self.table.by_entry
+        """The preemptions in progress, by the UID of the preemptor's queue entry."""
         self._retry_or_hold_timers = context.timers.deadlines(self._retry_or_end)
         """At most one timer for each preemption, depending on its stage:
 
@@ -86,8 +86,8 @@ class Actuator:
         - After the writes, while it awaits items: none.
         - After the last awaited item has gone: when it stops holding the capacity.
         """
-        self.keys_giving_way = context.timers.deadlines(self.wake)
-        """The keys that must not preempt for the moment, because a higher priority has taken over their victims."""
+        self.entries_giving_way = context.timers.deadlines(self.wake)
+        """The entries that must not preempt for the moment, because a higher priority has taken over their victims."""
 
         pause_seconds = self._limits.config.repeat_pause
         self.reviewer = PlaceReviewer(
@@ -140,15 +140,15 @@ class Actuator:
     def _end_earlier_preemptions(self, preemptor: Item | ReadyTree) -> None:
         """End the preemptions that a new plan replaces."""
         for earlier in self._find_earlier_preemptions(preemptor):
-            is_of_same_key = earlier.uid == subject_of(preemptor).uid
-            self.end(earlier, DID_NOT_FIT if is_of_same_key else "its group has changed")
+            is_of_same_entry = earlier.uid == subject_of(preemptor).uid
+            self.end(earlier, DID_NOT_FIT if is_of_same_entry else "its group has changed")
 
     def _find_earlier_preemptions(self, preemptor: Item | ReadyTree) -> list[Ongoing]:
-        """Return the preemptions of the preemptor's key and of its pending members, each once."""
+        """Return the preemptions of the preemptor's entry and of its pending members, each once."""
         # The members of a tree's own earlier preemption may all be reserved by now, and so not among the pending ones.
-        of_key = self.ongoing.get(subject_of(preemptor).uid)
+        of_entry = self.ongoing.get(subject_of(preemptor).uid)
         of_members = [self.table.find_by_member(item.uid) for item in pending_of(preemptor)]
-        distinct = dict.fromkeys([of_key, *of_members])
+        distinct = dict.fromkeys([of_entry, *of_members])
         return [ongoing for ongoing in distinct if ongoing is not None]
 
     def _nominate_members(self, preemptor: Item | ReadyTree, candidate_names: dict[str, str], message: str) -> None:
@@ -252,7 +252,7 @@ class Actuator:
     def _call_off_whole_preemption(self, ongoing: Ongoing, result: TryResult) -> None:
         """End a preemption that has evicted nobody, and let its preemptor plan again."""
         if result.objection and self._is_ahead_of_higher_priority(ongoing):
-            self.keys_giving_way.set(ongoing.uid, self._reader.clock.monotonic() + GIVE_WAY_SECONDS)
+            self.entries_giving_way.set(ongoing.uid, self._reader.clock.monotonic() + GIVE_WAY_SECONDS)
         self._conclude_evictions(ongoing)
         if self.table.is_current(ongoing):
             why = self._record_call_off(ongoing, result)
@@ -283,17 +283,17 @@ class Actuator:
     def _is_ahead_of_higher_priority(self, ongoing: Ongoing) -> bool:
         """Whether a higher priority counts on this preemption's victims, but is behind it in the queue.
 
-        That can happen because a partly bound gang goes before all other keys. Both preemptions are now called off, and
-        in that order they would repeat their plans for ever.
+        That can happen because a partly bound gang goes before all other entries. Both preemptions are now called off,
+        and in that order they would repeat their plans for ever.
         """
-        own_key = self._queue.key(ongoing.uid)
-        if own_key is None:
+        own_entry = self._queue.entry(ongoing.uid)
+        if own_entry is None:
             return False
         for other in self.table.find_awaiting(ongoing.plan.items):
             if other.plan.priority <= ongoing.plan.priority:
                 continue
-            other_key = self._queue.key(other.uid)
-            if other_key is not None and own_key.order < other_key.order:
+            other_entry = self._queue.entry(other.uid)
+            if other_entry is not None and own_entry.order < other_entry.order:
                 return True
         return False
 
@@ -380,7 +380,7 @@ class Actuator:
             self.wake(ongoing.uid, skip_backoff=True)
 
     def wake(self, uid: str, *, skip_backoff: bool = False) -> None:
-        """Have the queue try a key again."""
+        """Have the queue try an entry again."""
         self._queue.activate(uid, self._reader.clock.monotonic(), reset=skip_backoff)
 
     def _set_timer(self, ongoing: Ongoing, seconds: float) -> None:

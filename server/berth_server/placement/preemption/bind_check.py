@@ -34,7 +34,7 @@ KEEP_SECONDS: Final = 2.0
 
 @dataclass(eq=False)
 class BindCheck:
-    """Sends the dry runs, and remembers their results. An argument `key_uid` is the preemptor's queue key."""
+    """Sends the dry runs, and remembers their results. An argument `entry_uid` is the preemptor's queue entry."""
 
     _reader: Reader
     _dispatcher: Dispatcher
@@ -52,7 +52,7 @@ class BindCheck:
     _namespace_of_overdue: dict[str, str] = field(default_factory=dict)
     """For each dry run in flight that has exceeded KEEP_SECONDS, by the item's UID: the item's namespace."""
 
-    def objection(self, key_uid: str, plan: Preemption) -> str:
+    def objection(self, entry_uid: str, plan: Preemption) -> str:
         """Return why the plan's members are not expected to be bound, or "".
 
         A failed dry run is repeated in the background, and its success wakes the preemptor. Starting the
@@ -69,7 +69,7 @@ class BindCheck:
         # While one dry run of a namespace fails or hangs, its other preemptors must not hold the capacity in turns.
         if not self._has_bad_dry_run_in(item.namespace) or self._is_cleared_to_bind(member):
             return ""
-        self._start_dry_run(key_uid, member)
+        self._start_dry_run(entry_uid, member)
         # The item counts as failed until its own dry run succeeds, so that this success wakes the preemptor.
         return self._why_failed.setdefault(item.uid, _describe_no_success(item))
 
@@ -83,13 +83,13 @@ class BindCheck:
                 return True
         return False
 
-    async def dry_run(self, key_uid: str, plan: Preemption) -> str:
+    async def dry_run(self, entry_uid: str, plan: Preemption) -> str:
         """Return "" if the API server would bind, or else why not. This takes at most KEEP_SECONDS."""
         member = self._choose_member_to_try(plan)
         if self._is_cleared_to_bind(member):
             return ""
 
-        await self._start_dry_run(key_uid, member).wait()
+        await self._start_dry_run(entry_uid, member).wait()
         if self._is_cleared_to_bind(member):
             return ""
         return self._why_failed.get(member.item.uid, _describe_no_success(member.item))
@@ -106,16 +106,16 @@ class BindCheck:
             return True
         return self._failed_binds_at_success.get(uid) == self._health.failures(uid).count
 
-    def _start_dry_run(self, key_uid: str, member: Placed) -> asyncio.Event:
+    def _start_dry_run(self, entry_uid: str, member: Placed) -> asyncio.Event:
         """Start a member's dry run, unless one is in flight. Return the event to wait for."""
         item = member.item
         if item.uid not in self._in_flight:
             self._in_flight[item.uid] = asyncio.Event()
             target = self._find_target_name(member)
-            self._dispatcher.tasks.start(self._send_and_record(key_uid, item, target), f"dry run of {item.uid}")
+            self._dispatcher.tasks.start(self._send_and_record(entry_uid, item, target), f"dry run of {item.uid}")
         return self._in_flight[item.uid]
 
-    async def _send_and_record(self, key_uid: str, item: Item, target: str) -> None:
+    async def _send_and_record(self, entry_uid: str, item: Item, target: str) -> None:
         """Send one dry run and record its result. A success wakes a preemptor that had to wait for it."""
 
         def stop_waiting() -> None:
@@ -140,7 +140,7 @@ class BindCheck:
             return
         self._failed_binds_at_success[item.uid] = self._health.failures(item.uid).count
         if has_delayed_preemptor:
-            self._queue.activate(key_uid, clock.monotonic(), reset=True)  # `reset` ends the key's backoff
+            self._queue.activate(entry_uid, clock.monotonic(), reset=True)  # `reset` ends the entry's backoff
 
     async def _send(self, item: Item, target: str) -> str:
         """Return "" if the API server accepts the dry run, or else why not."""

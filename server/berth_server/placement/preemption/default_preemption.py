@@ -7,8 +7,8 @@ It runs after each attempt of a driver in which the filters found no place, if p
 3. The plan must pass the limits on evictions, and a last check against the current state.
 4. `PreemptionStarter` hands the plan to the `Actuator`, which carries it out in the background.
 
-The attempt fails in any case. The result only says why the key waits, and when to try it again. The queue applies that
-wait to all equal keys too, unless the wait `is_own`. The rules of eligibility and the messages are those of
+The attempt fails in any case. The result only says why the entry waits, and when to try it again. The queue applies
+that wait to all equal entries too, unless the wait `is_own`. The rules of eligibility and the messages are those of
 kube-scheduler 1.38.
 """
 
@@ -60,8 +60,8 @@ MAX_VIEW_AGE_SECONDS: Final = 60.0
 _OLD_VIEW: Final = "the view of the cluster is too old"
 _NEVER: Final = "not eligible due to preemptionPolicy=Never."
 """kube-scheduler's words for POLICY_NEVER."""
-_NOTHING_FOR_THIS_KEY: Final = PostFilterResult(shared=False)
-"""Adds nothing to the rejection of this key, and leaves equal keys free to preempt."""
+_NOTHING_FOR_THIS_ENTRY: Final = PostFilterResult(shared=False)
+"""Adds nothing to the rejection of this entry, and leaves equal entries free to preempt."""
 
 
 class DefaultPreemption(PostFilter):
@@ -137,7 +137,7 @@ class DefaultPreemption(PostFilter):
         async with self._lock:
             self.resume()  # a new plan must allow for the evictions that the previous leader left
             if self._is_left_to_absent_caller(request.preemptor):
-                return _NOTHING_FOR_THIS_KEY
+                return _NOTHING_FOR_THIS_ENTRY
             wait = await self._drain_check.find_wait(request)
             if wait is None:
                 wait = await self._replace_preemption(request)
@@ -232,7 +232,7 @@ class DefaultPreemption(PostFilter):
         return PreemptionWait(text, reason, self._choose_seconds_until_next_plan(preemptor, failure))
 
     def _choose_seconds_until_next_plan(self, preemptor: Item | ReadyTree, failure: NoPreemption) -> float:
-        """Choose a short wait if a victim can become available without any event that wakes the key."""
+        """Choose a short wait if a victim can become available without any event that wakes the entry."""
         # An item that is being bound cannot be a victim yet, and its bind wakes nobody.
         if self._is_binding_below(subject_of(preemptor).priority):
             return SOON_SECONDS
@@ -294,7 +294,7 @@ class DefaultPreemption(PostFilter):
     def _wait_for_limits(self, uid: str) -> PreemptionWait | None:
         """Return the wait if a limit keeps the preemptor from evicting now, or else None."""
         now = self._reader.clock.monotonic()
-        if uid in self.actuator.keys_giving_way:
+        if uid in self.actuator.entries_giving_way:
             text = "a higher priority has taken over its victims, and plans first"
             return PreemptionWait(text, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS, is_own=True)
 
@@ -335,7 +335,7 @@ class DefaultPreemption(PostFilter):
 
     @override
     def class_key(self, uid: str) -> Hashable:
-        """Return what decides whether a key may preempt, so that only keys that agree in it share a result.
+        """Return what decides whether an entry may preempt, so that only entries that agree in it share a result.
 
         For an item, that is its priority and its policy. For a tree it is only the policy, because the signature of a
         tree has its priority already.

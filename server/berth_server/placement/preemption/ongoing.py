@@ -28,7 +28,7 @@ from berth_server.placement.preemption.search.victim_unit import Unit
 
 
 def subject_of(preemptor: Item | ReadyTree) -> Item | Group:
-    """Return the item, or the root of the tree. Its UID is that of the queue key."""
+    """Return the item, or the root of the tree. Its UID is that of the queue entry."""
     return preemptor if isinstance(preemptor, Item) else preemptor.objects[preemptor.tree.uid]
 
 
@@ -67,7 +67,7 @@ class Ongoing(Mutable, eq=False):
 
     @property
     def uid(self) -> str:
-        """The UID of the preemptor's queue key."""
+        """The UID of the preemptor's queue entry."""
         return subject_of(self.preemptor).uid
 
     @property

@@ -15,11 +15,11 @@ DryRun = asyncio.Task[str]
 
 
 class OngoingTable:
-    """The preemptions in progress. A queue key has at most one, and a waiting item is a member of at most one."""
+    """The preemptions in progress. A queue entry has at most one, and a waiting item is a member of at most one."""
 
     def __init__(self) -> None:
-        self.by_key: dict[str, Ongoing] = {}
-        """By the UID of the preemptor's queue key, oldest first."""
+        self.by_entry: dict[str, Ongoing] = {}
+        """By the UID of the preemptor's queue entry, oldest first."""
         self._by_member: dict[str, Ongoing] = {}
         """By the UID of each nominated member that still waits."""
         self._by_awaited_item: dict[str, list[Ongoing]] = {}
@@ -33,7 +33,7 @@ class OngoingTable:
 
     def add(self, ongoing: Ongoing) -> None:
         """Add a preemption, with its members and the items that it awaits."""
-        self.by_key[ongoing.uid] = ongoing
+        self.by_entry[ongoing.uid] = ongoing
         for uid in ongoing.waiting:
             self._by_member[uid] = ongoing
         for uid in ongoing.awaited:
@@ -41,7 +41,7 @@ class OngoingTable:
 
     def remove(self, ongoing: Ongoing) -> None:
         """Remove a preemption. The caller must also call `remove_member` for each member that still waits."""
-        del self.by_key[ongoing.uid]
+        del self.by_entry[ongoing.uid]
         for uid in ongoing.awaited:
             self._by_awaited_item[uid].remove(ongoing)
             if not self._by_awaited_item[uid]:
@@ -49,7 +49,7 @@ class OngoingTable:
 
     def is_current(self, ongoing: Ongoing) -> bool:
         """Whether a preemption has neither ended nor been replaced. Either can happen at any await."""
-        return self.by_key.get(ongoing.uid) is ongoing
+        return self.by_entry.get(ongoing.uid) is ongoing
 
     def find_by_member(self, uid: str) -> Ongoing | None:
         """Return the preemption in which an item is a waiting member, if any."""

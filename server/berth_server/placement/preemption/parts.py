@@ -47,12 +47,12 @@ class PreemptionParts:
             self.post_filter.resume()
 
     def end(self, uid: str, why: str, result: str) -> None:
-        """End the preemption of a queue key, if it has one. `result` is the label of the metric."""
+        """End the preemption of a queue entry, if it has one. `result` is the label of the metric."""
         if self.post_filter is not None and (ongoing := self.ongoing(uid)):
             self.post_filter.actuator.end(ongoing, why, result)
 
     def ongoing(self, uid: str) -> Ongoing | None:
-        """Return the preemption of a queue key, if it has one."""
+        """Return the preemption of a queue entry, if it has one."""
         return None if self.post_filter is None else self.post_filter.actuator.ongoing.get(uid)
 
     def _in_flight(self) -> InFlight:

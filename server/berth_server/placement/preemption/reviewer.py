@@ -79,7 +79,7 @@ class PlaceReviewer:
 
         The lowest priority goes first. Among equals, one without victims goes first, and then the newest.
         """
-        newest_first = reversed(self._table.by_key.values())
+        newest_first = reversed(self._table.by_entry.values())
         return sorted(newest_first, key=lambda ongoing: (ongoing.plan.priority, ongoing.has_victims))
 
     async def _review(self, ongoing: Ongoing, pause: Pause) -> None:

@@ -1,7 +1,7 @@
-"""What preemption adds to the wait of a rejected key: a message, a reason, and a time at which to plan again.
+"""What preemption adds to the wait of a rejected entry: a message, a reason, and a time at which to plan again.
 
 An attempt fails even if it starts a preemption, so every path through `DefaultPreemption` ends in such a wait. The time
-is needed because many obstacles, such as a PodDisruptionBudget, can pass without an event that wakes the key.
+is needed because many obstacles, such as a PodDisruptionBudget, can pass without an event that wakes the entry.
 """
 
 from typing import Final
@@ -28,14 +28,14 @@ class PreemptionWait(Frozen):
     seconds: float | None = None
     """When to plan again even without an event."""
     is_own: bool = False
-    """Whether this applies to this preemptor alone. Otherwise the queue applies it to all equal keys too."""
+    """Whether this applies to this preemptor alone. Otherwise the queue applies it to all equal entries too."""
 
 
 def wait_for_place(ongoing: Ongoing, text: str) -> PreemptionWait:
     """Return the wait of a preemptor that has a place. The actuator ends it when the last victim has gone."""
     if ongoing.awaited:
         return PreemptionWait(text, WaitReason.PREEMPTING, LATER_SECONDS, is_own=True)
-    # Without victims nothing wakes the key. A pause keeps it from spinning if its next attempt fails again.
+    # Without victims nothing wakes the entry. A pause keeps it from spinning if its next attempt fails again.
     seconds = SOON_SECONDS if ongoing.is_writing else RECHECK_SECONDS
     return PreemptionWait(text, WaitReason.NOMINATED, seconds, is_own=True)
 

@@ -1,16 +1,17 @@
-"""Connects the queue to the rest of the scheduler: fills it from cluster events, and hands its keys to drivers.
+"""Connects the queue to the rest of the scheduler: fills it from cluster events, and hands its entries to drivers.
 
-`berth_server.queue` only orders keys, and knows nothing about the cluster. A key is one item or one tree of groups.
+`berth_server.queue` only orders entries, and knows nothing about the cluster. An entry is one item or one tree of
+groups.
 
-In the order in which a key meets them:
+In the order in which an entry meets them:
 
-- `event_handlers`: adds, removes and wakes keys when the cluster changes.
-- `group_keys`: keeps one key for each tree of groups that has pending members.
-- `hints`: which events wake a rejected key.
-- `work_queue`: Pop and Done, between which a driver has its attempt on a key.
-- `requeuer`: decides at Done whether the key waits again, and reports why.
+- `event_handlers`: adds, removes and wakes entries when the cluster changes.
+- `group_entries`: keeps one entry for each tree of groups that has pending members.
+- `hints`: which events wake a rejected entry.
+- `work_queue`: Pop and Done, between which a driver has its attempt on an entry.
+- `requeuer`: decides at Done whether the entry waits again, and reports why.
 
-The parts of `group_keys`:
+The parts of `group_entries`:
 
 - `waiting_members`: indexes the unassigned members of each PodGroup.
 - `relevant_fields`: which changes of a member or group can affect a placement.

@@ -1,4 +1,4 @@
-"""Checks cheaply whether a tree of groups is incomplete, so that its key can wait without an attempt.
+"""Checks cheaply whether a tree of groups is incomplete, so that its entry can wait without an attempt.
 
 A tree is incomplete if a parent group is missing, or if it has too few members, such as a gang with 3 of its 4 Pods.
 It also counts as incomplete for a few seconds while its members change one at a time, because they should be decided

@@ -1,9 +1,10 @@
 """Turns changes of items, groups and the cluster state into queue operations.
 
-For example, a new Pod gets a key, a bound or deleted Pod loses its key, and a new Node wakes the keys that it may help.
+For example, a new Pod gets an entry, a bound or deleted Pod loses its entry, and a new Node wakes the entries that it
+may help.
 
-A key is a queue entry: one item or one tree of groups. An attempt is a driver's work on a key, from Pop to Done. The
-queue itself decides whether a key waits, and in which sub-queue.
+A queue entry is one item or one tree of groups. An attempt is a driver's work on an entry, from Pop to Done. The
+queue itself decides whether an entry waits, and in which sub-queue.
 """
 
 from collections.abc import Iterable
@@ -19,7 +20,7 @@ from berth_server.placement.context.attempts import Attempt, Attempts
 from berth_server.placement.context.cycle_result import CONFLICT, FAILED_BINDS, CycleResult, Done
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.updates import Update
-from berth_server.placement.queueing.group_keys import GroupKeys
+from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.status.reporter import Reporter
 from berth_server.queue.events import ClusterEvent
 from berth_server.queue.pending import PendingQueue
@@ -48,12 +49,12 @@ class EventHandlers:
     _health: BindHealth
     _metrics: Metrics
     _reporter: Reporter
-    _groups: GroupKeys
+    _groups: GroupEntries
 
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
-        """Activate the key of an item whose reservation ended without an assignment."""
+        """Activate the entry of an item whose reservation ended without an assignment."""
         attempt = self._attempts.find(reservation.attempt_id)
-        # The reservation was lost between Plan and Bind. As a conflict, the key is tried again at once after Done.
+        # The reservation was lost between Plan and Bind. As a conflict, the entry is tried again at once after Done.
         if attempt is not None and attempt.result.code is Done.RESERVED and end not in _ENDS_WITHOUT_CONFLICT:
             self._attempts.record(attempt.id, CycleResult(CONFLICT, None))
         item = self._reader.state.items.get(reservation.item.uid)
@@ -61,15 +62,15 @@ class EventHandlers:
             return  # the watch shows the assignment
         if item is None or not self._belongs_in_queue(item):
             return
-        # If Done will requeue the failed attempt, do not activate the key now: that would bypass its backoff.
+        # If Done will requeue the failed attempt, do not activate the entry now: that would bypass its backoff.
         if attempt is None or not self._is_requeued_by(attempt, item):
             self._wake(item)
             self._metrics.queue_activations["reservation_ended"].inc()
 
     def _is_requeued_by(self, attempt: Attempt, item: Item) -> bool:
-        """Whether Done will requeue the item. That needs a failed attempt whose key is still the item's key."""
+        """Whether Done will requeue the item. That needs a failed attempt whose entry is still the item's entry."""
         has_failed = attempt.result.code in FAILED_BINDS
-        return has_failed and self._queue.key_of(attempt.number) == self._groups.key_of(item)
+        return has_failed and self._queue.entry_uid_of(attempt.number) == self._groups.entry_uid_of(item)
 
     def updated(self, change: Update) -> None:
         """Apply an update of the state to the reservations and the queue."""
@@ -94,7 +95,7 @@ class EventHandlers:
             self._item_seen(before=None, after=item)
 
     def _item_seen(self, before: Item | None, after: Item) -> None:
-        """Handle an item that was added or updated. An item that does not belong in the queue loses its key."""
+        """Handle an item that was added or updated. An item that does not belong in the queue loses its entry."""
         # Read this first, because the next line can end the reservation.
         reserved_on = self._reader.state.reserved.get(after.uid)
         self._reservations.item_seen(after)
@@ -112,7 +113,7 @@ class EventHandlers:
     def _waiting_item_changed(self, before: Item, after: Item) -> None:
         """Queue an item again if its change may give it another verdict."""
         # The last bind conflicted with a change that the watch had not shown. This update may be that change.
-        if self._queue.waits_for(self._groups.key_of(after), WaitReason.STALE_VIEW):
+        if self._queue.waits_for(self._groups.entry_uid_of(after), WaitReason.STALE_VIEW):
             self._wake(after)
 
         has_new_spec = before.spec != after.spec
@@ -137,14 +138,14 @@ class EventHandlers:
             self._enqueue(item)
 
     def _apply_event(self, event: StateEvent) -> None:
-        """Wake the keys whose queueing hints match a cluster event, and count them in the metrics."""
+        """Wake the entries whose queueing hints match a cluster event, and count them in the metrics."""
         if event.change is ChangeKind.CANDIDATE_REMOVED:
             self._reservations.candidate_gone(event.subject)
         woken = self._queue.happened(ClusterEvent(event.change, event.pool), self._reader.clock.monotonic())
         if woken:
-            self._count_woken_keys(event, woken)
+            self._count_woken_entries(event, woken)
 
-    def _count_woken_keys(self, event: StateEvent, woken: int) -> None:
+    def _count_woken_entries(self, event: StateEvent, woken: int) -> None:
         # The item's kind says in which of two metrics, and under which label, each type of event is counted.
         labels = self._reader.kinds[event.pool.kind].messages
         if event.change in labels.wakeups:
@@ -153,18 +154,18 @@ class EventHandlers:
             self._metrics.queue_activations[labels.causes[event.change]].inc(woken)
 
     def _wake(self, item: Item) -> None:
-        """Activate the item's key. For a group member, that is the key of its tree."""
+        """Activate the item's entry. For a group member, that is the entry of its tree."""
         if self._groups.is_queued_with_group(item):
             self._groups.member_can_be_tried(item)
         else:
             self._enqueue(item)
 
     def _enqueue(self, item: Item, *, reset_backoff: bool = False) -> None:
-        """Queue the item under its own key, unless it is queued with its group."""
+        """Queue the item under its own entry, unless it is queued with its group."""
         if self._groups.is_queued_with_group(item):
             self._queue.remove(item.uid, self._reader.clock.monotonic())
             return
-        self._queue.add(self._reader.queue_key(item), self._reader.clock.monotonic(), reset=reset_backoff)
+        self._queue.add(self._reader.queue_entry(item), self._reader.clock.monotonic(), reset=reset_backoff)
 
     def _forget(self, uid: str) -> None:
         self._queue.remove(uid, self._reader.clock.monotonic())

@@ -1,4 +1,4 @@
-"""Builds the table of queueing hints: which events make the queue try a rejected key again."""
+"""Builds the table of queueing hints: which events make the queue try a rejected entry again."""
 
 from typing import Final
 
@@ -17,8 +17,8 @@ _CANDIDATE_LOST: Final = frozenset(
 
 
 def queueing_hints(kinds: Kinds, engines: Engines) -> QueueingHints:
-    """Return, for each rejection reason, the cluster events that wake a key which was rejected for it."""
-    # A key whose pool has no candidate at all is rejected with the reason `messages.none`, and waits for a new one.
+    """Return, for each rejection reason, the cluster events that wake an entry which was rejected for it."""
+    # An entry whose pool has no candidate at all is rejected with the reason `messages.none`, and waits for a new one.
     hints_without_plugin = {kind.messages.none: frozenset({ADDED}) for kind in kinds}
     # A caveat comes from the item itself, a related object such as an unbound claim, or another item's affinity term.
     changes = ChangeKind.RELATED_CHANGED, ChangeKind.TARGET_REMOVED

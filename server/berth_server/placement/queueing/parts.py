@@ -1,4 +1,4 @@
-"""Builds the objects that fill the queue and hand out its keys."""
+"""Builds the objects that fill the queue and hand out its entries."""
 
 from berth_server.framework.contracts import PluginError
 from berth_server.objects.item import Item
@@ -6,7 +6,7 @@ from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.placement.queueing.event_handlers import EventHandlers
-from berth_server.placement.queueing.group_keys import GroupKeys
+from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.queueing.requeuer import Requeuer
 from berth_server.placement.queueing.work_queue import WorkQueue
 from berth_server.placement.status.reporter import Reporter
@@ -15,7 +15,7 @@ from berth_server.queue.unschedulable import Signature
 
 
 class QueueingParts:
-    """`handlers` and `keys` fill the queue, `work` serves Pop and Done, and `requeuer` puts a key back."""
+    """`handlers` and `entries` fill the queue, `work` serves Pop and Done, and `requeuer` puts an entry back."""
 
     def __init__(self, context: ContextParts, dispatcher: Dispatcher, reporter: Reporter, health: BindHealth) -> None:
         self._reader = context.reader
@@ -29,28 +29,28 @@ class QueueingParts:
         def report(uid: str, reason: str, message: str) -> None:
             reporter.group_waits(uid, message, reason=reason)
 
-        self.keys = GroupKeys(reader, queue, context.timers, report)
-        ingest.subscribe(self.keys.cluster_changed)
+        self.entries = GroupEntries(reader, queue, context.timers, report)
+        ingest.subscribe(self.entries.cluster_changed)
         self.handlers = EventHandlers(
-            reader, reservations, attempts, queue, health, telemetry.metrics, reporter, self.keys
+            reader, reservations, attempts, queue, health, telemetry.metrics, reporter, self.entries
         )
         ingest.subscribe(self.handlers.updated)
         ingest.subscribe_etcd_restore(reservations.forget_versions)
 
-        self.requeuer = Requeuer(reader, reservations, queue, dispatcher, health, telemetry, reporter, self.keys)
+        self.requeuer = Requeuer(reader, reservations, queue, dispatcher, health, telemetry, reporter, self.entries)
         self.work = WorkQueue(
-            reader, reservations, attempts, queue, health, reporter, self.requeuer, self.keys, context.notifier
+            reader, reservations, attempts, queue, health, reporter, self.requeuer, self.entries, context.notifier
         )
 
     def signature(self, uid: str) -> Signature:
         """Return the values that determine whether a queued item or tree fits, or None if it must be tried alone.
 
-        Keys with equal signatures wait as a class, and the queue tries one of them on behalf of all.
+        Entries with equal signatures wait as a class, and the queue tries one of them on behalf of all.
         """
         item = self._reader.state.items.get(uid)
         try:
             if item is None:
-                return self.keys.signature(uid)  # the key is a tree of groups
+                return self.entries.signature(uid)  # the entry is a tree of groups
             return self._signature_of_item(item)
         except PluginError:
             return None  # its attempt reports the error

@@ -10,15 +10,15 @@ from berth_server.api.results import PendingState
 from berth_server.objects.clock import SECOND
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.reader import Reader
-from berth_server.queue.key import PendingRow
+from berth_server.queue.entry import PendingRow
 from berth_server.queue.wait import WaitReason
 
 
 def pending_item_of_row(reader: Reader, row: PendingRow) -> results.PendingItem:
     """Return a queue row as a PendingItem, with its remaining backoff as of now."""
-    uid = row.key.uid
+    uid = row.entry.uid
     clock = reader.clock
-    subject = reader.state.groups.by_uid(uid) if row.key.is_group else reader.state.items[uid]
+    subject = reader.state.groups.by_uid(uid) if row.entry.is_group else reader.state.items[uid]
     now = clock.monotonic()
     wall = clock.wall()
 
@@ -27,7 +27,7 @@ def pending_item_of_row(reader: Reader, row: PendingRow) -> results.PendingItem:
             return None
         return instant(wall + round(_seconds_until(monotonic_time, now) * SECOND))
 
-    # The API shows a key that the brake has paused as being in backoff.
+    # The API shows an entry that the brake has paused as being in backoff.
     state = PendingState.BACKOFF if row.wait_reason is WaitReason.BRAKE else PendingState[row.state.name]
     return results.PendingItem(
         kind=subject.kind,

@@ -1,6 +1,6 @@
 """Extracts the fields of a member or group that can affect the placement of its tree.
 
-Most updates from the watch change none of them, such as a new status message. `GroupKeys` compares the fields before
+Most updates from the watch change none of them, such as a new status message. `GroupEntries` compares the fields before
 and after an update, and leaves the tree alone if they are equal. Only the equality of two results has a meaning.
 """
 

@@ -1,15 +1,15 @@
-"""Ends an attempt: decides from its recorded result whether the key waits again, and gives that `Wait` to the queue.
+"""Ends an attempt: decides from its recorded result whether the entry waits again, and gives that `Wait` to the queue.
 
 `WorkQueue` calls this at Done. For example, a bound Pod leaves the queue, a rejected Pod waits for an event, and a Pod
 whose bind failed backs off. The result is also counted in the metrics, and shown in the status of the items.
 
 Group members that the attempt bound stay bound and count towards the minimum. The other members are retried.
 
-Some results leave work to do before the key can be requeued:
+Some results leave work to do before the entry can be requeued:
 
-- An item that is invalid or cancelled gets its terminal status. If that write fails, the key backs off.
+- An item that is invalid or cancelled gets its terminal status. If that write fails, the entry backs off.
 - A driver may call Done without Bind, or disappear (`lose`). Its reservations are dropped, unless a write was sent.
-- A key that is left to a caller loses its nominations, except those of a preemption that still runs.
+- An entry that is left to a caller loses its nominations, except those of a preemption that still runs.
 """
 
 from collections.abc import Mapping, Sequence
@@ -28,7 +28,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, is_left_to_caller
 from berth_server.placement.groups.rejections import MEMBER_BLOCKED
-from berth_server.placement.queueing.group_keys import GroupKeys
+from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.placement.writes.requests import change_item
@@ -63,16 +63,16 @@ class Requeuer:
     _health: BindHealth
     _telemetry: Telemetry
     _reporter: Reporter
-    _groups: GroupKeys
+    _groups: GroupEntries
 
     async def end(self, attempt: Attempt) -> None:
-        """Count, report and requeue a finished attempt. The key is requeued even if this call is cancelled."""
+        """Count, report and requeue a finished attempt. The entry is requeued even if this call is cancelled."""
         self._telemetry.metrics.sync_duration.observe(self._reader.clock.monotonic() - attempt.started)
         # This first value is used only if the call is cancelled.
         wait: Wait | None = Wait(WaitReason.ERROR, "the attempt was not ended")
         try:
             wait = self._finish_tree(attempt) if attempt.is_group else await self._finish_item(attempt)
-        except Exception as error:  # a bug: this key backs off, and the others go on
+        except Exception as error:  # a bug: this entry backs off, and the others go on
             self._telemetry.log.exception("internal error during an attempt", run_uid=attempt.uid)
             wait = Wait(WaitReason.ERROR, repr(error))
         finally:
@@ -85,20 +85,20 @@ class Requeuer:
             self._reporter.schedule_messages()
 
     def lose(self, attempt: Attempt) -> None:
-        """Requeue the key of an attempt whose driver is gone.
+        """Requeue the entry of an attempt whose driver is gone.
 
-        A write that is already in flight continues, and its end activates the key if necessary.
+        A write that is already in flight continues, and its end activates the entry if necessary.
         """
         self._release_unsent(attempt)
         wait = Wait(WaitReason.ERROR, "the lease of the attempt ended")
         self._queue.done(attempt.number, wait, self._reader.clock.monotonic())
 
     async def _finish_item(self, attempt: Attempt) -> Wait | None:
-        """Finish the attempt of a single item. Return why its key waits, or None if it leaves the queue."""
+        """Finish the attempt of a single item. Return why its entry waits, or None if it leaves the queue."""
         result = attempt.result
         match result.outcome:
             case Done.BOUND:
-                # The wait CONFLICT has the key tried again at once.
+                # The wait CONFLICT has the entry tried again at once.
                 return CONFLICT if self._is_pending_again(attempt.uid) else None
             case Wait(reason=WaitReason.CONFLICT):
                 return self._wait_after_conflict([attempt])
@@ -114,16 +114,16 @@ class Requeuer:
                 return self._abort_unbound(attempt)
 
     def _finish_tree(self, attempt: Attempt) -> Wait | None:
-        """Finish a tree's attempt and update its key. Return why the key waits, or None if it leaves the queue."""
-        key = self._groups.key(attempt.uid)  # None if no member is left to place now
-        if key is not None:
+        """Finish a tree's attempt and update its entry. Return why the entry waits, or None if it leaves the queue."""
+        entry = self._groups.entry(attempt.uid)  # None if no member is left to place now
+        if entry is not None:
             # The tree's rank depends on which members are bound.
-            self._queue.rekey(key, self._reader.clock.monotonic())
-        has_members_to_place = key is not None
+            self._queue.replace_entry(entry, self._reader.clock.monotonic())
+        has_members_to_place = entry is not None
 
         match attempt.result.outcome:
             case Wait(reason=WaitReason.RESERVED_FOR_OTHER) as wait:
-                # A caller has reserved members. The key waits only for the sake of the others.
+                # A caller has reserved members. The entry waits only for the sake of the others.
                 return wait if has_members_to_place else None
             case Wait() as wait:
                 return wait
@@ -155,7 +155,7 @@ class Requeuer:
         return replace(longest, size=size)
 
     def _abort_unbound(self, attempt: Attempt) -> Wait:
-        """Release what a driver has reserved and not bound. Return the key's wait."""
+        """Release what a driver has reserved and not bound. Return the entry's wait."""
         self._release_unsent(attempt)
         return Wait(WaitReason.ERROR, "reserved, but not bound before the attempt was done", size=len(attempt.parts))
 
@@ -173,7 +173,7 @@ class Requeuer:
         failure_counts = [self._health.failures(attempt.uid).count for attempt in attempts if self._is_stale(attempt)]
         if not failure_counts:
             return CONFLICT
-        # The item's next update activates the key. The time is a fallback in case no update arrives.
+        # The item's next update activates the entry. The time is a fallback in case no update arrives.
         until = self._reader.clock.monotonic() + backoff(max(failure_counts), jitter=lambda: 0.0)
         return Wait(WaitReason.STALE_VIEW, "its bind conflicted with a change that the watch has not shown yet", until)
 
@@ -230,10 +230,10 @@ class Requeuer:
         elif attempt.is_group:
             self._report_tree(attempt, wait, reason)
 
-    def _withdraw_nominations(self, key_uid: str, wait: Wait) -> None:
-        """End the nominations of a key that is left to a caller, because no attempt would end them."""
-        item = self._reader.state.items.get(key_uid)
-        pending_items = self._groups.waiting(key_uid) if item is None else [item]
+    def _withdraw_nominations(self, entry_uid: str, wait: Wait) -> None:
+        """End the nominations of an entry that is left to a caller, because no attempt would end them."""
+        item = self._reader.state.items.get(entry_uid)
+        pending_items = self._groups.waiting(entry_uid) if item is None else [item]
         for pending in pending_items:
             if pending.nominated and not self._reader.state.kept_places.is_preempting(pending.uid):
                 self._reporter.withdraw(pending.uid, f"it {wait.message}", WAITING_FOR_CALLER)
@@ -260,8 +260,8 @@ def _has_bind_result_for_each_member(tree_attempt: Attempt) -> bool:
 def _status_reason(wait: Wait, *, is_group: bool) -> str | None:
     """Return the reason for the items' status, which may be the empty _REJECTED_BY_FILTERS, or None to write nothing.
 
-    A brief wait is not written. Nor is the reason why a tree was not evaluated: `GroupKeys` reports that after a delay,
-    because most trees are complete by then.
+    A brief wait is not written. Nor is the reason why a tree was not evaluated: `GroupEntries` reports that after a
+    delay, because most trees are complete by then.
     """
     match wait.reason:
         case WaitReason.BIND_REFUSED | WaitReason.PRE_BIND_FAILED:

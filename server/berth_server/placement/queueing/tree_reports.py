@@ -14,11 +14,11 @@ REPORT_SECONDS: Final = 3.0
 """Members learn that their tree is incomplete once it has not changed for this long. Most trees are complete sooner."""
 
 WriteTreeReport = Callable[[str, str, str], None]
-"""Given the UID of a tree's key, a reason and a message, writes those to the pending members of the tree."""
+"""Given the UID of a tree's entry, a reason and a message, writes those to the pending members of the tree."""
 
 
 class DelayedTreeReports:
-    """The reports that are not due yet, by the UID of the tree's key. Each has a timer, a reason and a message."""
+    """The reports that are not due yet, by the UID of the tree's entry. Each has a timer, a reason and a message."""
 
     def __init__(self, clock: Clock, timers: Timers, write: WriteTreeReport) -> None:
         self._clock = clock

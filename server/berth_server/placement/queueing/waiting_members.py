@@ -1,4 +1,4 @@
-"""Indexes the unassigned members of each PodGroup, so that a tree's key can be updated without a pass over all items.
+"""Indexes the unassigned members of each PodGroup, so that a tree's entry can be updated without a pass over all items.
 
 The index uses the name that the members give, because a member can arrive before its PodGroup does.
 """

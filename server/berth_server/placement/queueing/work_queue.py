@@ -1,6 +1,6 @@
 """Implements Pop and Done.
 
-A key is a queue entry: a Pod, a Run or a tree of groups. Pop hands a key to a driver, which starts an attempt. The
+A queue entry is a Pod, a Run or a tree of groups. Pop hands an entry to a driver, which starts an attempt. The
 attempt ends when the driver calls Done, or when its lease (its time limit) expires.
 """
 
@@ -16,10 +16,10 @@ from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.attempts import Attempt, Attempts
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.queueing.group_keys import GroupKeys
+from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.queueing.requeuer import Requeuer
 from berth_server.placement.status.reporter import Reporter
-from berth_server.queue.key import Popped, QueueKey
+from berth_server.queue.entry import Popped, QueueEntry
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import Wait
 from berth_server.state.reservations import Reservations
@@ -36,21 +36,21 @@ class WorkQueue:
     _health: BindHealth
     _reporter: Reporter
     _requeuer: Requeuer
-    groups: GroupKeys
+    groups: GroupEntries
     notifier: Notifier
     popped: int = 0
     ended: int = 0
     """`popped` and `ended` count attempts since the server started."""
     has_driver: bool = False
-    """Whether anybody has ever asked for keys."""
+    """Whether anybody has ever asked for entries."""
 
     async def pop(self, *, max_items: int, wait: float, lease: float) -> Sequence[results.PoppedItem]:
-        """Pop the next keys, each for `lease` seconds. If there are none, wait up to `wait` seconds."""
+        """Pop the next entries, each for `lease` seconds. If there are none, wait up to `wait` seconds."""
         deadline = self._reader.clock.monotonic() + wait
         while True:
             popped = self.take(max_items, lease)
-            while not popped and self._has_ready_keys():
-                # The queue has broken off a long pop before it found a key to try. Let other tasks run, and go on.
+            while not popped and self._has_ready_entries():
+                # The queue has broken off a long pop before it found an entry to try. Let other tasks run, and go on.
                 await asyncio.sleep(0)
                 popped = self.take(max_items, lease)
             if popped or deadline <= self._reader.clock.monotonic():
@@ -58,37 +58,37 @@ class WorkQueue:
             await self.notifier.until(deadline)
 
     def take(self, max_items: int, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
-        """Pop up to `max_items` keys without waiting."""
+        """Pop up to `max_items` entries without waiting."""
         self.has_driver = True
         now = self._reader.clock.monotonic()
-        # While binds succeed, the queue need not ask `_brake` about each key.
+        # While binds succeed, the queue need not ask `_brake` about each entry.
         brake = None if self._health.has_no_troubled_binds else self._brake
-        keys = self._queue.pop(now, max_items, brake, ShortSteps(self._reader.clock).is_used_up)
-        begun = [self._begin(popped, now, lease) for popped in keys]
+        entries = self._queue.pop(now, max_items, brake, ShortSteps(self._reader.clock).is_used_up)
+        begun = [self._begin(popped, now, lease) for popped in entries]
         self._reporter.schedule_messages()
         self.popped += len(begun)
         return begun
 
-    def _brake(self, key: QueueKey) -> Wait | None:
-        """Return why a key must not be tried now, or None.
+    def _brake(self, entry: QueueEntry) -> Wait | None:
+        """Return why an entry must not be tried now, or None.
 
         The brake (`binding.health`) pauses a workload whose binds are refused or stall.
         """
-        members = self.groups.waiting(key.uid) if key.is_group else [self._reader.state.items[key.uid]]
+        members = self.groups.waiting(entry.uid) if entry.is_group else [self._reader.state.items[entry.uid]]
         if not members:
             return None
         example = members[0]  # one member stands for the workload of its tree
-        wait = self._health.hold_back_if_paused(key.uid, example)
+        wait = self._health.hold_back_if_paused(entry.uid, example)
         # Only a pause because of refused binds is shown in the status. A pause because of slow binds is brief.
         if wait is not None and self._health.brake_cause_for(example):
             self._reporter.paused(members, wait.message)
         return wait
 
     def _begin(self, popped: Popped, now: float, lease: float) -> results.PoppedItem:
-        """Start the attempt on a popped key, and return what the driver gets."""
-        key = popped.key
-        attempt = self._attempts.start(popped.attempt, key.uid, now=now, lease=lease, is_group=key.is_group)
-        return self._popped_tree(attempt) if key.is_group else self._popped_item(attempt)
+        """Start the attempt on a popped entry, and return what the driver gets."""
+        entry = popped.entry
+        attempt = self._attempts.start(popped.attempt, entry.uid, now=now, lease=lease, is_group=entry.is_group)
+        return self._popped_tree(attempt) if entry.is_group else self._popped_item(attempt)
 
     def _popped_tree(self, attempt: Attempt) -> results.PoppedItem:
         root = self._reader.state.groups.by_uid(attempt.uid)
@@ -104,16 +104,16 @@ class WorkQueue:
         is_independent = not is_coupled and self._reader.kind(item).eligibility.is_independent(item)
         return results.PoppedItem(attempt.id, named, item.attempt, attempt.lease_until, is_independent=is_independent)
 
-    def _has_ready_keys(self) -> bool:
-        """Whether the queue still has keys that may be popped now.
+    def _has_ready_entries(self) -> bool:
+        """Whether the queue still has entries that may be popped now.
 
-        This can be true after an empty pop. The queue first groups keys by their scheduling inputs, and does only a
+        This can be true after an empty pop. The queue first groups entries by their scheduling inputs, and does only a
         limited amount of that work in each pop.
         """
         return self._queue.ready(self._reader.clock.monotonic())
 
     async def done(self, attempt_id: str) -> None:
-        """End an attempt, and requeue its key according to the results of Plan and Bind."""
+        """End an attempt, and requeue its entry according to the results of Plan and Bind."""
         if self._attempts.defer_end(attempt_id):
             return  # a bind that still runs has retained the attempt, and ends it afterwards
         await self._requeuer.end(self._attempts.end(attempt_id))
@@ -127,7 +127,7 @@ class WorkQueue:
                 self._requeuer.lose(self._attempts.end(attempt.id))
 
     def is_idle(self) -> bool:
-        """Whether no key is active, and every attempt in flight waits for another component to prepare its claims."""
+        """Whether no entry is active, and every attempt in flight waits for another component to prepare its claims."""
         counts = self.counts()
         if counts["active"]:
             return False
@@ -146,6 +146,6 @@ class WorkQueue:
         return attempt_ids
 
     def counts(self) -> dict[str, int]:
-        """Return how many keys are in each state, and how many events are kept for attempts in flight."""
+        """Return how many entries are in each state, and how many events are kept for attempts in flight."""
         states = {state.name.lower(): count for state, count in self._queue.counts().items()}
         return {**states, "inflight_events": self._queue.inflight_events}

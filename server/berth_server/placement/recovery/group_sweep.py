@@ -14,7 +14,7 @@ from typing import Final
 from berth_server.objects.group import Group
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.queueing.group_keys import GroupKeys
+from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.queue.pending import PendingQueue
 
 TREES_A_SWEEP: Final = 16
@@ -27,7 +27,7 @@ class GroupSweeper:
     _reader: Reader
     _queue: PendingQueue
     _telemetry: Telemetry
-    _keys: GroupKeys
+    _entries: GroupEntries
     _would_fit: Callable[[Group], Awaitable[bool]]
     _unchecked_roots: list[Group] = field(default_factory=list)
     """The roots that the current pass has yet to check. When the list is empty, the next pass begins."""
@@ -59,6 +59,6 @@ class GroupSweeper:
         return self._queue.waits_for_event(root.uid)
 
     def _activate(self, root: Group) -> None:
-        self._keys.retry_now(root.uid)
+        self._entries.retry_now(root.uid)
         self._telemetry.metrics.queue_activations["group_sweep"].inc()
         self._telemetry.log.warning("the sweep activated a group that fits", group=root.title)

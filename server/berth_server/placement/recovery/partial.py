@@ -20,10 +20,10 @@ from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.telemetry import Telemetry
-from berth_server.placement.queueing.group_keys import GroupKeys
+from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.writes.dispatcher import AT_ONCE, Dispatcher, Lane
 from berth_server.placement.writes.requests import change_item, ref_of
-from berth_server.queue.key import Rank
+from berth_server.queue.entry import Rank
 
 PAUSE_SECONDS: Final = 10.0
 """After one group is unassigned, the other partly bound groups get this long to use the freed capacity."""
@@ -34,7 +34,7 @@ class PartialGroups:
     """Finds partly bound groups when `check` is called, every few seconds. Only the leader writes."""
 
     def __init__(
-        self, reader: Reader, dispatcher: Dispatcher, telemetry: Telemetry, groups: GroupKeys, *, timeout: float
+        self, reader: Reader, dispatcher: Dispatcher, telemetry: Telemetry, groups: GroupEntries, *, timeout: float
     ) -> None:
         """`timeout` is how many seconds a group may stay partly bound. 0 means no limit."""
         self._reader = reader

@@ -3,7 +3,7 @@
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.groups.parts import GroupParts
-from berth_server.placement.queueing.group_keys import GroupKeys
+from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.recovery.conflicts import ConflictReporter
 from berth_server.placement.recovery.group_sweep import GroupSweeper
 from berth_server.placement.recovery.partial import PartialGroups
@@ -16,14 +16,14 @@ class RecoveryParts:
     """The periodic checks. Each is a safety net: normal scheduling depends on none of them."""
 
     def __init__(
-        self, context: ContextParts, writes: WriteParts, cycle: CycleParts, groups: GroupParts, keys: GroupKeys
+        self, context: ContextParts, writes: WriteParts, cycle: CycleParts, groups: GroupParts, entries: GroupEntries
     ) -> None:
         reader = context.reader
         telemetry = context.telemetry
         self.sweeper = Sweeper(reader, context.queue, telemetry, cycle.warm_ups)
-        self.group_sweeper = GroupSweeper(reader, context.queue, telemetry, keys, groups.placer.would_fit)
+        self.group_sweeper = GroupSweeper(reader, context.queue, telemetry, entries, groups.placer.would_fit)
         self.conflicts = ConflictReporter(reader, telemetry)
         self.rescuer = Rescuer(reader, writes.reconciler, telemetry)
         self.partial_groups = PartialGroups(
-            reader, writes.dispatcher, telemetry, keys, timeout=context.given.partial_timeout
+            reader, writes.dispatcher, telemetry, entries, timeout=context.given.partial_timeout
         )

@@ -19,25 +19,31 @@ from berth_server.placement.cycle.warm_ups import WarmUps
 from berth_server.queue.pending import PendingQueue
 
 PERIOD_SECONDS: Final = 30.0
-KEYS_A_SWEEP: Final = 256
+ENTRIES_A_SWEEP: Final = 256
 
 
 class Sweeper:
-    """Checks the keys (queue entries) that are waiting for a cluster event, one batch per sweep."""
+    """Checks the queue entries that are waiting for a cluster event, one batch per sweep."""
 
     def __init__(
-        self, reader: Reader, queue: PendingQueue, telemetry: Telemetry, warm_ups: WarmUps, *, keys: int = KEYS_A_SWEEP
+        self,
+        reader: Reader,
+        queue: PendingQueue,
+        telemetry: Telemetry,
+        warm_ups: WarmUps,
+        *,
+        entries: int = ENTRIES_A_SWEEP,
     ) -> None:
         self._warm_ups = warm_ups
         self._reader = reader
         self._queue = queue
         self._telemetry = telemetry
-        self._batch_size = keys
+        self._batch_size = entries
         self._unchecked_uids: list[str] = []
         """The UIDs that the current pass has yet to check. When the list is empty, the next pass begins."""
 
     async def sweep(self) -> int:
-        """Check the next batch of keys, activate those that would fit, and return their number."""
+        """Check the next batch of entries, activate those that would fit, and return their number."""
         activated = 0
         batch = self._take_next_batch()
         async for uid in ShortSteps(self._reader.clock).each(batch):

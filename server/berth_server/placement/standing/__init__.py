@@ -13,8 +13,8 @@ The life of a reservation:
 
 Who gets one, and for how long:
 
-- `recipients`: finds what a key of the queue has to place, and whether keeping capacity could help that key.
-- `rules`: which keys may get a reservation now, and on which candidates.
+- `recipients`: finds what an entry of the queue has to place, and whether keeping capacity could help that entry.
+- `rules`: which entries may get a reservation now, and on which candidates.
 - `progress`: whether a reservation is getting nearer to its start.
 - `patience`: counts how long each candidate has been kept without progress.
 

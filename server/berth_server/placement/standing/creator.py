@@ -1,15 +1,16 @@
-"""Makes new standing reservations for the keys that wait for capacity.
+"""Makes new standing reservations for the entries that wait for capacity.
 
 The hard form of a reservation blocks other items. It needs a plan: the candidates on which the whole recipient is
 expected to fit soonest. The soft form only steers other items away, so it is enough that some members of the gang fit
-right now. Planning is costly, so each check tries only a few keys.
+right now. Planning is costly, so each check tries only a few entries.
 
 A try has three possible results:
 
 - The reservation is made.
-- The key cannot have one, for example because it would not fit even on empty candidates. It is passed over for a while.
-- The key qualifies, but the cluster has changed during the planning, which pauses. Nothing is stored, and the key is
-  not passed over, so the next check can try it again.
+- The entry cannot have one, for example because it would not fit even on empty candidates. It is passed over for a
+  while.
+- The entry qualifies, but the cluster has changed during the planning, which pauses. Nothing is stored, and the entry
+  is not passed over, so the next check can try it again.
 
 A new leader calls `inherit` instead of `create`, to find the candidates that the last leader has kept.
 """
@@ -25,12 +26,12 @@ from berth_server.placement.standing.planner import Plan, StandingPlanner
 from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import StandingRecords
 from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
-from berth_server.queue.key import QueueKey
+from berth_server.queue.entry import QueueEntry
 
 HOPELESS_SECONDS: Final = 120.0
-"""How long a key is passed over after it was found not to fit even on empty candidates."""
+"""How long an entry is passed over after it was found not to fit even on empty candidates."""
 TRIES_A_CHECK: Final = 8
-"""For how many keys a check tries to plan a new reservation, in each form."""
+"""For how many entries a check tries to plan a new reservation, in each form."""
 _TRIES_TO_INHERIT: Final = 2
 """A new leader plans once more if a candidate is added or removed during its first try."""
 
@@ -44,20 +45,20 @@ class StandingCreator:
     _rules: StandingRules
     _records: StandingRecords
 
-    async def create(self, keys: Iterable[QueueKey], planner: StandingPlanner, *, is_soft: bool) -> None:
-        """Make reservations for the first keys, in queue order, that could ever fit. Make at most one hard one."""
-        line = self._line_up(keys, is_soft=is_soft)
-        # A hopeless key returns only after all others have had their try. Otherwise the first keys would use up every
-        # try.
+    async def create(self, entries: Iterable[QueueEntry], planner: StandingPlanner, *, is_soft: bool) -> None:
+        """Make reservations for the first entries, in queue order, that could ever fit. Make at most one hard one."""
+        line = self._line_up(entries, is_soft=is_soft)
+        # A hopeless entry returns only after all others have had their try. Otherwise the first entries would use up
+        # every try.
         checks_for_whole_line = len(line) // TRIES_A_CHECK
         hopeless_seconds = HOPELESS_SECONDS + PERIOD_SECONDS * checks_for_whole_line
 
-        for key in line[:TRIES_A_CHECK]:
-            if not self._rules.is_within_limit(key, is_soft=is_soft):
+        for entry in line[:TRIES_A_CHECK]:
+            if not self._rules.is_within_limit(entry, is_soft=is_soft):
                 return
-            recipient = await self._recipients.of_key(key, planner.pause)
+            recipient = await self._recipients.of_entry(entry, planner.pause)
             if recipient is None:
-                self._rules.pass_over(key, hopeless_seconds, is_soft=is_soft)
+                self._rules.pass_over(entry, hopeless_seconds, is_soft=is_soft)
                 continue
 
             seconds_until_due = 0.0 if is_soft else self._rules.seconds_until_due(recipient)
@@ -65,15 +66,15 @@ class StandingCreator:
             if not has_qualified:
                 # A recipient that is too young for the hard form is passed over only until it is due.
                 seconds = seconds_until_due if seconds_until_due > 0 else hopeless_seconds
-                self._rules.pass_over(key, seconds, is_soft=is_soft)
+                self._rules.pass_over(entry, seconds, is_soft=is_soft)
             elif not is_soft and self._reader.state.kept_places.is_recipient(recipient.members[0].uid):
                 return  # the hard reservation was made
 
-    def _line_up(self, keys: Iterable[QueueKey], *, is_soft: bool) -> list[QueueKey]:
-        """Return the keys that are worth a try, in the order of their turns."""
-        worth_a_try = (key for key in keys if self._rules.is_worth_a_try(key, is_soft=is_soft))
-        line = [self._rules.key_in_line(key, is_soft=is_soft) for key in worth_a_try]
-        return sorted(line, key=lambda key: key.order)
+    def _line_up(self, entries: Iterable[QueueEntry], *, is_soft: bool) -> list[QueueEntry]:
+        """Return the entries that are worth a try, in the order of their turns."""
+        worth_a_try = (entry for entry in entries if self._rules.is_worth_a_try(entry, is_soft=is_soft))
+        line = [self._rules.entry_in_line(entry, is_soft=is_soft) for entry in worth_a_try]
+        return sorted(line, key=lambda entry: entry.order)
 
     async def _try_to_reserve(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
         """Plan a reservation, and make it if the recipient still waits. Return whether the recipient qualifies."""
@@ -124,6 +125,6 @@ class StandingCreator:
         outlook = await planner.outlook_of(plan)
         # The cluster may have changed during the pauses above.
         is_current = plan.has_all_candidates(self._reader.state) and self._recipients.still_waits(recipient)
-        if is_current and self._rules.is_within_limit(recipient.key, is_soft=is_soft):
+        if is_current and self._rules.is_within_limit(recipient.entry, is_soft=is_soft):
             self._records.begin(recipient, plan, gathered, outlook, is_soft=is_soft)
         return True

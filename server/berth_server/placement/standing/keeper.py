@@ -1,6 +1,6 @@
-"""Creates, moves and ends standing reservations: capacity that is kept, as it is freed, for a key that has waited long.
+"""Creates, moves and ends standing reservations: freed capacity that is kept for an entry that has waited long.
 
-Here a *reservation* always means a standing one. Its recipient is a key of the queue: an item or a tree of groups. A
+Here a *reservation* always means a standing one. Its recipient is an entry of the queue: an item or a tree of groups. A
 reservation has two forms:
 
 - The hard form blocks other items. A recipient gets it after `reserveAfter`, if it could fit on Nodes that no
@@ -46,7 +46,7 @@ from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import StandingRecords
 from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
 from berth_server.placement.standing.waiting_gangs import WaitingGangs
-from berth_server.queue.key import QueueKey
+from berth_server.queue.entry import QueueEntry
 
 
 class StandingKeeper:
@@ -83,25 +83,25 @@ class StandingKeeper:
             given_up_priorities = await self._maintainer.maintain_all(planner)
             # The items that a given-up reservation has blocked go first, so only a higher priority gets a hard one in
             # this check. A new one elsewhere could block them again: a gang may need that candidate too.
-            keys_for_hard_form = self._waiting_keys_above(max(given_up_priorities, default=-inf))
-            await self._creator.create(keys_for_hard_form, planner, is_soft=False)
-            await self._creator.create(self._waiting_keys(), planner, is_soft=True)
+            entries_for_hard_form = self._waiting_entries_above(max(given_up_priorities, default=-inf))
+            await self._creator.create(entries_for_hard_form, planner, is_soft=False)
+            await self._creator.create(self._waiting_entries(), planner, is_soft=True)
         except OutdatedError:
             pass  # a candidate was added or removed meanwhile, so the next check starts again
         finally:
             self._ingest.flush_events()
 
-    def _waiting_keys_above(self, priority: float) -> list[QueueKey]:
-        return [key for key in self._waiting_keys() if key.priority > priority]
+    def _waiting_entries_above(self, priority: float) -> list[QueueEntry]:
+        return [entry for entry in self._waiting_entries() if entry.priority > priority]
 
-    def _waiting_keys(self) -> list[QueueKey]:
-        """Return the keys that wait for capacity, each once."""
-        # The queue lists only the first key of each class of equal keys. The recipient of a soft reservation stays in
-        # its class, and must not hide the equal gangs behind it.
+    def _waiting_entries(self) -> list[QueueEntry]:
+        """Return the entries that wait for capacity, each once."""
+        # The queue lists only the first entry of each class of equal entries. The recipient of a soft reservation stays
+        # in its class, and must not hide the equal gangs behind it.
         soft_recipient_uids = {standing.uid for standing in self._kept_places.all_standings if standing.is_soft}
-        keys_with_repeats = self._queue.short_of_capacity(whole_class_if_first=soft_recipient_uids)
-        keys_by_uid = {key.uid: key for key in keys_with_repeats}
-        return list(keys_by_uid.values())
+        entries_with_repeats = self._queue.short_of_capacity(whole_class_if_first=soft_recipient_uids)
+        entries_by_uid = {entry.uid: entry for entry in entries_with_repeats}
+        return list(entries_by_uid.values())
 
     # --- a failed attempt of a gang ---------------------------------------------------------------------------------
 
@@ -111,32 +111,32 @@ class StandingKeeper:
         If the gang has no reservation, it gets a soft one. This cannot wait for the next `check`: a freed Node wakes
         the gang before any later item, so only now is there time to gather the Node before a small Pod takes it.
         """
-        queued_key = self._queue.key(ready.tree.uid)
-        if queued_key is None or not self._rules.are_reservations_on:
+        queued_entry = self._queue.entry(ready.tree.uid)
+        if queued_entry is None or not self._rules.are_reservations_on:
             return
-        recipient = await self._recipients.of_tree(queued_key, ready.objects[queued_key.uid], ready.tree, pause)
+        recipient = await self._recipients.of_tree(queued_entry, ready.objects[queued_entry.uid], ready.tree, pause)
         if recipient is None:
-            self._waiting_gangs.forget(queued_key.uid)
+            self._waiting_gangs.forget(queued_entry.uid)
             return
         await self._waiting_gangs.note(recipient, pause)
 
         # A gang whose soft reservation was given up counts as if it had arrived only then.
-        key = self._rules.key_in_line(queued_key, is_soft=True)
-        has_reservation = self._kept_places.standing(key.uid) is not None
-        if not has_reservation and not self._rules.is_within_limit(key, is_soft=True, has_gathered=True):
+        entry = self._rules.entry_in_line(queued_entry, is_soft=True)
+        has_reservation = self._kept_places.standing(entry.uid) is not None
+        if not has_reservation and not self._rules.is_within_limit(entry, is_soft=True, has_gathered=True):
             return
 
         gathered = await gather_places(self._reader, recipient, pause)
         if not self._recipients.still_waits(recipient):
             return
 
-        standing = self._kept_places.standing(key.uid)
+        standing = self._kept_places.standing(entry.uid)
         if standing is not None:
             self._records.update_gathered(standing, gathered)
             return
         # Check the limit again, because other gangs may have got a reservation during the gathering.
-        if gathered and self._rules.is_within_limit(key, is_soft=True, has_gathered=True):
-            self._records.begin_without_plan(replace(recipient, key=key), gathered)
+        if gathered and self._rules.is_within_limit(entry, is_soft=True, has_gathered=True):
+            self._records.begin_without_plan(replace(recipient, entry=entry), gathered)
 
     # --- a new leader -----------------------------------------------------------------------------------------------
 
@@ -145,63 +145,72 @@ class StandingKeeper:
         if not self._rules.are_reservations_on:
             return
         pause = ShortSteps(self._clock)
-        keys = await self._find_possible_recipients(pause)
+        entries = await self._find_possible_recipients(pause)
 
         # Callers get NO_LEADER meanwhile. What takes longer than one period is left to the periodic `check`.
         deadline = self._clock.monotonic() + PERIOD_SECONDS
-        await self._note_waiting_gangs(keys, pause, deadline - PERIOD_SECONDS / 2)  # leaves time for the reservations
+        # Leave time for the reservations.
+        await self._note_waiting_gangs(entries, pause, deadline - PERIOD_SECONDS / 2)
         planner = StandingPlanner(self._reader, pause)
-        await self._inherit_all(keys, planner, pause, deadline, is_soft=False)
-        await self._inherit_all(keys, planner, pause, deadline, is_soft=True)
+        await self._inherit_all(entries, planner, pause, deadline, is_soft=False)
+        await self._inherit_all(entries, planner, pause, deadline, is_soft=True)
         self._ingest.flush_events()
 
-    async def _note_waiting_gangs(self, keys: Sequence[QueueKey], pause: ShortSteps, deadline: float) -> None:
+    async def _note_waiting_gangs(self, entries: Sequence[QueueEntry], pause: ShortSteps, deadline: float) -> None:
         """A Pod of higher priority is tried before the gangs, so their first attempts would come too late."""
-        async for key in pause.each(keys):
+        async for entry in pause.each(entries):
             if self._clock.monotonic() > deadline:
                 return
-            recipient = await self._recipients.of_key(key, pause) if key.is_group else None
+            recipient = await self._recipients.of_entry(entry, pause) if entry.is_group else None
             if recipient is not None and _was_tried_by_last_leader(recipient):
                 await self._waiting_gangs.note(recipient, pause)
 
-    async def _find_possible_recipients(self, pause: ShortSteps) -> list[QueueKey]:
-        """Return the keys that have waited for `reserveAfter`, and all groups, in queue order.
+    async def _find_possible_recipients(self, pause: ShortSteps) -> list[QueueEntry]:
+        """Return the entries that have waited for `reserveAfter`, and all groups, in queue order.
 
         A group of any age may have had a soft reservation.
         """
         arrived_by = self._rules.latest_due_arrival()
-        keys = await pause.filtered(self._queue.all_keys(), lambda key: key.is_group or key.arrival <= arrived_by)
-        keys.sort(key=lambda key: key.order)
-        return keys
+        entries = await pause.filtered(
+            self._queue.all_entries(), lambda entry: entry.is_group or entry.arrival <= arrived_by
+        )
+        entries.sort(key=lambda entry: entry.order)
+        return entries
 
     async def _inherit_all(
-        self, keys: Sequence[QueueKey], planner: StandingPlanner, pause: ShortSteps, deadline: float, *, is_soft: bool
+        self,
+        entries: Sequence[QueueEntry],
+        planner: StandingPlanner,
+        pause: ShortSteps,
+        deadline: float,
+        *,
+        is_soft: bool,
     ) -> None:
-        """Derive the reservations of one form, key by key, until `maxReservations` or the deadline is reached."""
+        """Derive the reservations of one form, entry by entry, until `maxReservations` or the deadline is reached."""
         # Thousands of replicas may wait behind one that cannot have a reservation. They are not tried.
         hopeless_templates: set[Hashable] = set()
-        async for key in pause.each(keys):
-            if not self._rules.is_worth_a_try(key, is_soft=is_soft):
+        async for entry in pause.each(entries):
+            if not self._rules.is_worth_a_try(entry, is_soft=is_soft):
                 continue
-            if not self._rules.is_within_limit(key, is_soft=is_soft):
+            if not self._rules.is_within_limit(entry, is_soft=is_soft):
                 return
             if self._clock.monotonic() > deadline:
                 self._log.warning("not all standing reservations were derived in time")
                 return
 
-            template = self._template_of(key)
+            template = self._template_of(entry)
             if template in hopeless_templates:
                 continue
-            recipient = await self._recipients.of_key(key, pause)
+            recipient = await self._recipients.of_entry(entry, pause)
             if recipient is None or not _was_tried_by_last_leader(recipient):
                 continue
             if not await self._creator.inherit(recipient, planner, is_soft=is_soft):
                 hopeless_templates.add(template)
 
-    def _template_of(self, key: QueueKey) -> Hashable:
-        """Return a value that the replicas of a workload share. A tree shares its value with no other key."""
-        item = self._reader.state.items.get(key.uid)
-        return key.uid if item is None else item.template
+    def _template_of(self, entry: QueueEntry) -> Hashable:
+        """Return a value that the replicas of a workload share. A tree shares its value with no other entry."""
+        item = self._reader.state.items.get(entry.uid)
+        return entry.uid if item is None else item.template
 
 
 class Gatherer(PostFilter):
@@ -223,5 +232,5 @@ class Gatherer(PostFilter):
 
 
 def _was_tried_by_last_leader(recipient: Recipient) -> bool:
-    """Whether a member has a status message. This leader has tried no key yet, so the last leader has written it."""
+    """Whether a member has a status message. This leader has tried no entry yet, so the last leader has written it."""
     return any(member.message for member in recipient.members)

@@ -146,12 +146,12 @@ class StandingMaintainer:
 
     async def _find_recipient(self, uid: str, planner: StandingPlanner, *, is_soft: bool) -> Recipient | None:
         """Return the recipient as it is now, or None if it has left the queue or no longer qualifies."""
-        key = self._queue.key(uid)
-        if key is None:
+        entry = self._queue.entry(uid)
+        if entry is None:
             return None
         # A recipient whose earlier reservation was given up ranks as if it had arrived at that time.
-        ranked_key = self._rules.key_in_line(key, is_soft=is_soft)
-        return await self._recipients.of_key(ranked_key, planner.pause)
+        ranked_entry = self._rules.entry_in_line(entry, is_soft=is_soft)
+        return await self._recipients.of_entry(ranked_entry, planner.pause)
 
     async def _should_move(
         self, recipient: Recipient, current_plan: Plan | None, alternative: Plan | None, planner: StandingPlanner

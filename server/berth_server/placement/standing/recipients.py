@@ -1,7 +1,8 @@
-"""Finds out what a key of the queue has to place, and whether the key may own a standing reservation.
+"""Finds out what an entry of the queue has to place, and whether the entry may own a standing reservation.
 
-Keeping capacity helps only a key that would start once the capacity is free. So a key gets no standing reservation if,
-for example, its tree is incomplete, its binds keep failing, or it has a constraint that Berth cannot evaluate.
+Keeping capacity helps only an entry that would start once the capacity is free. So an entry gets no standing
+reservation if, for example, its tree is incomplete, its binds keep failing, or it has a constraint that Berth cannot
+evaluate.
 """
 
 from berth_server.groups.algorithm.context import Pause
@@ -14,13 +15,13 @@ from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.placement.groups.trees import Trees
-from berth_server.queue.key import QueueKey
+from berth_server.queue.entry import QueueEntry
 
 
 class Recipient(Frozen):
     """A waiting item or tree of groups that may have a standing reservation. A lone item is a tree with one member."""
 
-    key: QueueKey
+    entry: QueueEntry
     subject: Item | Group
     """The item, or the root group of the tree."""
     tree: Tree
@@ -46,27 +47,27 @@ class Recipients:
         self._health = health
         self._trees = Trees(reader)
 
-    async def of_key(self, key: QueueKey, pause: Pause) -> Recipient | None:
-        """Return what a key has to place, or None if it cannot be placed for a reason other than the filters."""
-        if key.is_group:
-            return await self._of_group_key(key, pause)
-        item = self._state.items.get(key.uid)
+    async def of_entry(self, entry: QueueEntry, pause: Pause) -> Recipient | None:
+        """Return what an entry has to place, or None if it cannot be placed for a reason other than the filters."""
+        if entry.is_group:
+            return await self._of_group_entry(entry, pause)
+        item = self._state.items.get(entry.uid)
         if item is None or self._reader.ineligibility(item) is not None:
             return None
         tree_of_one = Leaf(item.name, minimum=1, pending=(item,))
-        return await self.of_tree(key, item, tree_of_one, pause)
+        return await self.of_tree(entry, item, tree_of_one, pause)
 
-    async def _of_group_key(self, key: QueueKey, pause: Pause) -> Recipient | None:
-        root = self._state.groups.get(key.uid)
+    async def _of_group_entry(self, entry: QueueEntry, pause: Pause) -> Recipient | None:
+        root = self._state.groups.get(entry.uid)
         if root is None:
             return None
         assembled = await self._trees.assembled_in_steps(root, pause)
         if not isinstance(assembled, ReadyTree):
             return None  # the tree is incomplete or invalid
-        return await self.of_tree(key, root, assembled.tree, pause)
+        return await self.of_tree(entry, root, assembled.tree, pause)
 
-    async def of_tree(self, key: QueueKey, subject: Item | Group, tree: Tree, pause: Pause) -> Recipient | None:
-        """Like `of_key`, for a tree that is already assembled."""
+    async def of_tree(self, entry: QueueEntry, subject: Item | Group, tree: Tree, pause: Pause) -> Recipient | None:
+        """Like `of_entry`, for a tree that is already assembled."""
         members = [item for leaf in leaves(tree) for item in leaf.pending]
         if not members:
             return None
@@ -74,7 +75,7 @@ class Recipients:
             return None  # its binds keep failing
         if await self._has_unsupported_constraint(members, pause):
             return None
-        recipient = Recipient(key, subject, tree, members)
+        recipient = Recipient(entry, subject, tree, members)
         return recipient if self._may_driver_try(recipient) else None
 
     def still_waits(self, recipient: Recipient) -> bool:

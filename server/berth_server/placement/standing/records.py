@@ -50,9 +50,9 @@ class StandingRecords:
         """Store a new reservation, and end those that it pushes beyond `maxReservations`."""
         self.forget_ended()  # first, or an ended reservation of this recipient would be overwritten and never counted
         now = self._clock.monotonic()
-        self._progress_by_recipient[recipient.key.uid] = StandingProgress(
+        self._progress_by_recipient[recipient.entry.uid] = StandingProgress(
             plan,
-            recipient.key.priority,
+            recipient.entry.priority,
             is_soft,
             review_at=now + REVIEW_SECONDS,
             counted_until=now,
@@ -66,14 +66,14 @@ class StandingRecords:
 
         if not is_soft:
             self._telemetry.metrics.standing_changes["created"].inc()
-            # The recipient must leave its class of equal keys, because only the recipient may use the kept capacity.
-            self._queue.activate(recipient.key.uid, now)
+            # The recipient must leave its class of equal entries, because only the recipient may use the kept capacity.
+            self._queue.activate(recipient.entry.uid, now)
 
     def begin_without_plan(self, recipient: Recipient, gathered: Sequence[Placed]) -> None:
         """Store a soft reservation that has only the places where members of the gang fit right now."""
         self.begin(recipient, Plan(), gathered, NO_OUTLOOK, is_soft=True)
         # A plan needs a forecast, which would delay the next item. So have the next check make the plan.
-        self._progress_by_recipient[recipient.key.uid].review_at = -inf
+        self._progress_by_recipient[recipient.entry.uid].review_at = -inf
 
     # --- updating ---------------------------------------------------------------------------------------------------
 
@@ -157,7 +157,7 @@ class StandingRecords:
                 yield candidate_uid
 
     def note_capacity_released(self, outcome: str) -> None:
-        """Count a hard reservation that has moved or ended, and let other keys try the capacity that it leaves."""
+        """Count a hard reservation that has moved or ended, and let other entries try the capacity that it leaves."""
         self._telemetry.metrics.standing_changes[outcome].inc()
         self._rules.retry_passed_over()
 
@@ -167,12 +167,12 @@ def build_standing(
 ) -> Standing:
     """Return the record that the state stores, as yet without an expected start."""
     return Standing(
-        uid=recipient.key.uid,
+        uid=recipient.entry.uid,
         kind=recipient.subject.kind,
         namespace=recipient.subject.namespace,
         name=recipient.subject.name,
-        priority=recipient.key.priority,
-        order=recipient.key.order,
+        priority=recipient.entry.priority,
+        order=recipient.entry.order,
         pools=tuple(sorted({item.pool for item in recipient.members})),
         members=frozenset(item.uid for item in recipient.members),
         kept=plan.requests_by_candidate(),

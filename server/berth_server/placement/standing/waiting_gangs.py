@@ -43,12 +43,12 @@ class WaitingGangs:
             pods and recipient.is_gang and not await blocking_refusals(self._reader, recipient.tree, "", pause)
         )
         if not can_use_nodes or not self._recipients.still_waits(recipient):
-            self.forget(recipient.key.uid)
+            self.forget(recipient.entry.uid)
             return
 
         view = self._state.view(pods[0])
         arrival = min(pod.arrival for pod in pods)
-        old = self._state.kept_places.waiting_gangs.get(recipient.key.uid)
+        old = self._state.kept_places.waiting_gangs.get(recipient.entry.uid)
         new_after = old.new_after if old else min([arrival, *view.facet("before starts", _times_before_starts)])
         standing = build_standing(recipient, Plan(), (), created_at=arrival, is_soft=True)
         examples = tuple((equal[0].uid, len(equal)) for equal in classify(pods, by_labels=False))

@@ -220,10 +220,10 @@ class Reporter:
         unreported = self._queue.take_unreported()
         if unreported is None:
             return
-        key_uid, message = unreported
-        item = self._reader.state.items.get(key_uid)
+        entry_uid, message = unreported
+        item = self._reader.state.items.get(entry_uid)
         if item is None:
-            self.group_waits(key_uid, message)
+            self.group_waits(entry_uid, message)
         else:
             self.waits(item, message)
 

@@ -111,8 +111,8 @@ class StatusComparer:
         if not self._trees.is_labelled(item):
             return False
         root = self._trees.root_of_member(item) if item.group else None
-        key_uid = item.uid if root is None else root.uid
-        return key_uid not in self._reader.waiters
+        entry_uid = item.uid if root is None else root.uid
+        return entry_uid not in self._reader.waiters
 
 
 def _keeping_victim_note(message: str, shown: str) -> str:

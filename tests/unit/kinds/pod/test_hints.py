@@ -97,7 +97,7 @@ def changed(kind: str, name: str, change: Json, namespace: str = "") -> Callable
 
 def waits_for(harness: Harness, name: str) -> Sequence[str]:
     """Return the reasons for which a Pod waits."""
-    return next(row.reasons for row in harness.service.queue.rows() if row.key.uid == named(name).uid)
+    return next(row.reasons for row in harness.service.queue.rows() if row.entry.uid == named(name).uid)
 
 
 WEB: Final = pod_json("there", on="n1", labels={"app": "web"})

@@ -1,4 +1,4 @@
-"""Every exit from Bind, for Runs and for Pods: the reservation, the key, metrics, status and Events afterwards."""
+"""Every exit from Bind, for Runs and for Pods: the reservation, the entry, metrics, status and Events afterwards."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
@@ -25,7 +25,7 @@ from testkit.invariants import check_one, check_same
 from testkit.pods import condition_of, node_json, node_of, pod_json, stage
 
 FIRST = "ACTIVE, place 1"
-"""The key is ahead of the younger item b, as it was before the attempt."""
+"""The entry is ahead of the younger item b, as it was before the attempt."""
 ASSIGNED: Mapping[str, Any] = {"metrics": {"scheduled": 1}, "status": "assigned", "events": ("Scheduled",)}
 CONFLICT = {"conflict": 1, "conflicts at bind": 1}
 ERROR = {"error": 1}
@@ -37,7 +37,7 @@ class After:
 
     answer: str
     reservation: str = ""
-    key: str = ""
+    entry: str = ""
     metrics: Mapping[str, float] = field(default_factory=dict)
     status: str = ""
     events: tuple[str, ...] = ()
@@ -229,13 +229,13 @@ async def test_exit(monkeypatch: pytest.MonkeyPatch, kind: str, leave: Exit, wan
     await harness.advance(0.0)
 
     reservation = "".join(each.state.name for each in harness.reservations)
-    assert After(answer, reservation, _key(harness), _metrics(harness), _status(harness, kind), tuple(events)) == want
+    assert After(answer, reservation, _entry(harness), _metrics(harness), _status(harness, kind), tuple(events)) == want
     check_one(harness)
     check_same(harness)
 
 
-def _key(harness: Harness) -> str:
-    row = next((row for row in harness.service.queue.rows() if row.key.uid == "ns/a"), None)
+def _entry(harness: Harness) -> str:
+    row = next((row for row in harness.service.queue.rows() if row.entry.uid == "ns/a"), None)
     if row is None:
         return ""
     where = f"place {row.position}" if row.not_before is None else f"{row.not_before - harness.clock.monotonic():g} s"

@@ -79,7 +79,7 @@ async def test_in_flight_log_is_bounded() -> None:
     assert harness.service.queue.inflight_events == 0
 
 
-async def test_attempt_that_fails_by_a_bug_leaves_no_key(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_attempt_that_fails_by_a_bug_leaves_no_entry(monkeypatch: pytest.MonkeyPatch) -> None:
     """An exception in a cycle ends the attempt as an error, and the Run is retried."""
     harness = await Harness(run("a"), P1).start()
     with monkeypatch.context() as patch:
@@ -116,7 +116,7 @@ async def test_churn() -> None:
 async def test_restart_with_a_terminating_run() -> None:
     """An assigned Run that is terminating counts until it is terminal, and is never queued or planned."""
     harness = await Harness(run("a", on=P1, terminating=True), run("gone", terminating=True), run("b"), P1).start()
-    assert [row.key.uid for row in harness.service.queue.rows()] == ["ns/b"]
+    assert [row.entry.uid for row in harness.service.queue.rows()] == ["ns/b"]
     assert isinstance(await harness.plan("b"), Unschedulable)
     await harness.set_status("Run", "a", phase="Failed")
     harness.pump()
@@ -128,7 +128,7 @@ async def test_restart_while_bound_elsewhere() -> None:
     first = await Harness(run("a"), run("b"), P1).start()
     await first.bind((await first.reserve("a")).id)
     second = await Harness(
-        *(first.api.get(first.ref(*key)) for key in [("Run", "a"), ("Run", "b"), ("Pod", "p1")])
+        *(first.api.get(first.ref(*entry)) for entry in [("Run", "a"), ("Run", "b"), ("Pod", "p1")])
     ).start()
     assert isinstance(await second.plan("b"), Unschedulable)
     await second.drive()

@@ -272,7 +272,7 @@ def refuse_unless_good(harness):
 @pytest.mark.costly
 @pytest.mark.parametrize("seconds", [12, 17], ids=["one workload has the probe", "the other has it"])
 async def test_a_brake_opens_for_all_priorities_at_once(seconds, monkeypatch):
-    monkeypatch.setattr(brake_lines, "_KEYS_A_ROUND", 10)
+    monkeypatch.setattr(brake_lines, "_ENTRIES_A_ROUND", 10)
     tiers = {"high": 9, "low": 0}
     pods = [pod_json(f"{tier}{n}", priority=tiers[tier], labels={"tier": tier}) for tier in tiers for n in range(60)]
     harness = await stage(node_json(cpu="60"), *pods)

@@ -9,7 +9,7 @@ from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedEr
 from berth_server.api.requests import BindGroupRequest, ReserveGroupRequest
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.outcome import Outcome
-from berth_server.queue.key import KeyState
+from berth_server.queue.entry import EntryState
 from berth_server.state.reservation_records import State
 from testkit.groups.calls import GROUP
 from testkit.groups.group_objects import gang, member_run, pod_group, room, scheduled, stage
@@ -53,7 +53,7 @@ async def test_an_attempt_that_is_over_changes_nothing() -> None:
     with pytest.raises(PlacementError) as caught:
         await harness.service.bind_group(BindGroupRequest(GROUP, "driver", popped.attempt_id))
     assert caught.value.reason is Reason.ATTEMPT_OVER
-    assert queue_state(harness) is KeyState.BACKOFF
+    assert queue_state(harness) is EntryState.BACKOFF
     await harness.advance(1)
     await harness.drive()
     assert len(harness.placements()) == 2
@@ -68,7 +68,7 @@ async def test_of_two_gangs_one_is_whole() -> None:
     assert {uid[:4] for uid in harness.placements()} == {"ns/g"}
     assert len(harness.placements()) == 4
     assert not harness.reservations
-    assert queue_state(harness, "PodGroup/ns/h") is KeyState.UNSCHEDULABLE
+    assert queue_state(harness, "PodGroup/ns/h") is EntryState.UNSCHEDULABLE
     assert queue_state(harness, GROUP_KEY) is None
 
 

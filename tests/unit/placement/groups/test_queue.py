@@ -3,7 +3,7 @@
 import pytest
 
 from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
-from berth_server.queue.key import KeyState
+from berth_server.queue.entry import EntryState
 from testkit.builders import Json, run
 from testkit.groups.group_objects import composite, gang, member_pod, member_run, pod_group, room, stage
 from testkit.groups.progress import queue_state, reasons
@@ -22,7 +22,7 @@ async def test_members_that_are_missing_hold_the_others_without_an_attempt() -> 
 
 
 async def test_members_come_before_their_group() -> None:
-    """Members wait under their own keys, and are queued as one group once the PodGroup exists."""
+    """Members wait under their own entries, and are queued as one group once the PodGroup exists."""
     harness = await stage(*gang(2), room(9))
     await harness.drive()
     assert harness.placements() == {}
@@ -83,7 +83,7 @@ async def test_a_group_that_waits_holds_up_nobody() -> None:
     harness = await stage(pod_group(minimum=4), *gang(4), run("alone"), room(3))
     await harness.drive()
     assert set(harness.placements()) == {"ns/alone"}
-    assert queue_state(harness) is KeyState.UNSCHEDULABLE
+    assert queue_state(harness) is EntryState.UNSCHEDULABLE
 
 
 @pytest.mark.costly
@@ -108,7 +108,7 @@ async def test_members_that_come_during_a_cycle_wait_for_its_end() -> None:
     await harness.service.reserve_group(ReserveGroupRequest(group, "driver", attempt_id=popped.attempt_id))
     harness.put(member_run("late"))
     harness.pump()
-    assert queue_state(harness) is KeyState.IN_FLIGHT
+    assert queue_state(harness) is EntryState.IN_FLIGHT
     await harness.service.bind_group(BindGroupRequest(group, "driver", popped.attempt_id))
     await harness.service.done(popped.attempt_id)
     assert len(harness.placements()) == 2

@@ -54,7 +54,7 @@ async def test_a_retry_delay_ends_whatever_the_wall_clock_does(failed_ago: int, 
 
 @pytest.mark.one_in(3)
 @pytest.mark.parametrize("steps", list(permutations(("leaf", "root", "member", "driver"))), ids=", ".join)
-async def test_a_deleted_tree_leaves_no_key(steps: tuple[str, ...]) -> None:
+async def test_a_deleted_tree_leaves_no_entry(steps: tuple[str, ...]) -> None:
     """During an attempt the tree's parts are deleted and its driver is lost, in any order."""
     harness = await stage(composite("c", 1), pod_group("g", 1, parent="c"), member_run("a"))
     (popped,) = await harness.service.pop(max_items=1, wait=0)

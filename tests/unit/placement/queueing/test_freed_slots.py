@@ -8,7 +8,7 @@ import pytest
 from berth_server.api.ports import RefusedError
 from berth_server.api.requests import ReleaseRequest
 from berth_server.queue.class_probe import PROBE_SECONDS
-from berth_server.queue.key import KeyState
+from berth_server.queue.entry import EntryState
 from testkit.builders import ago, run, runtime_pod
 from testkit.harness import Harness
 from testkit.sampling import sampled
@@ -34,8 +34,8 @@ async def waiting(**of_first: Any) -> Harness:
 
 
 async def quiet(harness: Harness) -> None:
-    """Run the driver until no key is active."""
-    while await harness.drive() or harness.service.queue.counts()[KeyState.ACTIVE]:
+    """Run the driver until no entry is active."""
+    while await harness.drive() or harness.service.queue.counts()[EntryState.ACTIVE]:
         pass
 
 

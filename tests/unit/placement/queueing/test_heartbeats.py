@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.kinds.run.messages import Availability
 from berth_server.objects.candidate import PoolKey
-from berth_server.queue.key import KeyState
+from berth_server.queue.entry import EntryState
 from testkit.builders import ago, run, runtime_pod
 from testkit.harness import Harness, activations
 
@@ -20,11 +20,11 @@ def available(harness: Harness) -> int:
 
 @pytest.mark.costly
 async def test_a_thousand_pods() -> None:
-    """Heartbeats activate no key. When they stop, all Pods become unavailable within a second of the 15 s limit."""
+    """Heartbeats activate no entry. When they stop, all Pods become unavailable within a second of the 15 s limit."""
     full = [runtime_pod(f"p{number}", capacity={"runs": 0}, stamp=ago(0)) for number in range(PODS)]
     harness = await Harness(run("a"), *full, standing=False).start()
     await harness.drive()
-    assert harness.service.queue.state_of("ns/a") is KeyState.UNSCHEDULABLE
+    assert harness.service.queue.state_of("ns/a") is EntryState.UNSCHEDULABLE
     before = activations(harness)
     for beat in range(1, 5):
         await harness.advance(PERIOD)

@@ -8,7 +8,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import ConflictError, NotFoundError, OutcomeUnknownError, RefusedError, ThrottledError
 from berth_server.api.requests import BindRequest, PlanRequest, ReleaseRequest, ReserveRequest
 from berth_server.api.results import PoppedItem, Reserved
-from berth_server.queue.key import KeyState
+from berth_server.queue.entry import EntryState
 from berth_server.state.reservation_records import State
 from testkit.builders import ago, run, runtime_pod
 from testkit.harness import Harness
@@ -18,21 +18,21 @@ P1 = runtime_pod("p1", capacity={"runs": 1})
 
 
 async def pop(harness: Harness) -> PoppedItem:
-    """Pop the only key."""
+    """Pop the only entry."""
     (popped,) = await harness.service.pop(max_items=1, wait=0)
     return popped
 
 
 async def planned(harness: Harness) -> tuple[PoppedItem, str]:
-    """Pop and plan the only key. Return the popped item and the reservation id."""
+    """Pop and plan the only entry. Return the popped item and the reservation id."""
     popped = await pop(harness)
     answer = await harness.service.plan(PlanRequest(popped.item, "driver", attempt_id=popped.attempt_id))
     assert isinstance(answer.result, Reserved)
     return popped, answer.result.reservation.id
 
 
-def state(harness: Harness, name: str = "a") -> KeyState | None:
-    """Return the queue state of a Run's key."""
+def state(harness: Harness, name: str = "a") -> EntryState | None:
+    """Return the queue state of a Run's entry."""
     return harness.service.queue.state_of(f"ns/{name}")
 
 
@@ -40,15 +40,17 @@ def state(harness: Harness, name: str = "a") -> KeyState | None:
     ("failure", "want_state", "want_wait"),
     [
         pytest.param(None, None, 0.0, id="bound: forgotten"),
-        pytest.param(ConflictError("changed"), KeyState.RETRY_DELAY, 1.0, id="409 on a view that is behind: waits"),
-        pytest.param(NotFoundError("gone"), KeyState.BACKOFF, 1.0, id="404: error backoff"),
-        pytest.param(RefusedError("no", code=403, reason="Forbidden"), KeyState.BACKOFF, 1.0, id="403: error backoff"),
-        pytest.param(ThrottledError("later", retry_after=7.0), KeyState.BACKOFF, 7.0, id="429: Retry-After"),
-        pytest.param(OutcomeUnknownError("lost"), KeyState.UNSCHEDULABLE, 0.0, id="unknown: until it is settled"),
+        pytest.param(ConflictError("changed"), EntryState.RETRY_DELAY, 1.0, id="409 on a view that is behind: waits"),
+        pytest.param(NotFoundError("gone"), EntryState.BACKOFF, 1.0, id="404: error backoff"),
+        pytest.param(
+            RefusedError("no", code=403, reason="Forbidden"), EntryState.BACKOFF, 1.0, id="403: error backoff"
+        ),
+        pytest.param(ThrottledError("later", retry_after=7.0), EntryState.BACKOFF, 7.0, id="429: Retry-After"),
+        pytest.param(OutcomeUnknownError("lost"), EntryState.UNSCHEDULABLE, 0.0, id="unknown: until it is settled"),
     ],
 )
-async def test_after_bind(failure: Exception | None, want_state: KeyState | None, want_wait: float) -> None:
-    """The outcome of the bind determines the key's next queue state."""
+async def test_after_bind(failure: Exception | None, want_state: EntryState | None, want_wait: float) -> None:
+    """The outcome of the bind determines the entry's next queue state."""
     harness = await Harness(run("a"), P1).start()
     harness.store.failures = [failure] if failure else []
     await harness.driver.step(wait=0)
@@ -70,7 +72,7 @@ async def test_conflict_on_an_old_view_does_not_spin() -> None:
     assert attempts == 1
     assert harness.metric("kruntimes_scheduler_reservation_conflicts_total", stage="bind") == 1
     assert harness.pump() == 1
-    assert state(harness) is KeyState.ACTIVE
+    assert state(harness) is EntryState.ACTIVE
     await harness.drive()
     assert harness.placements() == {"ns/a": "ns/p1"}
 
@@ -89,7 +91,7 @@ async def test_conflict_on_a_view_that_never_moves() -> None:
 
 
 async def test_conflict_behind_a_view_that_has_moved() -> None:
-    """After a 409, the key is retried immediately if the newer version arrives before Done."""
+    """After a 409, the entry is retried immediately if the newer version arrives before Done."""
     harness = await Harness(run("a"), P1).start()
     popped, reservation = await planned(harness)
     await harness.label("Run", "a", touched="yes")
@@ -97,12 +99,12 @@ async def test_conflict_behind_a_view_that_has_moved() -> None:
         await harness.service.bind(BindRequest(reservation, "driver", popped.attempt_id))
     harness.pump()
     await harness.service.done(popped.attempt_id)
-    assert state(harness) is KeyState.ACTIVE
+    assert state(harness) is EntryState.ACTIVE
 
 
 @pytest.mark.parametrize("end", ["candidate gone", "expired", "next attempt"])
 async def test_reservation_ends_between_plan_and_done(end: str) -> None:
-    """A reservation lost to a state change counts as a conflict: the key becomes active without backoff."""
+    """A reservation lost to a state change counts as a conflict: the entry becomes active without backoff."""
     harness = await Harness(run("a"), P1).start()
     popped, reservation = await planned(harness)
     if end == "candidate gone":
@@ -116,25 +118,25 @@ async def test_reservation_ends_between_plan_and_done(end: str) -> None:
         await harness.service.bind(BindRequest(reservation, "driver", popped.attempt_id))
     assert caught.value.reason is Reason.UNKNOWN_RESERVATION
     await harness.service.done(popped.attempt_id)
-    assert state(harness) is KeyState.ACTIVE
+    assert state(harness) is EntryState.ACTIVE
 
 
 async def test_done_without_bind() -> None:
-    """Done without Bind releases the reservation, and the key backs off as after an error."""
+    """Done without Bind releases the reservation, and the entry backs off as after an error."""
     harness = await Harness(run("a"), P1).start()
     popped, _ = await planned(harness)
     await harness.service.done(popped.attempt_id)
     assert not harness.reservations
-    assert state(harness) is KeyState.BACKOFF
+    assert state(harness) is EntryState.BACKOFF
 
 
 async def test_released_between_plan_and_done() -> None:
-    """A driver that releases its reservation does not get the key again immediately."""
+    """A driver that releases its reservation does not get the entry again immediately."""
     harness = await Harness(run("a"), P1).start()
     popped, reservation = await planned(harness)
     assert await harness.service.release(ReleaseRequest(reservation, "driver"))
     await harness.service.done(popped.attempt_id)
-    assert state(harness) is KeyState.BACKOFF
+    assert state(harness) is EntryState.BACKOFF
 
 
 async def test_reserve_then_bind_in_an_attempt() -> None:
@@ -148,14 +150,14 @@ async def test_reserve_then_bind_in_an_attempt() -> None:
 
 
 async def test_lost_at_reserve_in_an_attempt() -> None:
-    """After a conflict at Reserve, the key becomes active again without backoff."""
+    """After a conflict at Reserve, the entry becomes active again without backoff."""
     harness = await Harness(run("a"), run("b", on=P1), P1).start()
     popped = await pop(harness)
     question = ReserveRequest(popped.item, harness.pod("p1"), "remote", attempt_id=popped.attempt_id)
     with pytest.raises(PlacementError):
         await harness.service.reserve(question)
     await harness.service.done(popped.attempt_id)
-    assert state(harness) is KeyState.ACTIVE
+    assert state(harness) is EntryState.ACTIVE
     assert harness.metric("kruntimes_scheduler_reservation_conflicts_total", stage="reserve") == 1
 
 
@@ -163,13 +165,13 @@ class TestLease:
     """A lease that ends without Done."""
 
     async def test_while_held(self) -> None:
-        """The HELD reservation is dropped, the key backs off, and a late Done or Plan fails with ATTEMPT_OVER."""
+        """The HELD reservation is dropped, the entry backs off, and a late Done or Plan fails with ATTEMPT_OVER."""
         harness = await Harness(run("a"), P1).start()
         popped, _ = await planned(harness)
         await harness.reserve("a", hold=120.0)
         await harness.advance(60.5)
         assert not harness.reservations
-        assert state(harness) is KeyState.BACKOFF
+        assert state(harness) is EntryState.BACKOFF
         for call in (
             harness.service.done(popped.attempt_id),
             harness.service.plan(PlanRequest(popped.item, "driver", attempt_id=popped.attempt_id)),
@@ -218,10 +220,10 @@ class TestLease:
         await asyncio.gather(first, return_exceptions=True)
         harness.pump()
         await harness.service.done(again.attempt_id)
-        assert state(harness) is KeyState.ACTIVE
+        assert state(harness) is EntryState.ACTIVE
 
     async def test_unknown_before_the_next_attempt_binds(self) -> None:
-        """The next attempt finds the outcome unknown, so the key waits until the write is settled."""
+        """The next attempt finds the outcome unknown, so the entry waits until the write is settled."""
         harness, again, first = await self.overtaken()
         (reservation,) = harness.reservations
         harness.service.reservations.adopt(reservation, "")
@@ -231,10 +233,10 @@ class TestLease:
             await harness.service.bind(BindRequest(reservation.id, "driver", again.attempt_id))
         assert caught.value.reason is Reason.BIND_IN_PROGRESS
         await harness.service.done(again.attempt_id)
-        assert state(harness) is KeyState.UNSCHEDULABLE
+        assert state(harness) is EntryState.UNSCHEDULABLE
 
     async def test_while_unknown(self) -> None:
-        """While the reservation is UNCONFIRMED, the key is not retried until the write is settled."""
+        """While the reservation is UNCONFIRMED, the entry is not retried until the write is settled."""
         harness = await Harness(run("a"), P1).start()
         harness.store.failures = [OutcomeUnknownError("lost")]
         await harness.driver.step(wait=0)
@@ -261,7 +263,7 @@ async def test_reset_seen_before_the_answer() -> None:
     await harness.relist("Run")
     await harness.store.answer(write)
     await harness.rest()
-    assert state(harness) is KeyState.ACTIVE
+    assert state(harness) is EntryState.ACTIVE
     harness.store.held = False
     await harness.drive()
     assert harness.status("a")["assignedPod"] == "p1"
@@ -269,12 +271,12 @@ async def test_reset_seen_before_the_answer() -> None:
 
 
 class TestTerminalWrites:
-    """An item that can never be placed is made terminal, and its key never stays in flight."""
+    """An item that can never be placed is made terminal, and its entry never stays in flight."""
 
     INVALID = run("a", requests={"gpu": -1})
 
     async def test_written(self) -> None:
-        """The Run is marked Failed with the reason, and its key is removed."""
+        """The Run is marked Failed with the reason, and its entry is removed."""
         harness = await Harness(self.INVALID, P1).start()
         await harness.drive()
         status = harness.status("a")
@@ -283,26 +285,26 @@ class TestTerminalWrites:
 
     @pytest.mark.parametrize("failure", [ConflictError("changed"), OutcomeUnknownError("lost"), TypeError("bug")])
     async def test_not_written(self, failure: Exception) -> None:
-        """The key backs off as after an error, and the next attempt writes the status."""
+        """The entry backs off as after an error, and the next attempt writes the status."""
         harness = await Harness(self.INVALID, P1).start()
         harness.store.failures = [failure]
         await harness.driver.step(wait=0)
-        assert state(harness) is KeyState.BACKOFF
+        assert state(harness) is EntryState.BACKOFF
         await harness.advance(1.0)
         await harness.drive()
         assert harness.status("a")["phase"] == "Failed"
 
     async def test_bug_on_the_way(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        """An internal exception is logged, and the key goes into backoff."""
+        """An internal exception is logged, and the entry goes into backoff."""
         harness = await Harness(self.INVALID, P1).start()
         with monkeypatch.context() as patch:
             patch.setattr(harness.writer, "write", None)
             await harness.driver.step(wait=0)
-        assert state(harness) is KeyState.BACKOFF
+        assert state(harness) is EntryState.BACKOFF
         assert "internal error during an attempt" in [line for line, _ in harness.log.lines]
 
     async def test_cancelled_call(self) -> None:
-        """If Done is cancelled during its write, the key is retried later."""
+        """If Done is cancelled during its write, the entry is retried later."""
         harness = await Harness(self.INVALID, P1, held=True).start()
         popped = await pop(harness)
         await harness.service.plan(PlanRequest(popped.item, "driver", attempt_id=popped.attempt_id))
@@ -310,7 +312,7 @@ class TestTerminalWrites:
         await harness.rest()
         done.cancel()
         await asyncio.gather(done, return_exceptions=True)
-        assert state(harness) is KeyState.BACKOFF
+        assert state(harness) is EntryState.BACKOFF
 
 
 async def test_retry_delay() -> None:
@@ -319,7 +321,7 @@ async def test_retry_delay() -> None:
     again = run("a", retryPolicy={"backoff": "4s"}, status={"attempt": 2, "conditions": ended})
     harness = await Harness(again, P1).start()
     await harness.drive()
-    assert state(harness) is KeyState.RETRY_DELAY
+    assert state(harness) is EntryState.RETRY_DELAY
     await harness.advance(3.9)
     assert await harness.drive() == 0
     await harness.advance(0.2)
@@ -328,7 +330,7 @@ async def test_retry_delay() -> None:
 
 
 async def test_pop_gives_nothing_twice() -> None:
-    """Two callers never get the same key; a key in flight that is woken is not handed out."""
+    """Two callers never get the same entry; an entry in flight that is woken is not handed out."""
     harness = await Harness(run("a"), run("b"), P1).start()
     first = await harness.service.pop(max_items=5, wait=0)
     await harness.label("Run", "a", new="label")

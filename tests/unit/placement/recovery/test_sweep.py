@@ -5,7 +5,7 @@ import pytest
 from berth_server.framework.classes import ClassCache
 from berth_server.kinds.run.plugins.runtime_pod_availability import RuntimePodAvailability
 from berth_server.placement.recovery.sweep import Sweeper
-from berth_server.queue.key import KeyState
+from berth_server.queue.entry import EntryState
 from testkit.builders import run, runtime_pod
 from testkit.groups.group_objects import member_run, pod_group, stage
 from testkit.harness import Harness
@@ -18,7 +18,7 @@ async def full_pod_and_one_waiting() -> Harness:
     first = runtime_pod(capacity={"runs": 1})
     harness = await Harness(first, run("a", on=first), run("b")).start()
     await harness.drive()
-    assert harness.service.queue.state_of(harness.item("b").uid) is KeyState.UNSCHEDULABLE
+    assert harness.service.queue.state_of(harness.item("b").uid) is EntryState.UNSCHEDULABLE
     return harness
 
 
@@ -43,7 +43,7 @@ async def test_a_lost_wake_up_is_rescued_counted_and_logged() -> None:
 
 
 async def test_a_sweep_goes_on_where_the_last_one_ended() -> None:
-    """Each sweep checks only a few keys, but successive sweeps cover all of them."""
+    """Each sweep checks only a few entries, but successive sweeps cover all of them."""
     first = runtime_pod(capacity={"runs": 1})
     names = [f"w{number}" for number in range(5)]
     harness = await Harness(first, run("a", on=first), *(run(name) for name in names)).start()
@@ -51,7 +51,7 @@ async def test_a_sweep_goes_on_where_the_last_one_ended() -> None:
     harness.service.state.remove_item(harness.item("a").uid)
     harness.service.state.take_events()
     service = harness.service
-    sweeper = Sweeper(service.reader, service.queue, service.telemetry, service.cycle.warm_ups, keys=2)
+    sweeper = Sweeper(service.reader, service.queue, service.telemetry, service.cycle.warm_ups, entries=2)
     assert [await sweeper.sweep() for _ in range(3)] == [2, 2, 1]
 
 

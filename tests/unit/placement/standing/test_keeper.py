@@ -72,7 +72,7 @@ async def test_a_reservation_describes_its_owner_and_its_plan_also_after_a_revie
     item = harness.service.state.items["ns/big"]
     first = standing(harness)
     assert (first.uid, first.title, first.priority, first.members) == ("ns/big", "Pod ns/big", 3, {"ns/big"})
-    assert (first.order, first.pools) == (harness.service.queue.key("ns/big").order, (item.pool,))
+    assert (first.order, first.pools) == (harness.service.queue.entry("ns/big").order, (item.pool,))
     assert (first.kept, first.assignments) == ({"node/a": tuple(sorted(item.requests))}, (("ns/big", "node/a"),))
     assert (first.created_at, first.expected_start, first.window) == (NOW, NOW + 90 * SECOND, 90 - PERIOD_SECONDS)
     assert (first.is_soft, first.gathered) == (False, ())

@@ -1,12 +1,12 @@
-"""Keeps one key (queue entry) for each tree of groups that has pending members. The members get no keys of their own.
+"""Keeps one queue entry for each tree of groups that has pending members. The members get no entries of their own.
 
-A key has the UID of the tree's top.
+An entry has the UID of the tree's top.
 
 1. `EventHandlers` reports each change of a member or group. If the change can affect the placement, the PodGroup is
    marked as changed.
-2. When the timers run next, `flush` updates the key of each changed tree. So a thousand members that arrive together
+2. When the timers run next, `flush` updates the entry of each changed tree. So a thousand members that arrive together
    cause one update.
-3. If a cheap check shows that the tree is incomplete, such as a gang with 3 of its 4 Pods, the key waits without an
+3. If a cheap check shows that the tree is incomplete, such as a gang with 3 of its 4 Pods, the entry waits without an
    attempt. Otherwise it is activated.
 
 A tree can also change without any event of its own members or groups:
@@ -38,7 +38,7 @@ from berth_server.placement.queueing.tree_reports import DelayedTreeReports, Wri
 from berth_server.placement.queueing.tree_signature import signature_of_tree
 from berth_server.placement.queueing.tree_walks import leaf_of_member, leaves_below
 from berth_server.placement.queueing.waiting_members import PodGroupName, WaitingMembers
-from berth_server.queue.key import KeyState, QueueKey
+from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.unschedulable import Signature
 
@@ -47,8 +47,8 @@ _NEXT_FLUSH: Final = ""
 """The only entry of the flush timer. All changes of one step share it."""
 
 
-class GroupKeys:
-    """Maintains the queue keys of group trees. `EventHandlers` reports every change of a member or group to it."""
+class GroupEntries:
+    """Maintains the queue entries of group trees. `EventHandlers` reports every change of a member or group to it."""
 
     def __init__(self, reader: Reader, queue: PendingQueue, timers: Timers, report: WriteTreeReport) -> None:
         self._reader = reader
@@ -72,34 +72,34 @@ class GroupKeys:
         """The UIDs of the PodGroups whose tree has changed since the last flush, as an ordered set."""
         self._have_candidates_changed = False
 
-        self._key_of_leaf: dict[str, str] = {}
-        """For each PodGroup's UID, the UID of its tree's key as of the last flush."""
-        self._incomplete_keys: dict[str, QueueKey] = {}
-        """The keys of trees that lack members. They are cached to avoid recomputing them for each new member."""
+        self._entry_of_leaf: dict[str, str] = {}
+        """For each PodGroup's UID, the UID of its tree's entry as of the last flush."""
+        self._incomplete_entries: dict[str, QueueEntry] = {}
+        """The entries of trees that lack members. They are cached to avoid recomputing them for each new member."""
         self._last_leaving_members: dict[str, frozenset[str]] = {}
-        """For each key, the UIDs of the members that were terminating, cancelled or without their candidate."""
-        self._flushed_keys: set[str] = set()
-        """The UIDs of the keys that a flush has updated since the last `take_changed_trees`."""
+        """For each entry, the UIDs of the members that were terminating, cancelled or without their candidate."""
+        self._flushed_entries: set[str] = set()
+        """The UIDs of the entries that a flush has updated since the last `take_changed_trees`."""
 
-    # --- questions about keys ---------------------------------------------------------------------------------------
+    # --- questions about entries --------------------------------------------------------------------------------------
 
     def is_queued_with_group(self, item: Item) -> bool:
-        """Whether a pending item is queued under its group's key instead of its own."""
+        """Whether a pending item is queued under its group's entry instead of its own."""
         if not item.group:
             return False
         if self._reader.kind(item).eligibility.settled(item) is not None:
             return False  # it cannot be scheduled until it changes, so it takes no part in its group
         return leaf_of_member(self._state, item) is not None
 
-    def key_of(self, item: Item) -> str:
-        """Return the UID of the item's queue key. For a pending group member, that is the key of its tree."""
+    def entry_uid_of(self, item: Item) -> str:
+        """Return the UID of the item's queue entry. For a pending group member, that is the entry of its tree."""
         leaf = leaf_of_member(self._state, item)
         if leaf is None or not self.is_queued_with_group(item):
             return item.uid
         return top_of(self._state, leaf).uid
 
     def waiting(self, uid: str) -> list[Item]:
-        """Return the pending, unreserved members under the key with this UID, in no particular order."""
+        """Return the pending, unreserved members under the entry with this UID, in no particular order."""
         state = self._state
         members: list[Item] = []
         for member_uids in self._waiting_uids_by_leaf(uid):
@@ -107,25 +107,25 @@ class GroupKeys:
         return members
 
     def _waiting_uids_by_leaf(self, uid: str) -> list[Collection[str]]:
-        """Return the UIDs of the unassigned members, as one collection for each PodGroup under this key."""
+        """Return the UIDs of the unassigned members, as one collection for each PodGroup under this entry."""
         top = self._state.groups.get(uid)
         if top is None:
             return []
-        leaves = [leaf for leaf in leaves_below(self._state, top) if self._is_under_key(leaf, uid)]
+        leaves = [leaf for leaf in leaves_below(self._state, top) if self._is_under_entry(leaf, uid)]
         return [self._waiting.uids_in(leaf) for leaf in leaves]
 
-    def _is_under_key(self, leaf: Group, uid: str) -> bool:
-        """Whether a flush has put the PodGroup under this key. A new or moved one joins its tree's key only then."""
-        return self._key_of_leaf.get(leaf.uid) == uid
+    def _is_under_entry(self, leaf: Group, uid: str) -> bool:
+        """Whether a flush has put the PodGroup under this entry. A new or moved one joins its tree only then."""
+        return self._entry_of_leaf.get(leaf.uid) == uid
 
-    def key(self, uid: str) -> QueueKey | None:
-        """Return the current queue key of a tree, or None if it has no member to place now."""
+    def entry(self, uid: str) -> QueueEntry | None:
+        """Return the current queue entry of a tree, or None if it has no member to place now."""
         top = self._state.groups.get(uid)
         members = [item for item in self.waiting(uid) if not self._retry_delays.is_delayed(item.uid)]
         if top is None or not members:
             return None
         first_pool, *other_pools = self._pools_of_tree(top, members)
-        return QueueKey(
+        return QueueEntry(
             uid,
             pool=first_pool,
             priority=top.priority,
@@ -164,14 +164,14 @@ class GroupKeys:
     # --- requests of other components -------------------------------------------------------------------------------
 
     def retry_now(self, uid: str) -> None:
-        """Activate the key of a tree, and end its backoff."""
+        """Activate the entry of a tree, and end its backoff."""
         self._queue.activate(uid, self._reader.clock.monotonic(), reset=True)
 
     def take_changed_trees(self) -> set[str]:
         """Flush, and return the UIDs of the trees that have changed since the last call. `PartialGroups` calls this."""
         self.flush()
-        uids = self._flushed_keys
-        self._flushed_keys = set()
+        uids = self._flushed_entries
+        self._flushed_entries = set()
         return uids
 
     def report_later(self, uid: str, reason: str, message: str) -> None:
@@ -205,7 +205,7 @@ class GroupKeys:
             self._update_waiting(after)
             has_lost_gates = before is not None and before.gates and not after.gates
             if has_lost_gates and self.is_queued_with_group(after):
-                self._completeness.start_gate_wait(self.key_of(after))
+                self._completeness.start_gate_wait(self.entry_uid_of(after))
         self._completeness.note_member_change(before, after)
 
     def _differs_for_placement(self, before: Item | None, after: Item | None, reserved_on: str | None) -> bool:
@@ -227,19 +227,19 @@ class GroupKeys:
         self._retry_delays.cancel(member.uid)
 
     def member_can_be_tried(self, item: Item) -> None:
-        """Update the key of a member whose retry delay ended, or whose reservation ended without an assignment."""
+        """Update the entry of a member whose retry delay ended, or whose reservation ended without an assignment."""
         self._mark_changed(leaf_of_member(self._state, item))
 
     def group_changed(self, uid: str, *, by_controller: bool = False) -> list[Item]:
-        """Handle an added, updated or deleted group. Return the members that now belong under a different key.
+        """Handle an added, updated or deleted group. Return the members that now belong under a different entry.
 
         `by_controller` means that not the group itself has changed, but one of its Jobs or other controllers.
         """
         before = self._last_seen_groups.pop(uid, None)
         after = self._state.groups.get(uid)
         if after is None:
-            # The group may still have a key, if an attempt was in flight when its PodGroups were deleted.
-            self._update_key(uid, self._reader.clock.monotonic())
+            # The group may still have an entry, if an attempt was in flight when its PodGroups were deleted.
+            self._update_entry(uid, self._reader.clock.monotonic())
         else:
             self._last_seen_groups[uid] = after
 
@@ -253,7 +253,7 @@ class GroupKeys:
         if added_or_deleted is None:
             return []
         self._mark_group_changed(added_or_deleted)
-        # While their PodGroup is missing, members have keys of their own.
+        # While their PodGroup is missing, members have entries of their own.
         return self._waiting_members_of(added_or_deleted)
 
     def _waiting_members_of(self, group: Group) -> list[Item]:
@@ -285,11 +285,11 @@ class GroupKeys:
     def _arrival_wait_ended(self, name: PodGroupName) -> None:
         leaf = self._state.groups.named(POD_GROUP, *name)
         # Update only a tree that waits as incomplete. For a tree that does not fit, that would end its backoff.
-        if leaf is not None and top_of(self._state, leaf).uid in self._incomplete_keys:
+        if leaf is not None and top_of(self._state, leaf).uid in self._incomplete_entries:
             self._mark_changed(leaf)
 
     def _mark_changed(self, leaf: Group | None) -> None:
-        """Have the next `flush` update the key of this PodGroup's tree."""
+        """Have the next `flush` update the entry of this PodGroup's tree."""
         if leaf is not None:
             self._changed_leaves[leaf.uid] = None
             self._schedule_flush()
@@ -297,47 +297,47 @@ class GroupKeys:
     def _schedule_flush(self) -> None:
         self._flush_timer.set_earliest(_NEXT_FLUSH, self._reader.clock.monotonic())
 
-    # --- steps 2 and 3: updating the keys ---------------------------------------------------------------------------
+    # --- steps 2 and 3: updating the entries --------------------------------------------------------------------------
 
     def flush(self) -> None:
-        """Update the keys of all trees that have changed."""
+        """Update the entries of all trees that have changed."""
         if self._have_candidates_changed:
             self._have_candidates_changed = False
             self._mark_trees_affected_by_candidates()
         if self._changed_leaves:
             now = self._reader.clock.monotonic()
-            for uid in self._take_changed_keys():
-                self._flushed_keys.add(uid)
-                self._update_key(uid, now)
+            for uid in self._take_changed_entries():
+                self._flushed_entries.add(uid)
+                self._update_entry(uid, now)
 
     def _mark_trees_affected_by_candidates(self) -> None:
         """Mark the trees in which a member has lost or regained its candidate."""
-        one_leaf_per_key = {top_of(self._state, leaf).uid: leaf for leaf in self._waiting.pod_groups()}
-        for uid, leaf in one_leaf_per_key.items():
+        one_leaf_per_entry = {top_of(self._state, leaf).uid: leaf for leaf in self._waiting.pod_groups()}
+        for uid, leaf in one_leaf_per_entry.items():
             leaving_now = self._waiting.leaving_members(self._state.groups.by_uid(uid))
             if leaving_now != self._last_leaving_members.get(uid, frozenset()):
                 self._mark_changed(leaf)
 
-    def _take_changed_keys(self) -> list[str]:
-        """Assign each changed PodGroup to its current key, and return the UIDs of the keys to update, each once."""
+    def _take_changed_entries(self) -> list[str]:
+        """Assign each changed PodGroup to its current entry, and return the distinct UIDs of the entries to update."""
         changed_leaves = self._changed_leaves
         self._changed_leaves = {}
-        key_uids: dict[str, None] = {}  # an ordered set
+        entry_uids: dict[str, None] = {}  # an ordered set
         for leaf_uid in changed_leaves:
-            # The PodGroup may have moved to another tree, so update its former key too.
-            former_key_uid = self._key_of_leaf.pop(leaf_uid, None)
-            if former_key_uid is not None:
-                key_uids[former_key_uid] = None
+            # The PodGroup may have moved to another tree, so update its former entry too.
+            former_entry_uid = self._entry_of_leaf.pop(leaf_uid, None)
+            if former_entry_uid is not None:
+                entry_uids[former_entry_uid] = None
             leaf = self._state.groups.get(leaf_uid)
             if leaf is not None:
-                key_uid = top_of(self._state, leaf).uid
-                self._key_of_leaf[leaf_uid] = key_uid
-                key_uids[key_uid] = None
-        return list(key_uids)
+                entry_uid = top_of(self._state, leaf).uid
+                self._entry_of_leaf[leaf_uid] = entry_uid
+                entry_uids[entry_uid] = None
+        return list(entry_uids)
 
-    def _update_key(self, uid: str, now: float) -> None:
-        """Remove the key of a tree, activate it, or let it wait as incomplete."""
-        cached_key = self._incomplete_keys.get(uid)
+    def _update_entry(self, uid: str, now: float) -> None:
+        """Remove the entry of a tree, activate it, or let it wait as incomplete."""
+        cached_entry = self._incomplete_entries.get(uid)
         self._forget_last_update(uid)
 
         top = self._state.groups.get(uid)
@@ -356,39 +356,39 @@ class GroupKeys:
         if incomplete is None:
             self._queue_complete_tree(uid, now)
         else:
-            self._queue_incomplete_tree(uid, incomplete, cached_key, now)
+            self._queue_incomplete_tree(uid, incomplete, cached_entry, now)
 
     def _forget_last_update(self, uid: str) -> None:
-        """Drop what the last `_update_key` has left, so that each update starts afresh."""
-        self._incomplete_keys.pop(uid, None)
+        """Drop what the last `_update_entry` has left, so that each update starts afresh."""
+        self._incomplete_entries.pop(uid, None)
         self._reports.cancel(uid)
         self._last_leaving_members.pop(uid, None)
 
     def _queue_complete_tree(self, uid: str, now: float) -> None:
-        key = self.key(uid)
-        if key is None:
+        entry = self.entry(uid)
+        if entry is None:
             self._remove_unless_in_flight(uid, now)
             return
-        self._queue.add(key, now)
+        self._queue.add(entry, now)
         # Only an attempt sets a tree's conditions, so try this tree even if equivalent trees are already waiting.
         self._queue.activate(uid, now)
 
     def _queue_incomplete_tree(
-        self, uid: str, incomplete: WhyIncomplete, cached_key: QueueKey | None, now: float
+        self, uid: str, incomplete: WhyIncomplete, cached_entry: QueueEntry | None, now: float
     ) -> None:
-        # Computing a key takes a pass over the members, so a tree that stays incomplete keeps the key that it has.
-        key = self.key(uid) if cached_key is None else cached_key
-        if key is None:
+        # Computing an entry takes a pass over the members, so a tree that stays incomplete keeps the entry that it has.
+        entry = self.entry(uid) if cached_entry is None else cached_entry
+        if entry is None:
             self._remove_unless_in_flight(uid, now)
             return
-        self._incomplete_keys[uid] = key
-        self._queue.add_as_ineligible(key, incomplete.reason, incomplete.message, now)
+        self._incomplete_entries[uid] = entry
+        self._queue.add_as_ineligible(entry, incomplete.reason, incomplete.message, now)
         self.report_later(uid, incomplete.reason, incomplete.message)
 
     def _remove_unless_in_flight(self, uid: str, now: float) -> None:
-        """Remove the key of a tree that has no member to place now."""
-        # An attempt in flight may have reserved all members. In that case, Done removes or requeues the key.
-        if self._queue.state_of(uid) is not KeyState.IN_FLIGHT:
+        """Remove the entry of a tree that has no member to place now."""
+        # An attempt in flight may have reserved all members. In that case, Done removes or requeues the entry.
+        if self._queue.state_of(uid) is not EntryState.IN_FLIGHT:
             self._queue.remove(uid, now)
 
     def _remember_leaving_members(self, top: Group) -> None:

@@ -1,11 +1,11 @@
-"""Builds keys and queueing hints for tests of the queue alone, and puts a key into a given state."""
+"""Builds entries and queueing hints for tests of the queue alone, and puts an entry into a given state."""
 
 from collections.abc import Callable
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
+from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.events import ClusterEvent, QueueingHint, Scope
-from berth_server.queue.key import KeyState, QueueKey
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import Wait
 from testkit.queueing.waits import delayed, rejected
@@ -23,8 +23,8 @@ NOW = 1000.0
 LONG = 30.0
 
 
-def key(uid: str, *, pool: str = "ns/py", priority: int = 0, arrival: int = 0) -> QueueKey:
-    return QueueKey(uid, pool_of(pool), priority, arrival)
+def entry(uid: str, *, pool: str = "ns/py", priority: int = 0, arrival: int = 0) -> QueueEntry:
+    return QueueEntry(uid, pool_of(pool), priority, arrival)
 
 
 def pool_of(path: str) -> PoolKey:
@@ -42,10 +42,10 @@ RELEASED = event(ChangeKind.CAPACITY_RELEASED)
 FOREIGN = event(ChangeKind.CAPACITY_RELEASED, "ns/js")
 
 
-def queue_of(*keys: QueueKey, jitter: Callable[[], float] = lambda: 0.0, now: float = NOW) -> PendingQueue:
-    """Build a queue in which `keys` are active."""
+def queue_of(*entries: QueueEntry, jitter: Callable[[], float] = lambda: 0.0, now: float = NOW) -> PendingQueue:
+    """Build a queue in which `entries` are active."""
     queue = PendingQueue(HINTS, jitter)
-    for one in keys:
+    for one in entries:
         queue.add(one, now)
     return queue
 
@@ -53,27 +53,27 @@ def queue_of(*keys: QueueKey, jitter: Callable[[], float] = lambda: 0.0, now: fl
 def attempt(queue: PendingQueue, now: float, want_uid: str = "a") -> int:
     """Begin the next attempt, which must be that of `want_uid`."""
     (popped,) = queue.pop(now)
-    assert popped.key.uid == want_uid
+    assert popped.entry.uid == want_uid
     return popped.attempt
 
 
 def fail(queue: PendingQueue, now: float, outcome: Wait | None = FULL) -> None:
-    """Pop the next key and end its attempt with `outcome`."""
+    """Pop the next entry and end its attempt with `outcome`."""
     (popped,) = queue.pop(now)
     queue.done(popped.attempt, outcome, now)
 
 
-def queue_in(state: KeyState) -> tuple[PendingQueue, int]:
-    """Return a queue with key `a` in `state` at NOW, and its last attempt. Any backoff is still running."""
-    queue = queue_of(key("a"))
-    if state is KeyState.ACTIVE:
+def queue_in(state: EntryState) -> tuple[PendingQueue, int]:
+    """Return a queue with entry `a` in `state` at NOW, and its last attempt. Any backoff is still running."""
+    queue = queue_of(entry("a"))
+    if state is EntryState.ACTIVE:
         return queue, 0
     number = attempt(queue, NOW)
-    if state is KeyState.RETRY_DELAY:
+    if state is EntryState.RETRY_DELAY:
         queue.done(number, delayed(NOW + LONG), NOW)
-    elif state is not KeyState.IN_FLIGHT:
+    elif state is not EntryState.IN_FLIGHT:
         queue.done(number, FULL, NOW)
-        if state is KeyState.BACKOFF:
+        if state is EntryState.BACKOFF:
             queue.activate("a", NOW)
     assert queue.state_of("a") is state
     return queue, number
@@ -83,5 +83,5 @@ def drain(queue: PendingQueue, now: float = NOW) -> list[str]:
     """Pop everything, one by one."""
     uids: list[str] = []
     while popped := queue.pop(now):
-        uids.extend(one.key.uid for one in popped)
+        uids.extend(one.entry.uid for one in popped)
     return uids
