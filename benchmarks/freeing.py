@@ -38,7 +38,7 @@ async def _measure(waiting: int) -> float:
     assigned: deque[Item] = deque()
     service.ingest.subscribe(
         lambda change: (
-            assigned.append(change.after) if change.after is not None and change.after.holds_capacity else None
+            assigned.append(change.after) if change.after is not None and change.after.uses_capacity else None
         )
     )
     await _quiet(service, driver)
@@ -60,7 +60,7 @@ async def _free(item: Item, service: PlacementService, store: EmbeddedStore) -> 
     """Mark an assigned Run as Succeeded."""
     ref = ObjectRef("Run", item.namespace, item.name, item.uid)
     await store.patch_status(ref, {"phase": "Succeeded"}, version=service.state.items[item.uid].version)
-    while service.state.items[item.uid].holds_capacity:  # noqa: ASYNC110 -- polls for the watch event
+    while service.state.items[item.uid].uses_capacity:  # noqa: ASYNC110 -- polls for the watch event
         await asyncio.sleep(0)
 
 

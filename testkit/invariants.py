@@ -195,7 +195,7 @@ def _active(harness: Harness) -> Amounts:
     """Return the requests of the active Runs in the API, summed by assigned Pod UID."""
     taken: Amounts = {}
     for item in map(_item, _stored(harness, "Run")):
-        if item.holds_capacity and item.assigned_uid:
+        if item.uses_capacity and item.assigned_uid:
             taken.setdefault(item.assigned_uid, Counter()).update(dict(item.requests))
     return taken
 

@@ -72,7 +72,7 @@ def _assignment(resource: Resource) -> tuple[int, str, Amounts]:
     """Return the attempt, the candidate whose capacity the item uses (empty if none), and the amounts."""
     if isinstance(resource, Run):
         item = item_of(resource, monotonic=0.0)
-        return item.attempt, item.assigned_uid if item.holds_capacity else "", dict(item.requests)
+        return item.attempt, item.assigned_uid if item.uses_capacity else "", dict(item.requests)
     assert isinstance(resource, BasePod)
     assert resource.spec is not None
     return 1, resource.spec.node_name or "", {"pods": 1}

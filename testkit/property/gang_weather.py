@@ -53,7 +53,7 @@ class GangWeather:
                 harness.put(self._member())
             case "gone" if items:
                 await harness.delete(kind, rng.choice(items).name)
-            case "claim" if found := [item for item in items if item.holds_capacity]:
+            case "claim" if found := [item for item in items if item.uses_capacity]:
                 await self._start(rng.choice(found))
             case "end" if found := [item for item in items if item.stage is Stage.ACTIVE]:
                 await harness.set_status(kind, rng.choice(found).name, phase=rng.choice(("Succeeded", "Failed")))

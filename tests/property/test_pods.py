@@ -33,7 +33,7 @@ def check_cap(harness: Harness) -> None:
     decode, see = harness.kinds.decoder.decode, harness.kinds["Pod"].decoding.translate
     for stored in harness.api._objects.get("Pod", {}).values():
         item = see(decode("Pod", stored.json), monotonic=0.0, before=None)
-        if item.holds_capacity:  # type: ignore[union-attr]  # a Pod is an item
+        if item.uses_capacity:  # type: ignore[union-attr]  # a Pod is an item
             bound[item.uid] = item.assigned_name  # type: ignore[union-attr]
             taken.setdefault(item.assigned_name, Counter()).update(dict(item.requests))  # type: ignore[union-attr]
     for reservation in harness.reservations:

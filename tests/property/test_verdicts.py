@@ -152,7 +152,7 @@ async def test_a_trial_and_a_fork_free_the_same(seed, batch):
         rng = Random(f"{seed} removal {batch} {number}")
         reader = (await random_world(rng)).harness.service.reader
         items = list(reader.state.items.values())
-        gone = [item.uid for item in items if item.holds_capacity and rng.random() < 0.5]
+        gone = [item.uid for item in items if item.uses_capacity and rng.random() < 0.5]
         trial, fork = Trial(reader.state, without=gone), Fork()
         list(fork.copy_from(reader.state, {""}))
         for uid in gone:

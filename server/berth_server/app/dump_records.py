@@ -112,7 +112,7 @@ RECORDS: Final = Registry(
     Record("PodSpec", PodNeeds),
     Record("PodRequests", Asked),
     Record("RequestSource", RequestSource),
-    Record("PodEligibility", Routing),
+    Record("PodEligibility", Routing, renamed={"keeps_devices": "holds_devices"}),
     Record("PodStall", Stall),
     Record("PodAffinity", Affinities),
     Record("PodAffinityTerm", Term),

@@ -130,7 +130,7 @@ class KindDecoding(Protocol):
         `translated` is the translation of the object's readable fields. If the result is None, the state keeps the last
         good version.
         """
-        return translated if isinstance(translated, Item) and translated.holds_capacity else None
+        return translated if isinstance(translated, Item) and translated.uses_capacity else None
 
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
         """Whether an object that was read from the API server shows its item assigned to this candidate."""

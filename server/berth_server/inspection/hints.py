@@ -30,14 +30,14 @@ def hints(state: ClusterState, kind: Kind, cycle: Cycle) -> list[str]:
         return [kind.messages.describe(cycle.item.pool)]
 
     found = []
-    held_candidate = candidate_held_for_nominees(state, cycle)
-    if held_candidate:
-        found.append(f"the capacity on {held_candidate} that is held for nominated {kind.messages.items}")
+    kept_candidate = candidate_kept_for_nominees(state, cycle)
+    if kept_candidate:
+        found.append(f"the capacity on {kept_candidate} that is held for nominated {kind.messages.items}")
     found += _RejectionHints(state, kind, cycle).find()
     return found[:MAX_HINTS]
 
 
-def candidate_held_for_nominees(state: ClusterState, cycle: Cycle) -> str | None:
+def candidate_kept_for_nominees(state: ClusterState, cycle: Cycle) -> str | None:
     """Return the name of a candidate from which only nominations keep the item, if there is one."""
     if not cycle.view.nominees:
         return None

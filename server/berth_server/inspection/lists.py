@@ -48,7 +48,7 @@ class StateLister:
         phases = {phase or "Pending" for phase in query.phases}
 
         def is_wanted(item: Item) -> bool:
-            if query.candidate and not (item.holds_capacity and item.assigned_name == query.candidate):
+            if query.candidate and not (item.uses_capacity and item.assigned_name == query.candidate):
                 return False
             if phases and (item.phase or "Pending") not in phases:
                 return False
@@ -185,7 +185,7 @@ def _by_age(row: _ReservationRow) -> str:
 
 def _summarize_item(item: Item) -> results.ItemSummary:
     fault = item.fault
-    assigned = CandidateRef(item.assigned_name, item.assigned_uid) if item.holds_capacity else None
+    assigned = CandidateRef(item.assigned_name, item.assigned_uid) if item.uses_capacity else None
     return results.ItemSummary(
         kind=item.kind,
         namespace=item.namespace,

@@ -30,10 +30,10 @@ class Stage(Enum):
     ACTIVE = "active"
     TERMINAL = "terminal"
     UNKNOWN = "unknown"
-    """A phase from a newer API version. The item holds capacity if it is assigned, and is never planned."""
+    """A phase from a newer API version. The item uses capacity if it is assigned, and is never planned."""
 
 
-_STAGES_THAT_HOLD_CAPACITY: Final = (Stage.ACTIVE, Stage.UNKNOWN)
+_STAGES_THAT_USE_CAPACITY: Final = (Stage.ACTIVE, Stage.UNKNOWN)
 _SERVICE_CONTROLLERS: Final = ("ReplicaSet/", "ReplicationController/", "StatefulSet/")
 
 
@@ -146,9 +146,9 @@ class Item:
         return self.stage is Stage.TERMINAL and self.phase == "Succeeded"
 
     @property
-    def holds_capacity(self) -> bool:
+    def uses_capacity(self) -> bool:
         """Whether the item's requests count against the candidate that it is assigned to."""
-        return self.stage in _STAGES_THAT_HOLD_CAPACITY and self.assigned
+        return self.stage in _STAGES_THAT_USE_CAPACITY and self.assigned
 
     @property
     def is_daemon(self) -> bool:

@@ -29,7 +29,7 @@ What is kept for items that are not assigned yet:
 - `kept_places`: the records of nominations, retries and standing reservations. `kept_place_table` indexes them.
 - `nominees`: the waiting items for which one candidate is kept.
 - `wanted`: the capacity that other items should use last, because standing reservations want it.
-- `held_amounts`: adds up the capacity of kept places as arrays.
+- `kept_amounts`: adds up the capacity of kept places as arrays.
 - `refusals`: the candidates on which a bind has failed, which similar items avoid.
 
 Indexes for affinity, topology spread and related objects:

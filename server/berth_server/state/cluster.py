@@ -476,8 +476,8 @@ class ClusterState:
         A nomination counts only against equal and lower priorities, and a member has the priority of its group.
         """
         member_uids = self.groups.linked(group)
-        for held_candidate in self.kept_places.candidates_kept_for(member_uids):
-            self._emit_kept_place_ended(held_candidate)
+        for kept_candidate in self.kept_places.candidates_kept_for(member_uids):
+            self._emit_kept_place_ended(kept_candidate)
 
     def _emit_kept_place_ended(self, name: Named | None) -> None:
         """Emit the events for a kept place that has ended on the named candidate. With None, do nothing."""

@@ -105,7 +105,7 @@ class Fork(ClusterState):
                 self._set_item(item)
                 self.occupancy.occupy(item.uid, presences)
                 if not item.assigned:
-                    self._sync_nomination(item)  # a waiting item's nomination holds capacity in the fork too
+                    self._sync_nomination(item)  # a waiting item's nomination keeps capacity in the fork too
             yield
 
         for candidate, availability in captured.candidates:
@@ -137,7 +137,7 @@ class Fork(ClusterState):
         """
         uid = self._copied_uids.get((like.kind, like.namespace, like.name), "")
         item = self.items.get(uid)
-        if item is None or not item.holds_capacity:
+        if item is None or not item.uses_capacity:
             return False
         is_in_same_group = bool(like.group) and like.group == item.group
         return not is_in_same_group
@@ -229,7 +229,7 @@ class Fork(ClusterState):
         self.remove_candidate(uid)
         for occupant_uid in list(self.occupancy.ledger.items_on(uid)):
             occupant = self.items.get(occupant_uid)
-            if occupant is not None and occupant.holds_capacity:
+            if occupant is not None and occupant.uses_capacity:
                 self.delete(occupant_uid)
             else:
                 # The item is only reserved here, so it goes back to waiting.

@@ -149,7 +149,7 @@ class KeptPlaceTable:
         return replace(item, nominated=kept_place.candidate)
 
     def is_preempting(self, uid: str) -> bool:
-        """Whether an ongoing preemption holds a place for the item."""
+        """Whether an ongoing preemption keeps a place for the item."""
         record = self._records.get((NOMINATION, uid))
         return record is not None and record.value.cause is KeepCause.PREEMPTION
 
@@ -212,16 +212,16 @@ class KeptPlaceTable:
     def update_nominee(self, item: Item) -> Named | None:
         """Make the item a nominee of the candidate that is now kept for it, if any.
 
-        Return the candidate that was held before, because other items may fit there now. Return None if there was none,
+        Return the candidate that was kept before, because other items may fit there now. Return None if there was none,
         or if the kept place is unchanged.
         """
         old_item = self._nominees.get(item.uid)
         old_candidate = self._nominees.remove(item.uid)
-        held_name = self._name_of_held_candidate(item)
-        if held_name == _NO_CANDIDATE:
+        kept_name = self._name_of_kept_candidate(item)
+        if kept_name == _NO_CANDIDATE:
             return old_candidate
 
-        candidate = (item.kind, item.pool.namespace, held_name)
+        candidate = (item.kind, item.pool.namespace, kept_name)
         self._nominees.add(item, candidate)
         if old_item is None or candidate != old_candidate:
             return old_candidate
@@ -230,7 +230,7 @@ class KeptPlaceTable:
         is_unchanged = _effect_on_others(old_item) == _effect_on_others(item)
         return None if is_unchanged else old_candidate
 
-    def _name_of_held_candidate(self, item: Item) -> str:
+    def _name_of_kept_candidate(self, item: Item) -> str:
         if item.stage is not Stage.PENDING or item.assigned or item.terminating:
             return _NO_CANDIDATE
         if item.nominated:

@@ -14,7 +14,7 @@ from typing import Final
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.state.groups import Groups
-from berth_server.state.held_amounts import add_to_row, sum_requests
+from berth_server.state.kept_amounts import add_to_row, sum_requests
 from berth_server.state.kept_places import KeptRow
 from berth_server.state.occupancy import Named
 from berth_server.state.pool import Columns, Int64s
@@ -32,7 +32,7 @@ class _NomineeSums(Mutable):
     groups_version: int
     """`Groups.version` when this was computed. A member has its group's priority, so any change of a group voids it."""
     by_uid: dict[str, KeptRow]
-    held: Int64s
+    kept: Int64s
     """The sum of the nominees' requests. The array is replaced and never changed, because views share it."""
 
     def is_valid_for(self, columns: Columns, priority: int, groups_version: int) -> bool:
@@ -91,15 +91,15 @@ class NomineeIndex:
             return _NO_NOMINEES
         if ignored_uids:
             return self._nominees_without(sums, ignored_uids)
-        return list(sums.by_uid.values()), sums.held
+        return list(sums.by_uid.values()), sums.kept
 
     def _sums_for(self, columns: Columns, priority: int) -> _NomineeSums:
         """Return the nominees of at least this priority with their sums, from the cache if possible."""
         groups_version = self._groups.version
         if self._cached_sums is None or not self._cached_sums.is_valid_for(columns, priority, groups_version):
             by_uid = self._find_nominees(columns, priority)
-            held = sum_requests(columns, by_uid.values())
-            self._cached_sums = _NomineeSums(columns, priority, groups_version, by_uid, held)
+            kept = sum_requests(columns, by_uid.values())
+            self._cached_sums = _NomineeSums(columns, priority, groups_version, by_uid, kept)
         return self._cached_sums
 
     def _find_nominees(self, columns: Columns, priority: int) -> dict[str, KeptRow]:
@@ -120,8 +120,8 @@ class NomineeIndex:
         for uid in ignored_uids:
             del remaining[uid]
         affected_candidates = {self.candidate_of[uid] for uid in ignored_uids}
-        held = self._recount_candidates(sums, affected_candidates, counted=remaining)
-        return list(remaining.values()), held
+        kept = self._recount_candidates(sums, affected_candidates, counted=remaining)
+        return list(remaining.values()), kept
 
     def _update_cached_sums(self, uid: str, candidate: Named) -> None:
         """Update the cache after an item has become a nominee of the candidate, or has ceased to be one."""
@@ -136,21 +136,21 @@ class NomineeIndex:
         nominee = self.get(uid)
         if nominee is not None and self._groups.priority_of(nominee) >= sums.priority:
             sums.by_uid[uid] = (row, nominee)
-        sums.held = self._recount_candidates(sums, [candidate], counted=sums.by_uid)
+        sums.kept = self._recount_candidates(sums, [candidate], counted=sums.by_uid)
 
     def _recount_candidates(
         self, sums: _NomineeSums, candidates: Collection[Named], counted: Mapping[str, KeptRow]
     ) -> Int64s:
-        """Return a read-only copy of `sums.held`, in which these candidates have only the nominees in `counted`."""
-        held = sums.held.copy()
+        """Return a read-only copy of `sums.kept`, in which these candidates have only the nominees in `counted`."""
+        kept = sums.kept.copy()
         for candidate in candidates:
-            held[:, _row_of(sums.columns, candidate)] = 0
+            kept[:, _row_of(sums.columns, candidate)] = 0
             for uid in self._by_candidate.get(candidate, ()):
                 if uid in counted:
                     row, nominee = counted[uid]
-                    add_to_row(held, sums.columns, row, nominee.requests)
-        held.flags.writeable = False
-        return held
+                    add_to_row(kept, sums.columns, row, nominee.requests)
+        kept.flags.writeable = False
+        return kept
 
 
 def _row_of(columns: Columns, candidate: Named) -> int | None:

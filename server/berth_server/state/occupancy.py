@@ -79,7 +79,7 @@ class Occupancy:
         """Make `item` occupy exactly its assigned candidate and the candidate with the UID `reserved_on`."""
         self._untrack_by_name(item.uid)
         presences: dict[str, Presence] = {}
-        if item.holds_capacity:
+        if item.uses_capacity:
             assigned_uid = item.assigned_uid or self._track_by_name(item)
             if assigned_uid is not None:
                 presences[assigned_uid] = presence_of(item)
@@ -125,7 +125,7 @@ class Occupancy:
 
     def assigned_to(self, item: Item) -> str | None:
         """Return the UID of the item's assigned candidate, or None. If the item has only a name, look the UID up."""
-        if not item.holds_capacity:
+        if not item.uses_capacity:
             return None
         return item.assigned_uid or self._resolve(_assigned_name(item))
 

@@ -493,7 +493,7 @@ def _first_version_with_outcome(reservation: Reservation) -> int:
 
 def _end_caused_by(item: Item) -> End:
     """Return why a reservation ends whose item is no longer placeable: TAKEN if the item is assigned by now."""
-    return End.TAKEN if item.holds_capacity else End.ITEM_CHANGED
+    return End.TAKEN if item.uses_capacity else End.ITEM_CHANGED
 
 
 def _is_still_placeable(reservation: Reservation, item: Item) -> bool:

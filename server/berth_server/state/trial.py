@@ -238,7 +238,7 @@ class Trial:
     def _update_evicted_and_changed(self, uid: str) -> None:
         """Bring the sets of evicted and of changed items in line with the layers."""
         item = self._state.items.get(uid) if uid in self._removed.items else None
-        if item is not None and (item.holds_capacity or uid in self._state.reserved):  # assigned or reserved
+        if item is not None and (item.uses_capacity or uid in self._state.reserved):  # assigned or reserved
             self._evicted[uid] = item
         else:
             self._evicted.pop(uid, None)

@@ -35,8 +35,8 @@ from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.related import FORBIDDEN, OLDER_API, UNDECODABLE, Related
 from berth_server.objects.selectors import SelectingTerm, Selector
 from berth_server.state.domains import Domains, domains_by, domains_of, topology_value
-from berth_server.state.held_amounts import sum_kept_capacity
 from berth_server.state.indexes import RelatedIndex
+from berth_server.state.kept_amounts import sum_kept_capacity
 from berth_server.state.kept_places import KeptRow, Standing
 from berth_server.state.occupancy import Occupancy, Presence
 from berth_server.state.placed_effects import PlacedEffects

@@ -111,10 +111,10 @@ async def test_nothing_is_decided_on_a_view_that_is_behind() -> None:
     async with candidate(harness, FakeLease(), store) as (_, led):
         await rest()
         assert not led
-        assert not harness.item("a").holds_capacity
+        assert not harness.item("a").uses_capacity
         await _until_led(harness, led)
         assert led == [True]
-        assert harness.item("a").holds_capacity
+        assert harness.item("a").uses_capacity
         assert sorted(store.lists) == ["Pod", "Run"]
 
 
@@ -124,7 +124,7 @@ async def test_a_large_resource_is_listed_again_only_if_it_has_changed(monkeypat
     harness, store = await started()
     async with candidate(harness, FakeLease(), store) as (_, led):
         await _until_led(harness, led)
-        assert harness.item("a").holds_capacity
+        assert harness.item("a").uses_capacity
         assert store.lists == ["Run"]
 
 

@@ -49,7 +49,7 @@ def _display_order(cause: PendingCause) -> tuple[int, int]:
 
 
 def _describe_placed_runs(service: PlacementService) -> Iterator[str]:
-    runs = [item for item in service.state.items.values() if item.kind == RUN and item.holds_capacity]
+    runs = [item for item in service.state.items.values() if item.kind == RUN and item.uses_capacity]
     if not runs:
         return
     prefix = f"Runs placed ({len(runs)}): "

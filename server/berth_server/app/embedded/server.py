@@ -125,7 +125,7 @@ def _note_unreadable_capacity(parts: Parts, reporter: LoadReporter) -> None:
     """
     state = parts.service.state
     faults = {f"Node {node.name}": facts_of(node).fault for node in state.candidates.values() if node.pool == NODES}
-    faults |= {item.title: item.fault for item in state.items.values() if item.fault and item.holds_capacity}
+    faults |= {item.title: item.fault for item in state.items.values() if item.fault and item.uses_capacity}
     for title, fault in faults.items():
         if fault is not None and fault.reason == INVALID_RESOURCES:
             reporter.note(FileWarning(f"{title} of the cluster's files: {fault.message}"))

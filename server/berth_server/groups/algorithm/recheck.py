@@ -6,7 +6,7 @@ would never be placed.
 
 The file has three parts:
 
-1. `tree_holds` checks the groups, and the members that were scheduled before the decision.
+1. `is_tree_still_valid` checks the groups, and the members that were scheduled before the decision.
 2. `count_still_fitting` checks the members that the decision places, as many at a time as fit between two pauses.
 3. `waivable_codes_by_member` serves the later checks of those members' reservations. It finds the rejections that the
    members cause each other, which must not end a reservation.
@@ -53,7 +53,7 @@ def placed_leaves(outcome: Outcome) -> Iterator[Outcome]:
 # --- the groups -------------------------------------------------------------------------------------------------------
 
 
-def tree_holds(state: ClusterState, objects: Mapping[str, Group], outcome: Outcome) -> bool:
+def is_tree_still_valid(state: ClusterState, objects: Mapping[str, Group], outcome: Outcome) -> bool:
     """Whether the groups and their already scheduled members still match the decision.
 
     All of these must hold:

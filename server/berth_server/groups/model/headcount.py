@@ -71,8 +71,8 @@ def headcount(state: ClusterState, group: Group) -> Headcount:
 
 def _count_members(state: ClusterState, group: Group) -> Headcount:
     wave = next_wave(state, group)  # `wave.live` has the members that are neither finished nor leaving
-    seated = [item for item in wave.live if item.holds_capacity or item.uid in state.reserved]
-    assigned = sum(1 for item in seated if item.holds_capacity)
+    seated = [item for item in wave.live if item.uses_capacity or item.uid in state.reserved]
+    assigned = sum(1 for item in seated if item.uses_capacity)
     succeeded = _count_succeeded(wave, assigned)
 
     # With Volcano's minTaskMember, spare workers do not make up for a missing master. So raise the minimum by what the

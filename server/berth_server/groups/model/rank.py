@@ -1,4 +1,4 @@
-"""Computes the rank of a tree of groups: a boost in the queue for a gang that holds capacity but lacks members.
+"""Computes the rank of a tree of groups: a boost in the queue for a gang that uses capacity but lacks members.
 
 For example, a crash has left 3 of 4 Pods bound. Their capacity is useless until the fourth has a Node, so the gang goes
 before other work. This module runs no plugins.

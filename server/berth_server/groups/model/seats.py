@@ -11,7 +11,7 @@ def seat_of(state: ClusterState, item: Item) -> str | None:
     """
     if item.stage is Stage.TERMINAL:
         return None
-    if item.holds_capacity:
+    if item.uses_capacity:
         return state.occupancy.assigned_to(item) or ""
     return state.reserved_on(item.uid)
 

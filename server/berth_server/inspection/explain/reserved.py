@@ -14,7 +14,7 @@ import numpy as np
 from berth_server.framework.cycle import Cycle
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree
-from berth_server.inspection.hints import candidate_held_for_nominees
+from berth_server.inspection.hints import candidate_kept_for_nominees
 from berth_server.objects.advice import Cause
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
@@ -56,7 +56,7 @@ def _cause_of_reservations(reader: Reader, reservations: Reservations, cycle: Cy
 
 
 def _cause_of_nominations(reader: Reader, cycle: Cycle) -> Cause | None:
-    candidate_name = candidate_held_for_nominees(reader.state, cycle)
+    candidate_name = candidate_kept_for_nominees(reader.state, cycle)
     if not candidate_name:
         return None
     summary = f"the place is held for a nominated {cycle.item.kind}"

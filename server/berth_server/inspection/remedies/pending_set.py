@@ -70,7 +70,7 @@ class PendingSet(Frozen):
 
 
 class TerminatingItems(NamedTuple):
-    """The items that hold capacity and are being deleted."""
+    """The items that use capacity and are being deleted."""
 
     items: list[Item]
     state_without_them: Trial

@@ -158,8 +158,8 @@ async def _prune_needless_parts(ladder: Ladder, parts: Sequence[Any], with_all_p
 
 
 def terminating_items(items: Iterable[Item]) -> list[Item]:
-    """Return the items that hold capacity and are being deleted."""
-    return [item for item in items if item.terminating and item.holds_capacity]
+    """Return the items that use capacity and are being deleted."""
+    return [item for item in items if item.terminating and item.uses_capacity]
 
 
 def nearest_domain(plan: PlanGroupResult | None) -> tuple[str, str] | None:

@@ -108,7 +108,7 @@ def _generations_of_reservations(dump: Dump) -> dict[str, list[int]]:
     """Return the generations at which each item was reserved, by its UID."""
     generations_by_item = defaultdict(list)
     for generation, table, uid, replaced in dump.journal:
-        # Despite its name, the table HOLDS has the reservations, by the UID of their item.
+        # The table RESERVATIONS is indexed by the UID of the item.
         is_new_reservation = table is Table.RESERVATIONS and replaced is None
         if is_new_reservation:
             generations_by_item[uid].append(generation)

@@ -75,7 +75,7 @@ class StateRewinder:
     def _put(self, table: Table, key: Any, value: Any) -> None:
         """Store a value in one table of the state. `Table` says what the key and the value are.
 
-        Despite its name, the table HOLDS has the reservations, by the UID of their item.
+        The table RESERVATIONS is indexed by the UID of the item.
         """
         state = self._service.state
         match table:

@@ -45,7 +45,7 @@ class _Workload(Mutable):
 
     @property
     def running(self) -> list[Item]:
-        return [item for item in self.existing if item.holds_capacity and not item.terminating]
+        return [item for item in self.existing if item.uses_capacity and not item.terminating]
 
 
 class ExistingPods:

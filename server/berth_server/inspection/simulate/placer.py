@@ -165,7 +165,7 @@ class Placer:
         """Record a placement in the fork and in the quotas. `replaced` is the subject, if a replacement was placed."""
         if replaced is None:
             self._put_on_fork(placed, placed.item.uid)
-        elif replaced.holds_capacity:
+        elif replaced.uses_capacity:
             self._move_subject(replaced, placed)
         else:
             self._put_on_fork(placed, replaced.uid)

@@ -236,7 +236,7 @@ def with_ownership(item: Item, ownership: Ownership) -> Item:
 
     # If the server allocates the devices, the waiting Pod's kept place covers them too.
     allocates = ownership.allocates_devices
-    status = replace(routing_of(item), allocates=allocates, holds_devices=allocates)
+    status = replace(routing_of(item), allocates=allocates, keeps_devices=allocates)
     return replace(item, status=status)
 
 

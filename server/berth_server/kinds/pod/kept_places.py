@@ -29,18 +29,18 @@ def kept_domains(view: View, key: str, kept_places: Iterable[KeptRow]) -> Mask:
     domains = view.domains(key)
     size = len(view.columns)
     kept_places_of_ours = np.zeros(size, np.int64)
-    held_by_others = np.zeros(size, np.bool_)
+    kept_for_others = np.zeros(size, np.bool_)
     for row, recipient in kept_places:
         if routing_of(recipient).is_ours:
             kept_places_of_ours[row] = 1
         else:
-            held_by_others[row] = True
-    in_held_domain = domains.around(kept_places_of_ours) > 0  # `around` sums over each Node's domain
+            kept_for_others[row] = True
+    in_kept_domain = domains.around(kept_places_of_ours) > 0  # `around` sums over each Node's domain
     has_topology_key = domains.present  # a term does not apply to a Node without that label
-    return in_held_domain | (held_by_others & has_topology_key)
+    return in_kept_domain | (kept_for_others & has_topology_key)
 
 
-def with_held_claims(
+def with_kept_claims(
     item: Item, view: View, plugin: str, choose: Callable[[Item, int, Assumed], Assumptions]
 ) -> Assumed:
     """Return the volumes or devices that `item` must treat as taken.

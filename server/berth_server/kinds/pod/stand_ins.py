@@ -45,7 +45,7 @@ def stand_in_for(remains: Remains, translated: Seen) -> Seen | Hides:
     resource = remains.resource
     if isinstance(translated, Item):
         # A Pod that is pending or has ended holds nothing.
-        return _stand_in_for_pod(translated, remains) if translated.holds_capacity else None
+        return _stand_in_for_pod(translated, remains) if translated.uses_capacity else None
     if isinstance(resource, ResourceClaim):
         if remains.lacks(*_DEVICE_IDS):
             return Hides.OBJECTS

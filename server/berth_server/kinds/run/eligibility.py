@@ -47,7 +47,7 @@ class RunEligibility(KindEligibility):
     @override
     def settled(self, item: Item) -> Settled | None:
         """Return why the Run cannot be scheduled until the Run itself changes, or None."""
-        if item.stage is Stage.ACTIVE or item.holds_capacity:
+        if item.stage is Stage.ACTIVE or item.uses_capacity:
             return AlreadyAssigned(CandidateRef(item.assigned_name, item.assigned_uid))
         if item.stage is Stage.TERMINAL:
             return Ineligible(IneligibleReason.TERMINAL, detail=f"status.phase is {item.phase}")

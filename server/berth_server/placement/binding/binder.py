@@ -92,7 +92,7 @@ class Binder:
         return reservation
 
     def _is_assigned_to(self, item: Item, candidate: CandidateRef) -> bool:
-        return item.holds_capacity and self._reader.state.occupancy.assigned_to(item) == candidate.uid
+        return item.uses_capacity and self._reader.state.occupancy.assigned_to(item) == candidate.uid
 
     def _find_or_reserve(
         self, item: Item, item_ref: ExistingItem, candidate: CandidateRef, request: BindRequest

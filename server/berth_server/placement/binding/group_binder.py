@@ -149,7 +149,7 @@ class GroupBinder:
         reservations = [self._reservations.of_item(item.uid) for item in members]
         results = []
         for item, reservation in zip(members, reservations, strict=True):
-            if item.holds_capacity:
+            if item.uses_capacity:
                 results.append(self._already_bound(item))
             elif reservation is not None:
                 results.append(await self._hold_binder.bind_member(reservation))

@@ -124,7 +124,7 @@ class Suspects:
     def _mark_neighbours_if_affected(self, item: Item, change: Update) -> None:
         """Mark the neighbours of an item that was placed, resized or relabelled."""
         before = change.before
-        was_placed = before is not None and before.holds_capacity
+        was_placed = before is not None and before.uses_capacity
         has_new_requests = before is not None and before.requests != item.requests
         # TARGET_ADDED says that other items' rules now see this item, because it was placed or relabelled.
         is_new_target = any(event.change is ChangeKind.TARGET_ADDED for event in change.events)
@@ -133,7 +133,7 @@ class Suspects:
 
         if was_placed and has_new_requests:
             self.mark_neighbours_of(item, End.RESIZED)
-        elif item.holds_capacity and not was_placed:
+        elif item.uses_capacity and not was_placed:
             self.mark_neighbours_of(item, End.TAKEN)  # another scheduler has placed it
         else:
             self.mark_neighbours_of(item, End.CROWDED)

@@ -156,4 +156,4 @@ async def assigned_first(pages: AsyncIterator[Listing], kind: Kind) -> AsyncIter
 
 def _is_pending_item(resource: Resource, kind: Kind) -> bool:
     item = kind.decoding.translate(resource, monotonic=0.0, before=None)
-    return isinstance(item, Item) and not item.holds_capacity
+    return isinstance(item, Item) and not item.uses_capacity

@@ -243,4 +243,4 @@ class ObjectApplier:
 
 def _is_only_running(item: Item) -> bool:
     """Whether an item uses capacity, has no group, and is neither terminating nor being resized."""
-    return item.holds_capacity and not item.group and not item.terminating and item.resizing_from is None
+    return item.uses_capacity and not item.group and not item.terminating and item.resizing_from is None

@@ -83,19 +83,19 @@ def _shortages_text(kind: Kind, view: View, nearest: Nearest) -> str:
     clauses = []
     for lack in nearest.lacks:
         amounts = shortage(kind.name, lack.resource, lack.needs, lack.free)
-        clauses.append(amounts + _held_remark(kind, view, nearest.row, lack))
+        clauses.append(amounts + _kept_remark(kind, view, nearest.row, lack))
     return "; ".join(clauses)
 
 
-def _held_remark(kind: Kind, view: View, row: int, lack: Lack) -> str:
-    """Return a remark on how much of the lacking resource is held there for nominated items, or "" if none is."""
+def _kept_remark(kind: Kind, view: View, row: int, lack: Lack) -> str:
+    """Return a remark on how much of the lacking resource is kept there for nominated items, or "" if none is."""
     resource_index = view.columns.resources.get(lack.resource)
     if view.nominated is None or resource_index is None:
         return ""
-    held_amount = view.nominated.item(resource_index, row)
-    if not held_amount:
+    kept_amount = view.nominated.item(resource_index, row)
+    if not kept_amount:
         return ""
-    return f" ({needed(kind.name, lack.resource, held_amount)} held for nominated {kind.messages.items})"
+    return f" ({needed(kind.name, lack.resource, kept_amount)} held for nominated {kind.messages.items})"
 
 
 def _count_equally_close(cycle: Cycle, rows: Rows, lacks: Sequence[Lack]) -> int:

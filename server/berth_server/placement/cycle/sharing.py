@@ -46,4 +46,4 @@ def is_foreign(reader: Reader, item: Item) -> bool:
 
 def _competes_for_capacity(item: Item) -> bool:
     """Whether an item uses capacity and is no daemon. Every Node has daemons, and they rarely wait for capacity."""
-    return item.holds_capacity and not item.is_daemon
+    return item.uses_capacity and not item.is_daemon

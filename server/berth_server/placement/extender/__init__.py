@@ -6,7 +6,7 @@ plugins to those Pods. The HTTP listener is in `berth_server.extender`.
 
 - `service`: the four verbs filter, prioritize, preempt and bind. Start here.
 - `checks`: rejects and scores Nodes, with the guard and the custom plugins.
-- `guard`: finds the Nodes on which a Pod would take what Berth holds.
+- `guard`: finds the Nodes on which a Pod would take what Berth keeps.
 - `binding`: checks a Node once more, reserves it and binds the Pod.
 - `waker`: makes kube-scheduler retry a rejected Pod when a kept place has ended.
 """

@@ -1,7 +1,7 @@
 """The extender's filter and score, for a Pod that kube-scheduler places.
 
 kube-scheduler has run the built-in plugins itself, and offers the names of the Nodes that are left. Berth rejects a
-Node if the Pod would take what Berth holds there (see `guard`), or if a custom filter plugin rejects it. Only the
+Node if the Pod would take what Berth keeps there (see `guard`), or if a custom filter plugin rejects it. Only the
 custom plugins score.
 
 A row is the index of a candidate in the pool. A code is the number of a rejection reason, or 0 for none.

@@ -77,13 +77,13 @@ class PlaceGuard:
         if not kept_places:
             return
         filters = self._filters
-        held_rows = _rows_with_kept_place(view, rows, kept_places)
+        kept_rows = _rows_with_kept_place(view, rows, kept_places)
 
         yield CONFLICTS, self._rejected_only_by_kept_places(filters.conflicts, item, view, rows, kept_places, gone)
-        yield CLAIMED, self._short_of_devices_or_volumes(item, view, held_rows)
-        # A held device or volume can also be missing on other rows, if several candidates reach it.
+        yield CLAIMED, self._short_of_devices_or_volumes(item, view, kept_rows)
+        # A kept device or volume can also be missing on other rows, if several candidates reach it.
         yield CLAIMED, self._rejected_only_by_kept_places(filters.claims, item, view, rows, kept_places, gone)
-        yield RESERVED, self._short_of_held_resources(item, view, held_rows, kept_places)
+        yield RESERVED, self._short_of_kept_resources(item, view, kept_rows, kept_places)
 
     def kept_places(self, view: View) -> list[KeptRow]:
         """Return (row, the item that it is kept for) for each kept place that counts against the view's item.
@@ -106,30 +106,30 @@ class PlaceGuard:
                 kept_places.append((row_of_uid[candidate_uid], reservation.item))
         return kept_places
 
-    def _short_of_devices_or_volumes(self, item: Item, view: View, held_rows: Rows) -> Rows:
+    def _short_of_devices_or_volumes(self, item: Item, view: View, kept_rows: Rows) -> Rows:
         """Return the rows on which others use the devices or volumes that the item needs.
 
         Those are the rejections that an eviction could end. No kept place explains any other, such as a missing claim.
         """
         claim_filters = self._filters.claims
-        codes = self._run_filters(claim_filters, item, view, held_rows)
+        codes = self._run_filters(claim_filters, item, view, kept_rows)
         shortage_codes = list(claim_filters.resolvable)
-        short_rows: Rows = held_rows[np.isin(codes, shortage_codes)]
+        short_rows: Rows = kept_rows[np.isin(codes, shortage_codes)]
         return short_rows
 
-    def _short_of_held_resources(self, item: Item, view: View, held_rows: Rows, kept_places: list[KeptRow]) -> Rows:
+    def _short_of_kept_resources(self, item: Item, view: View, kept_rows: Rows, kept_places: list[KeptRow]) -> Rows:
         """Return the rows that have too little of a resource that a kept place needs too.
 
         No other resource is compared, because the other scheduler may be configured to ignore it.
         """
         distinct_requests = {recipient.requests for _row, recipient in kept_places}
-        held_resources: set[str] = set()
+        kept_resources: set[str] = set()
         for requests in distinct_requests:
-            held_resources.update(resource for resource, _amount in requests)
+            kept_resources.update(resource for resource, _amount in requests)
 
-        competing = tuple((resource, amount) for resource, amount in item.requests if resource in held_resources)
-        codes = self._run_filters(self._filters.capacity, replace(item, requests=competing), view, held_rows)
-        short_rows: Rows = held_rows[codes != FEASIBLE]
+        competing = tuple((resource, amount) for resource, amount in item.requests if resource in kept_resources)
+        codes = self._run_filters(self._filters.capacity, replace(item, requests=competing), view, kept_rows)
+        short_rows: Rows = kept_rows[codes != FEASIBLE]
         return short_rows
 
     def _rejected_only_by_kept_places(
@@ -160,14 +160,14 @@ def _rows_with_kept_place(view: View, rows: Rows, kept_places: list[KeptRow]) ->
     """Return those of the `rows` on which something is kept."""
     has_kept_place = np.zeros(len(view.columns), np.bool_)
     has_kept_place[[row for row, _recipient in kept_places]] = True
-    held_rows: Rows = rows[has_kept_place[rows]]
-    return held_rows
+    kept_rows: Rows = rows[has_kept_place[rows]]
+    return kept_rows
 
 
 def _uids_of_recipients_and_victims(view: View, kept_places: list[KeptRow]) -> set[str]:
     """Return the items that the kept places are for, and the terminating items on their rows."""
     uids = {recipient.uid for _row, recipient in kept_places}
-    held_rows = {row for row, _recipient in kept_places}
-    for row in held_rows:
+    kept_rows = {row for row, _recipient in kept_places}
+    for row in kept_rows:
         uids.update(view.leaving(row))
     return uids

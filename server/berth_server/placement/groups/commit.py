@@ -23,7 +23,12 @@ from berth_server.api.decisions import Basis
 from berth_server.api.requests import ReserveGroupRequest
 from berth_server.framework.contracts import PluginError
 from berth_server.groups.algorithm.context import chunks
-from berth_server.groups.algorithm.recheck import count_still_fitting, is_member_unchanged, placed_leaves, tree_holds
+from berth_server.groups.algorithm.recheck import (
+    count_still_fitting,
+    is_member_unchanged,
+    is_tree_still_valid,
+    placed_leaves,
+)
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Outcome, Placed, Region
 from berth_server.groups.model.tree import leaves
@@ -166,7 +171,7 @@ class GroupCommitter:
         if self._has_state_changed(decision, reserved_so_far):
             if not all(self._reservations.get(reservation.id) for reservation in reserved_so_far):
                 return False
-            groups_still_match = tree_holds(self._reader.state, decision.ready.objects, decision.outcome)
+            groups_still_match = is_tree_still_valid(self._reader.state, decision.ready.objects, decision.outcome)
             if not groups_still_match:
                 return False
 

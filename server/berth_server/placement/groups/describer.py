@@ -197,7 +197,7 @@ class GroupDescriber:
         return [_describe_member(item, message=self._explain_set_aside(item)) for item in members]
 
     def _explain_set_aside(self, item: Item) -> str:
-        if item.holds_capacity and is_leaving(self._state_of_tree, item):
+        if item.uses_capacity and is_leaving(self._state_of_tree, item):
             consequence = "so it does not count toward the minimum."
             if item.terminating or item.cancelled:
                 return f"{item.title} is terminating, {consequence}"

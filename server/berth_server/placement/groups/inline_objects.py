@@ -256,7 +256,7 @@ def _find_replica_with_retained_claims(reader: Reader, given: InlineObject, inde
     replica = reader.hypothetical(pod, given.field)
     stored_uid = state.item_uids.get((replica.kind, replica.namespace, replica.name), "")
     stored = state.items.get(stored_uid)
-    is_running = stored is not None and stored.holds_capacity
+    is_running = stored is not None and stored.uses_capacity
     return None if is_running else replica
 
 

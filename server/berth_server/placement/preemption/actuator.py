@@ -1,8 +1,8 @@
-"""Carries out preemptions, and holds the freed capacity until the preemptor is scheduled.
+"""Carries out preemptions, and keeps the freed capacity until the preemptor is scheduled.
 
 For example, a Pod needs a Node on which two victims run:
 
-1. `start` nominates the Pod in memory, which holds its place, and counts the victims as leaving.
+1. `start` nominates the Pod in memory, which keeps its place, and counts the victims as leaving.
 2. In the background, `PlanWriter` writes the nomination and evicts the victims. A failed write is retried a few times.
    If it keeps failing, or the plan no longer holds, the remaining evictions are called off.
 3. `stop_awaiting` is called as each victim goes. The last one wakes the Pod, and its next attempt places it as usual.
@@ -45,7 +45,7 @@ from berth_server.state.reservation_records import State
 RETRY_SECONDS: Final = (0.2, 1.0, 3.0)
 """The pauses after a failed write. After the last, the preemptor gets a new plan instead."""
 KEEP_SECONDS: Final = 60.0
-"""How long capacity stays held after the last victim has gone, if the preemptor does not use it."""
+"""How long capacity is kept after the last victim has gone, if the preemptor does not use it."""
 GIVE_WAY_SECONDS: Final = 15.0
 """How long an entry may not preempt after a higher priority has taken over its victims.
 
@@ -78,13 +78,13 @@ class Actuator:
         self.table = OngoingTable()
         self.ongoing = self.table.by_entry
         """The preemptions in progress, by the UID of the preemptor's queue entry."""
-        self._retry_or_hold_timers = context.timers.deadlines(self._retry_or_end)
+        self._retry_or_end_timers = context.timers.deadlines(self._retry_or_end)
         """At most one timer for each preemption, depending on its stage:
 
         - During a try of the writes: none.
         - Between two tries: when it retries.
         - After the writes, while it awaits items: none.
-        - After the last awaited item has gone: when it stops holding the capacity.
+        - After the last awaited item has gone: when it stops keeping the capacity.
         """
         self.entries_giving_way = context.timers.deadlines(self.wake)
         """The entries that must not preempt for the moment, because a higher priority has taken over their victims."""
@@ -110,7 +110,7 @@ class Actuator:
     def start(
         self, preemptor: Item | ReadyTree, plan: Preemption, profile: str, message: str, cause: EvictionCause
     ) -> Ongoing:
-        """Begin a preemption: hold the capacity and count the victims as leaving at once, and start the writes.
+        """Begin a preemption: keep the capacity and count the victims as leaving at once, and start the writes.
 
         This replaces any earlier preemption of the same members. `message` is for the status of the members.
         """
@@ -346,11 +346,11 @@ class Actuator:
             return
         objection = await self._writer.find_objection(ongoing)
         if objection and self._waits_to_retry(ongoing):
-            self._retry_or_hold_timers.cancel(ongoing.uid)
+            self._retry_or_end_timers.cancel(ongoing.uid)
             self._handle_result(ongoing, TryResult(objection=objection))
 
     def _waits_to_retry(self, ongoing: Ongoing) -> bool:
-        return self.table.is_current(ongoing) and ongoing.is_writing and ongoing.uid in self._retry_or_hold_timers
+        return self.table.is_current(ongoing) and ongoing.is_writing and ongoing.uid in self._retry_or_end_timers
 
     # --- waiting --------------------------------------------------------------------------------------------------
 
@@ -384,7 +384,7 @@ class Actuator:
         self._queue.activate(uid, self._reader.clock.monotonic(), reset=skip_backoff)
 
     def _set_timer(self, ongoing: Ongoing, seconds: float) -> None:
-        self._retry_or_hold_timers.set(ongoing.uid, self._reader.clock.monotonic() + seconds)
+        self._retry_or_end_timers.set(ongoing.uid, self._reader.clock.monotonic() + seconds)
 
     def _retry_or_end(self, uid: str) -> None:
         """Handle a preemption's timer: retry its writes, or end it because KEEP_SECONDS have passed."""
@@ -407,7 +407,7 @@ class Actuator:
         self.wake(ongoing.uid, skip_backoff=has_long_backoff)
 
     def end(self, ongoing: Ongoing, why: str, result: str = "") -> None:
-        """Stop holding capacity for a preemption, and call off its remaining evictions.
+        """Stop keeping capacity for a preemption, and call off its remaining evictions.
 
         `why` goes to the log and to the status of the members. The metric's label is "scheduled" if a member was
         scheduled. Otherwise it is `result`, such as "cancelled", or by default `ongoing.label_if_unscheduled`.
@@ -419,8 +419,8 @@ class Actuator:
             self._tainter.release(ongoing.tainted)
 
         # Between two tries, no task is left to conclude the evictions. During a try, `_handle_result` will do that.
-        if ongoing.uid in self._retry_or_hold_timers:
-            self._retry_or_hold_timers.cancel(ongoing.uid)
+        if ongoing.uid in self._retry_or_end_timers:
+            self._retry_or_end_timers.cancel(ongoing.uid)
             self._conclude_evictions(ongoing)
 
         for uid in sorted(ongoing.waiting):

@@ -6,7 +6,7 @@ before it evicts. For a gang, one member stands for all.
 A dry run of a binding passes through authorization and admission, so a webhook can make it hang. It must never be
 awaited in a scheduling cycle. So there are two ways in:
 
-- Usually the preemption starts, holds its capacity, and awaits `dry_run` in the background. If that fails, or has no
+- Usually the preemption starts, keeps its capacity, and awaits `dry_run` in the background. If that fails, or has no
   answer after KEEP_SECONDS, the preemption is called off.
 - From then on, `objection` stops the preemptors of that namespace before they start, and only reads stored results.
   It sends a preemptor's own dry run in the background, whose success clears that preemptor and wakes it.
@@ -29,7 +29,7 @@ from berth_server.placement.writes.requests import try_bind
 from berth_server.queue.pending import PendingQueue
 
 KEEP_SECONDS: Final = 2.0
-"""How long a preemption may hold capacity without an answer. Then it is called off, and the dry run goes on alone."""
+"""How long a preemption may keep capacity without an answer. Then it is called off, and the dry run goes on alone."""
 
 
 @dataclass(eq=False)
@@ -56,7 +56,7 @@ class BindCheck:
         """Return why the plan's members are not expected to be bound, or "".
 
         A failed dry run is repeated in the background, and its success wakes the preemptor. Starting the
-        preemption to find that out would hold the capacity again and again.
+        preemption to find that out would keep the capacity again and again.
         """
         member = self._choose_member_to_try(plan)
         item = member.item
@@ -66,7 +66,7 @@ class BindCheck:
         if failures.has_used_up_retries and (failures.in_pre_bind or not self._needs_dry_run(member)):
             return f"the last {failures.count} binds of {item.title} have failed"
 
-        # While one dry run of a namespace fails or hangs, its other preemptors must not hold the capacity in turns.
+        # While one dry run of a namespace fails or hangs, its other preemptors must not keep the capacity one by one.
         if not self._has_bad_dry_run_in(item.namespace) or self._is_cleared_to_bind(member):
             return ""
         self._start_dry_run(entry_uid, member)

@@ -85,7 +85,7 @@ class Departures:
         """Follow the items that start to terminate or free their capacity."""
         before = change.before
         after = change.after
-        if after is not None and after.terminating and after.holds_capacity:
+        if after is not None and after.terminating and after.uses_capacity:
             self._follow_termination(before, after)
         elif before is not None and (self.is_leaving(before.uid) or before.uid in self.stuck):
             self._forget_unless_still_leaving(before, after)
@@ -103,7 +103,7 @@ class Departures:
 
     def _forget_unless_still_leaving(self, before: Item, after: Item | None) -> None:
         """Forget an item that has freed its capacity, or whose deletion was undone."""
-        is_still_there = after is not None and after.holds_capacity and after.assigned_name == before.assigned_name
+        is_still_there = after is not None and after.uses_capacity and after.assigned_name == before.assigned_name
         is_deletion_undone = is_still_there and before.terminating
         if not is_still_there or is_deletion_undone:
             self._forget(before.uid)

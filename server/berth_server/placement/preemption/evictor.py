@@ -273,7 +273,7 @@ class Evictor:
     def _find_running_victim(self, eviction: Eviction, uid: str) -> Item | None:
         """Return the current version of a victim, or None if it no longer needs to be evicted."""
         item = self._reader.state.items.get(uid)
-        if item is None or not item.holds_capacity or item.terminating:
+        if item is None or not item.uses_capacity or item.terminating:
             return None
         is_where_chosen = item.assigned_name == eviction.remaining[uid].assigned_name
         return item if is_where_chosen else None

@@ -44,9 +44,9 @@ def mark_of(items: Iterable[Item], wall: int) -> str:
 
 
 def running_members(state: ClusterState, group: Group) -> list[Item]:
-    """Return the members below a group that hold capacity and are not terminating."""
+    """Return the members below a group that use capacity and are not terminating."""
     members = (state.items[uid] for uid in sorted(members_below(state, group)))
-    return [member for member in members if member.holds_capacity and not member.terminating]
+    return [member for member in members if member.uses_capacity and not member.terminating]
 
 
 def find_interrupted(state: ClusterState, wall: int) -> Iterator[Interrupted]:
@@ -69,7 +69,7 @@ def _collect_marked_items(state: ClusterState) -> dict[str, list[Item]]:
     """Return the running items that have a mark, by the UID of the group that must be evicted whole."""
     by_group: dict[str, list[Item]] = defaultdict(list)
     for item in state.items.values():
-        if item.eviction_mark and item.holds_capacity and not item.terminating:
+        if item.eviction_mark and item.uses_capacity and not item.terminating:
             group = disruption_root(state, item)
             group_uid = _NO_GROUP if group is None else group.uid
             by_group[group_uid].append(item)

@@ -5,7 +5,7 @@ goes through three stages:
 
 1. Writing (`is_writing`): the nominations and `evictions` are sent, in one or more tries.
 2. Draining: the writes are over, and `awaited` shrinks as the victims go.
-3. Holding: `awaited` is empty, and `waiting` shrinks as the members are scheduled.
+3. Keeping: `awaited` is empty, and `waiting` shrinks as the members are scheduled.
 """
 
 import asyncio

@@ -27,7 +27,7 @@ class OngoingTable:
         self.dry_runs: set[DryRun] = set()
         """The dry runs that are in flight.
 
-        Their preemptions hold capacity already, but may yet be called off. So no other preemption may evict, or lose
+        Their preemptions keep capacity already, but may yet be called off. So no other preemption may evict, or lose
         its place, because of them.
         """
 

@@ -4,7 +4,7 @@ For example, a running Pod grows from 2 to 4 cpu, and the kubelet defers the res
 evicts Pods of lower priority on that Node.
 
 Such an item is not queued and gets no nomination, so a timer drives its attempts. The ledger already counts its new
-size, which holds what the victims free, and the kubelet retries the resize when they have gone. `resize_reporter` shows
+size, which keeps what the victims free, and the kubelet retries the resize when they have gone. `resize_reporter` shows
 the result.
 """
 
@@ -193,6 +193,6 @@ def _is_any_refused(evictions: list[Eviction]) -> bool:
 
 def _may_free_capacity(before: Item, after: Item | None) -> bool:
     """Whether an item has left its candidate, or has changed its size there."""
-    if after is None or not after.holds_capacity:
+    if after is None or not after.uses_capacity:
         return True
     return before.requests != after.requests or before.resizing_from != after.resizing_from

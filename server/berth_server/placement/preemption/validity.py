@@ -257,7 +257,7 @@ class Validator(Frozen):
         """Whether a victim unit may still be evicted as chosen: same items, same candidates, and a lower priority."""
         for chosen in unit.items:
             current = self.reader.state.items.get(chosen.uid)
-            if current is None or not current.holds_capacity or current.terminating:
+            if current is None or not current.uses_capacity or current.terminating:
                 if may_have_evicted:
                     continue  # this preemption may have removed it
                 return False

@@ -141,7 +141,7 @@ class PartialGroups:
         unstarted = []
         for uid in members_below(self._reader.state, group):
             item = self._reader.state.items[uid]
-            if item.kind not in unassignable_kinds or not item.holds_capacity:
+            if item.kind not in unassignable_kinds or not item.uses_capacity:
                 continue
             eligibility = self._reader.kind(item).eligibility
             if eligibility.is_unstarted(item) and eligibility.is_ours(item):

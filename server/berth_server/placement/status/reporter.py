@@ -230,7 +230,7 @@ class Reporter:
     # --- nominations ----------------------------------------------------------------------------------------------
 
     def nominate(self, uid: str, candidate: str, message: str) -> None:
-        """Hold a candidate for a preemptor at once. Nothing is written until `confirm` or `withdraw`."""
+        """Keep a candidate for a preemptor at once. Nothing is written until `confirm` or `withdraw`."""
         item = self._waiting_item(uid)
         if item is not None:
             self._change_nomination(item, KeptPlace(candidate, KeepCause.PREEMPTION), message)

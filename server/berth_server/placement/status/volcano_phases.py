@@ -127,7 +127,7 @@ class VolcanoPhases:
             return True
         # Berth may serve the scheduler name `volcano` itself. It then gives a `group` to each Pod that declares a gang,
         # so such a Pod without one was placed by Volcano.
-        running = (item for item in self._reader.state.items.values() if item.declaration and item.holds_capacity)
+        running = (item for item in self._reader.state.items.values() if item.declaration and item.uses_capacity)
         return any(item.scheduler == "volcano" and not item.group for item in running)
 
     def _is_ours(self, group: Related) -> bool:

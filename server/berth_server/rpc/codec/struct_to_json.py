@@ -71,11 +71,11 @@ class _StructConverter:
 
         for key in keys_of_long_entries:
             # A long key is always an error, but a long value only if it is a name.
-            if len(key) > MAX_KEY or self._holds_a_name(path, key):
+            if len(key) > MAX_KEY or self._contains_a_name(path, key):
                 self._add_violation((path, key), f"a key or a name must have at most {MAX_KEY} characters")
         return converted
 
-    def _holds_a_name(self, parent: _Path, key: str) -> bool:
+    def _contains_a_name(self, parent: _Path, key: str) -> bool:
         """Whether the key is that of a field such as `nodeName` or `topologyKey`."""
         if not key.lower().endswith(("name", "key")):
             return False

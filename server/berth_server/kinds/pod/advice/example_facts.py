@@ -140,14 +140,14 @@ def _describe_short_resources(rejections: NodeRejections, row: int) -> str:
     phrases = []
     for lack in rejections.lacks(row):
         phrase = f"{_format_amount(lack.resource, lack.free)} free"
-        held = _held_for_nominated_pods(rejections.view, lack.resource, row)
-        if held:
-            phrase += f" ({needed(POD, lack.resource, held)} held for nominated Pods)"
+        kept = _kept_for_nominated_pods(rejections.view, lack.resource, row)
+        if kept:
+            phrase += f" ({needed(POD, lack.resource, kept)} held for nominated Pods)"
         phrases.append(phrase)
     return " and ".join(phrases)
 
 
-def _held_for_nominated_pods(view: View, resource: str, row: int) -> int:
+def _kept_for_nominated_pods(view: View, resource: str, row: int) -> int:
     index = view.columns.resources.get(resource)
     if view.nominated is None or index is None:
         return 0

@@ -57,8 +57,8 @@ def _note_of_filter(rejections: NodeRejections, row: int, reason: str) -> str:
     miss = miss_of_node(rejections, row, reason)
     # The message is about all Nodes, so it cannot use a note on the labels that only this Node lacks. The module
     # `example_facts` quotes such a note instead. A miss has the row NO_ROW if its note is about no particular Node.
-    holds_for_all_nodes = miss is not None and miss.row == NO_ROW
-    if reason == "NodeAffinity" and not holds_for_all_nodes:
+    applies_to_all_nodes = miss is not None and miss.row == NO_ROW
+    if reason == "NodeAffinity" and not applies_to_all_nodes:
         return "no Node meets all conditions of the node selector and affinity"
     if miss is not None and miss.note:
         return miss.note

@@ -141,5 +141,5 @@ def _why_allocation_is_barred(item: Item, view: View) -> str:
         return _ALLOCATION_IS_OFF
     # Berth cannot write claims in a cluster that serves only an old version of their API. That is no obstacle for
     # another scheduler's Pod, because that scheduler can write the served version.
-    is_allocated_by_berth = routing.holds_devices
+    is_allocated_by_berth = routing.keeps_devices
     return why_claims_unwritable(view) if is_allocated_by_berth else ""

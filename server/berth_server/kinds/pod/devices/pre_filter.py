@@ -9,7 +9,7 @@ So `demand_of` calls itself, one level deep:
 1. `demand_of(pod)` asks `_allocations_of_others` which devices are taken.
 2. For each kept place, that calls `demand_of(recipient, assumed=...)` with the devices that are taken so far. A call
    with `assumed` does not look at the kept places again.
-3. `held_devices` chooses the recipient's devices. They count as taken for the next recipient, and for the Pod.
+3. `kept_devices` chooses the recipient's devices. They count as taken for the next recipient, and for the Pod.
 """
 
 from berth_server.kinds.pod.devices import extended
@@ -21,7 +21,7 @@ from berth_server.kinds.pod.devices.pod_claims import freed_by, pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
 from berth_server.kinds.pod.devices.resources import unlisted_resource
 from berth_server.kinds.pod.devices.site_search import DeviceSolution
-from berth_server.kinds.pod.kept_places import Assumed, with_held_claims
+from berth_server.kinds.pod.kept_places import Assumed, with_kept_claims
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
 from berth_server.objects.assumptions import Assumptions, ClaimKey
@@ -90,18 +90,18 @@ def _allocations_of_others(item: Item, view: View, own_claims: set[ClaimKey]) ->
     """
 
     def choose_for_recipient(recipient: Item, row: int, assumed: Assumed) -> Assumptions:
-        if not routing_of(recipient).holds_devices:
+        if not routing_of(recipient).keeps_devices:
             return ()  # this server does not allocate the recipient's claims
         recipient_demand = demand_of(recipient, view, assumed)
         if recipient_demand is None:
             return ()
-        chosen = held_devices(recipient_demand, row)
+        chosen = kept_devices(recipient_demand, row)
         return tuple(assumption for assumption in chosen if assumption.claim not in own_claims)
 
-    return with_held_claims(item, view, DYNAMIC_RESOURCES, choose_for_recipient)
+    return with_kept_claims(item, view, DYNAMIC_RESOURCES, choose_for_recipient)
 
 
-def held_devices(demand: Demand, row: int) -> Assumptions:
+def kept_devices(demand: Demand, row: int) -> Assumptions:
     """Return the devices to keep for the recipient of a kept place on its Node. `demand` is the recipient's.
 
     These are the devices that the recipient would get now, or else those that it would get as other Pods end. Free

@@ -52,17 +52,17 @@ def _rows_meeting(requirement: NodeRequirement, domains: Domains) -> Mask:
     """Return the rows whose label meets a requirement. `domains` numbers the values of that label with codes from 0."""
     # A Node without the label has the code ABSENT, which is -1. So an extra last entry has the result for those Nodes.
     value_count = len(domains.values)
-    holds_by_code = np.zeros(value_count + 1, np.bool_)
+    matches_by_code = np.zeros(value_count + 1, np.bool_)
     match requirement.operator:
         case NodeOperator.IN | NodeOperator.NOT_IN:
             listed_codes = [domains.values[value] for value in requirement.values if value in domains.values]
-            holds_by_code[listed_codes] = True
+            matches_by_code[listed_codes] = True
             if requirement.operator is NodeOperator.NOT_IN:
-                holds_by_code = ~holds_by_code
+                matches_by_code = ~matches_by_code
         case NodeOperator.EXISTS:
-            holds_by_code[:value_count] = True
+            matches_by_code[:value_count] = True
         case NodeOperator.DOES_NOT_EXIST:
-            holds_by_code[ABSENT] = True
+            matches_by_code[ABSENT] = True
         case _:  # Gt and Lt
-            holds_by_code[:value_count] = [requirement.holds(value) for value in domains.values]
-    return holds_by_code[domains.codes]
+            matches_by_code[:value_count] = [requirement.accepts(value) for value in domains.values]
+    return matches_by_code[domains.codes]

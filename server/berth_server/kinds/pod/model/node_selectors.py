@@ -39,7 +39,7 @@ class NodeRequirement(Frozen):
     operator: NodeOperator
     values: tuple[str, ...] = ()
 
-    def holds(self, value: str | None) -> bool:
+    def accepts(self, value: str | None) -> bool:
         """Whether a label value satisfies the requirement. `value` is None if the Node lacks the label."""
         match self.operator:
             case NodeOperator.IN:
@@ -73,7 +73,7 @@ class NodeTerm(Frozen):
             is_equal = name == listed_name
             if is_equal != must_equal:
                 return False
-        return all(requirement.holds(labels.get(requirement.key)) for requirement in self.requirements)
+        return all(requirement.accepts(labels.get(requirement.key)) for requirement in self.requirements)
 
 
 def names_its_nodes(terms: Sequence[NodeTerm] | None, host_label: str) -> bool:

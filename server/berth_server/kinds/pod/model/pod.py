@@ -7,7 +7,7 @@ Routing, which is copied only to add something.
 Its fields serve four purposes:
 
 - Who places the Pod, and when: `scheduler`, `is_ours`, `gates` and `is_runtime`.
-- Devices: `made_claims`, `extended_claim`, `allocates` and `holds_devices`.
+- Devices: `made_claims`, `extended_claim`, `allocates` and `keeps_devices`.
 - What the Pod's controller will do: `failed_by_node` and `deletion_cost`.
 - What is wrong with the Pod: `stall`, `obstacles`, `restarts`, `deletion` and `defaulted`.
 """
@@ -52,12 +52,12 @@ class Routing(Frozen):
     """The claim for extended resources that the status names."""
     allocates: bool = True
     """False if the Pod is this server's and may need devices, but the configuration turns their allocation off."""
-    holds_devices: bool = False
+    keeps_devices: bool = False
     """Whether this server allocates the Pod's devices, so that a kept place of the Pod covers them.
 
     `kinds.pod.eligibility` sets this and `allocates` after `build_routing`. There are three cases:
 
-        the Pod                                              allocates  holds_devices
+        the Pod                                              allocates  keeps_devices
         is this server's, may need devices, allocation on    True       True
         is this server's, may need devices, allocation off   False      False
         is another scheduler's, or needs no devices          True       False

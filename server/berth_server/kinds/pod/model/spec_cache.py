@@ -73,13 +73,13 @@ def _manifest_of(spec: PodSpec, metadata: PodMeta, status: PodStatus | None) -> 
     labels = metadata.labels if reads_labels else None
 
     # A pending Pod holds nothing. Any resources in its status are left from a binding that failed.
-    held_resources = None
+    granted_resources = None
     if status is not None and spec.node_name:
-        held_resources = status.with_only_resources()
+        granted_resources = status.with_only_resources()
 
     return PodManifest(
         spec=structs.replace(spec, node_name=None, scheduling_group=None, volumes=volumes),
-        kubelet=held_resources,
+        kubelet=granted_resources,
         namespace=metadata.namespace,
         name=metadata.name if has_ephemeral_volume else "",
         labels=labels or {},

@@ -148,7 +148,7 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
     @override
     def may_release(self, item: Item) -> bool:
         # Berth frees only the claims of the Pods whose devices it allocates.
-        return routing_of(item).holds_devices
+        return routing_of(item).keeps_devices
 
     @override
     def release(self, prepared: Demand, view: View, reached: Callable[[], Rows]) -> Sequence[ObjectWrite]:

@@ -158,10 +158,10 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, PreferenceScor
         matches_itself = tuple(term_matches_pod(placed.term, item, view) for placed in own.placed_terms)
         existing_terms = frozenset(placed for placed, _ in placed_terms_matching(item, view))
 
-        held_rows: list[tuple[str, int]] = []
+        kept_rows: list[tuple[str, int]] = []
         for topology_key, kept_places in kept_places_repelling(item, view).items():
-            held_rows.extend((topology_key, row) for row, _ in kept_places)
-        return own, item.namespace, matches_itself, existing_terms, tuple(held_rows)
+            kept_rows.extend((topology_key, row) for row, _ in kept_places)
+        return own, item.namespace, matches_itself, existing_terms, tuple(kept_rows)
 
     @override
     def repulsion(self, prepared: _Prepared, item: Item, view: View) -> tuple[Codes, Codes] | None:

@@ -76,15 +76,15 @@ def _nodes_above_max_skew(spread: Spread, scope: _Scope, item: Item, view: View)
     pods_in_domain_of_row = domains.spread(pods_per_domain)  # copies each domain's count to its rows
 
     # Add the waiting Pods that have a kept place, each to its own row only.
-    for row, held_pods in _held_pods_by_row(spread, item, view).items():
+    for row, recipients in _recipients_by_row(spread, item, view).items():
         if not scope.is_counted[row]:
             continue
-        with_held_pods = pods_per_domain.copy()
-        with_held_pods[domains.codes[row]] += held_pods
+        with_recipients = pods_per_domain.copy()
+        with_recipients[domains.codes[row]] += recipients
         # They can also raise the minimum for this row. All rows are compared with one minimum below, so the rise is
         # subtracted from the row's count instead.
-        rise_of_minimum = _global_minimum(spread, scope, with_held_pods) - minimum
-        pods_in_domain_of_row[row] += held_pods - rise_of_minimum
+        rise_of_minimum = _global_minimum(spread, scope, with_recipients) - minimum
+        pods_in_domain_of_row[row] += recipients - rise_of_minimum
 
     most_allowed = minimum + spread.max_skew
     if spread.selector.matches(item.labels):
@@ -105,7 +105,7 @@ def _global_minimum(spread: Spread, scope: _Scope, pods_per_domain: Int64s) -> i
     return counts.item(counts.argmin())
 
 
-def _held_pods_by_row(spread: Spread, item: Item, view: View) -> Mapping[int, int]:
+def _recipients_by_row(spread: Spread, item: Item, view: View) -> Mapping[int, int]:
     """Count, by row, the waiting Pods that have a kept place there and match the constraint's selector."""
     rows = []
     for row, recipient in view.kept_places:

@@ -83,7 +83,7 @@ class PodSimulation(KindSimulation):
 
         # Wherever a label has the model's name, the new Node needs its own name, or the two would share a domain.
         labels = {HOSTNAME: candidate.name, **(candidate.labels or {})}
-        name_labels = _labels_holding_name(labels, candidate.name)
+        name_labels = _labels_with_name(labels, candidate.name)
         new_labels = labels | dict.fromkeys(name_labels, name)
         new_node = replace(candidate, name=name, node=name, labels=new_labels, status=facts)
 
@@ -126,7 +126,7 @@ def _is_healthy(node: Candidate) -> bool:
     return all(taint.role in LASTING for taint in facts.taints)
 
 
-def _labels_holding_name(labels: Mapping[str, str], node_name: str) -> dict[str, str]:
+def _labels_with_name(labels: Mapping[str, str], node_name: str) -> dict[str, str]:
     """Return the labels whose value is the Node's name or host name."""
     names = (node_name, labels[HOSTNAME])
     return {key: value for key, value in labels.items() if key.endswith(NAME_LABELS) and value in names}

@@ -92,19 +92,19 @@ class _AttachLimitCheck:
 
         # 2. The exact count.
         removed_effects = _effects_of_removed_pods(self._view)
-        held_effects = _effects_of_held_pods(self._kept_places)
+        kept_effects = _effects_of_recipients(self._kept_places)
         may_be_overestimated = self._rows_with_inexact_bound(added_effects, removed_effects)
         rows_to_count = np.flatnonzero(is_over_limit & may_be_overestimated).tolist()
         for row, placed_effects in self._placed_effects.on(rows_to_count).items():
-            effects = (*placed_effects, *held_effects.get(row, ()))
+            effects = (*placed_effects, *kept_effects.get(row, ()))
             is_over_limit[row] = self._is_over_limit_exactly(row, effects, removed_effects)
         return is_over_limit
 
     def _count_added_effects(self) -> Int64s:
         """Count for each row the effects that the cached counts lack: those of a trial and of kept places."""
         added_effects = self._placed_effects.added_by_row(VOLUME_EFFECTS)
-        for row, held_pod in self._kept_places:
-            added_effects[row] += len(held_pod.effects)
+        for row, recipient in self._kept_places:
+            added_effects[row] += len(recipient.effects)
         return added_effects
 
     def _rows_with_bound_over_limit(self, wanted_counts: Mapping[str, int], added_effects: Int64s) -> Mask:
@@ -164,11 +164,11 @@ def _effects_of_removed_pods(view: View) -> _EffectsByNode:
     return effects_by_node
 
 
-def _effects_of_held_pods(kept_places: Sequence[KeptRow]) -> dict[int, list[Hashable]]:
+def _effects_of_recipients(kept_places: Sequence[KeptRow]) -> dict[int, list[Hashable]]:
     """Return the effects of the waiting Pods for which a place is kept, by row."""
     effects_by_row: dict[int, list[Hashable]] = {}
-    for row, held_pod in kept_places:
-        effects_by_row.setdefault(row, []).extend(held_pod.effects)
+    for row, recipient in kept_places:
+        effects_by_row.setdefault(row, []).extend(recipient.effects)
     return effects_by_row
 
 

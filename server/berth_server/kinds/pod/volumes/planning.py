@@ -23,7 +23,7 @@ from typing import Any
 
 import numpy as np
 
-from berth_server.kinds.pod.kept_places import Assumed, with_held_claims
+from berth_server.kinds.pod.kept_places import Assumed, with_kept_claims
 from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING
 from berth_server.kinds.pod.volumes.choices import VolumeChoice
@@ -59,15 +59,15 @@ def plan_volumes(item: Item, view: View) -> "VolumePlan | None":
         return None
     own_keys = {claim.key for claim in claims}
 
-    def choose_for_held_pod(held_pod: Item, held_row: int, assumed: Assumed) -> Assumptions:
-        held_claims = [claim for claim in waiting_claims(held_pod, view) if claim.key not in own_keys]
-        if not held_claims:
+    def choose_for_recipient(recipient: Item, kept_row: int, assumed: Assumed) -> Assumptions:
+        kept_claims = [claim for claim in waiting_claims(recipient, view) if claim.key not in own_keys]
+        if not kept_claims:
             return ()
-        # The plan may reject the held row. A claim without a volume then counts as one to provision, so the volumes of
-        # the held Pod's other claims are still kept.
-        return VolumePlan(view, held_claims, assumed).choices(held_row)
+        # The plan may reject the kept row. A claim without a volume then counts as one to provision, so the volumes of
+        # the recipient's other claims are still kept.
+        return VolumePlan(view, kept_claims, assumed).choices(kept_row)
 
-    choices_of_other_pods = with_held_claims(item, view, VOLUME_BINDING, choose_for_held_pod)
+    choices_of_other_pods = with_kept_claims(item, view, VOLUME_BINDING, choose_for_recipient)
     return VolumePlan(view, claims, choices_of_other_pods)
 
 

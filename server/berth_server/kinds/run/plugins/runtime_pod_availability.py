@@ -185,8 +185,8 @@ def _taken_amount(view: View, resource_index: int, row: int) -> int:
     used: int = view.used.item(resource_index, row)
     if view.nominated is None:
         return used
-    held: int = view.nominated.item(resource_index, row)
-    return used + held
+    kept: int = view.nominated.item(resource_index, row)
+    return used + kept
 
 
 def _is_advertised(view: View, resource: str, row: int) -> bool:

@@ -84,4 +84,4 @@ def _single_members_by_group(victims: Collection[Unit]) -> Counter[tuple[str, st
 
 def _count_running(units: Units, group: Group) -> int:
     members = [units.state.items[uid] for uid in units.state.groups.linked(group)]
-    return sum(1 for member in members if member.holds_capacity and not units.is_leaving(member))
+    return sum(1 for member in members if member.uses_capacity and not units.is_leaving(member))

@@ -40,8 +40,8 @@ def choose_for_resize(units: Units, item: Item) -> Preemption | None:
     lacking_now = shortage(state, item)
     resources = sorted(lacking_now)
     leaving = _awaitable_items_on(units, candidate)
-    held = _held_for_nominees(units, candidate) if resources else Counter[str]()
-    to_free = lacking_now + held - _total_granted(leaving)
+    kept = _kept_for_nominees(units, candidate) if resources else Counter[str]()
+    to_free = lacking_now + kept - _total_granted(leaving)
 
     covers = _list_covers(units, candidate, resources, [to_free[resource] for resource in resources])
     if not covers:
@@ -63,7 +63,7 @@ def _awaitable_items_on(units: Units, candidate: str) -> list[Item]:
     return [item for item in items if units.is_leaving(item) and units.rules.can_await(item)]
 
 
-def _held_for_nominees(units: Units, candidate: str) -> Counter[str]:
+def _kept_for_nominees(units: Units, candidate: str) -> Counter[str]:
     """Return what is being freed on a candidate for nominees of equal or higher priority.
 
     That capacity is not for the resize. The kubelet may give it to the resize all the same, so the victims must free

@@ -181,5 +181,5 @@ class Units:
 
     def _can_evict(self, item: Item) -> bool:
         # A reserved item that is not a caller's is being bound, so its unit is not complete yet.
-        has_place = item.holds_capacity or item.uid in self.rules.in_flight.revocable
+        has_place = item.uses_capacity or item.uid in self.rules.in_flight.revocable
         return has_place and self.rules.can_evict(item)

@@ -13,39 +13,39 @@ from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.kept_places import KeptRow, Standing
 from berth_server.state.pool import Columns, Int64s
 
-_MAX_HELD: Final = MAX_UNITS - 1
+_MAX_KEPT: Final = MAX_UNITS - 1
 """Caps each sum, so that free capacity minus the sum still fits an int64."""
 
 
 def zero_amounts(columns: Columns) -> Int64s:
-    """Return a writable array in which nothing is held."""
+    """Return a writable array in which nothing is kept."""
     return np.zeros(columns.used.shape, np.int64)
 
 
-def sum_requests(columns: Columns, held_rows: Iterable[KeptRow]) -> Int64s:
+def sum_requests(columns: Columns, kept_rows: Iterable[KeptRow]) -> Int64s:
     """Add up the requests of waiting items on the rows that are kept for them. The result is read-only."""
-    held = zero_amounts(columns)
-    for row, item in held_rows:
-        add_to_row(held, columns, row, item.requests)
-    held.flags.writeable = False
-    return held
+    kept = zero_amounts(columns)
+    for row, item in kept_rows:
+        add_to_row(kept, columns, row, item.requests)
+    kept.flags.writeable = False
+    return kept
 
 
 def sum_kept_capacity(columns: Columns, standings: Iterable[Standing]) -> Int64s:
     """Add up the capacity that these standing reservations keep on each row. The result is read-only."""
-    held = zero_amounts(columns)
+    kept = zero_amounts(columns)
     for standing in standings:
         for candidate_uid, requests in standing.kept.items():
             row = columns.row_of_uid.get(candidate_uid)
             if row is not None:
-                add_to_row(held, columns, row, requests)
-    held.flags.writeable = False
-    return held
+                add_to_row(kept, columns, row, requests)
+    kept.flags.writeable = False
+    return kept
 
 
-def add_to_row(held: Int64s, columns: Columns, row: int, requests: Requests) -> None:
-    """Add requests to one row of `held`. A resource that the pool does not have is left out."""
+def add_to_row(kept: Int64s, columns: Columns, row: int, requests: Requests) -> None:
+    """Add requests to one row of `kept`. A resource that the pool does not have is left out."""
     for resource, amount in requests:
         index = columns.resources.get(resource)
         if index is not None:
-            held[index, row] = min(held.item(index, row) + amount, _MAX_HELD)
+            kept[index, row] = min(kept.item(index, row) + amount, _MAX_KEPT)
