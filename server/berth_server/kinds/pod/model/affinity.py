@@ -97,7 +97,7 @@ class Affinities(Frozen, dict=True):
         )
 
 
-class TermOwner(Frozen):
+class DeclaringPod(Frozen):
     """The namespace and labels of the Pod whose terms are being parsed."""
 
     namespace: str
@@ -112,17 +112,17 @@ class _SectionTerms(NamedTuple):
     """Each term with its weight."""
 
 
-def parse_affinities(affinity: Mapping[str, Any], owner: TermOwner, faults: Faults) -> Affinities:
+def parse_affinities(affinity: Mapping[str, Any], pod: DeclaringPod, faults: Faults) -> Affinities:
     """Read podAffinity and podAntiAffinity of `spec.affinity`."""
-    attracting = _parse_section(affinity.get("podAffinity"), "spec.affinity.podAffinity", owner, faults)
-    repelling = _parse_section(affinity.get("podAntiAffinity"), "spec.affinity.podAntiAffinity", owner, faults)
+    attracting = _parse_section(affinity.get("podAffinity"), "spec.affinity.podAffinity", pod, faults)
+    repelling = _parse_section(affinity.get("podAntiAffinity"), "spec.affinity.podAntiAffinity", pod, faults)
     negated = [(-weight, term) for weight, term in repelling.preferred]
     return Affinities(
         required=attracting.required, repelled=repelling.required, preferred=(*attracting.preferred, *negated)
     )
 
 
-def _parse_section(raw: Any, path: str, owner: TermOwner, faults: Faults) -> _SectionTerms:
+def _parse_section(raw: Any, path: str, pod: DeclaringPod, faults: Faults) -> _SectionTerms:
     """Parse `podAffinity` or `podAntiAffinity`. Malformed terms are left out."""
     section = as_mapping(raw, path, faults)
     raw_required = terms_with_paths(section.get(_REQUIRED), f"{path}.{_REQUIRED}", faults)
@@ -130,7 +130,7 @@ def _parse_section(raw: Any, path: str, owner: TermOwner, faults: Faults) -> _Se
 
     required = []
     for raw_term, term_path in raw_required:
-        term = _parse_term(raw_term, term_path, owner, faults)
+        term = _parse_term(raw_term, term_path, pod, faults)
         if term is not None:
             required.append(term)
 
@@ -138,13 +138,13 @@ def _parse_section(raw: Any, path: str, owner: TermOwner, faults: Faults) -> _Se
     for raw_entry, entry_path in raw_preferred:
         entry = as_mapping(raw_entry, entry_path, faults)
         weight = parse_weight(entry.get("weight"), f"{entry_path}.weight", faults)
-        term = _parse_term(entry.get("podAffinityTerm"), f"{entry_path}.podAffinityTerm", owner, faults)
+        term = _parse_term(entry.get("podAffinityTerm"), f"{entry_path}.podAffinityTerm", pod, faults)
         if weight is not None and term is not None:
             preferred.append((weight, term))
     return _SectionTerms(tuple(required), preferred)
 
 
-def _parse_term(raw: Any, path: str, owner: TermOwner, faults: Faults) -> Term | None:
+def _parse_term(raw: Any, path: str, pod: DeclaringPod, faults: Faults) -> Term | None:
     """Parse one PodAffinityTerm, or return None if it is malformed."""
     if not isinstance(raw, dict):
         faults.unsupported(path, raw)
@@ -163,13 +163,13 @@ def _parse_term(raw: Any, path: str, owner: TermOwner, faults: Faults) -> Term |
         return None
 
     if not namespaces and raw.get("namespaceSelector") is None:
-        namespaces = (owner.namespace,)
-    full_selector = _merge_label_keys(selector, match_keys, mismatch_keys, owner)
+        namespaces = (pod.namespace,)
+    full_selector = _merge_label_keys(selector, match_keys, mismatch_keys, pod)
     return Term(full_selector, topology_key, frozenset(namespaces), namespace_selector)
 
 
 def _merge_label_keys(
-    selector: Selector, match_keys: tuple[str, ...], mismatch_keys: tuple[str, ...], owner: TermOwner
+    selector: Selector, match_keys: tuple[str, ...], mismatch_keys: tuple[str, ...], pod: DeclaringPod
 ) -> Selector:
     """Merge matchLabelKeys and mismatchLabelKeys into the selector, except for the keys that it has already.
 
@@ -178,19 +178,19 @@ def _merge_label_keys(
     already_merged = {(requirement.key, requirement.operator) for requirement in selector.requirements or ()}
     new_match_keys = tuple(key for key in match_keys if (key, Operator.IN) not in already_merged)
     new_mismatch_keys = tuple(key for key in mismatch_keys if (key, Operator.NOT_IN) not in already_merged)
-    with_matches = with_owner_labels(selector, new_match_keys, Operator.IN, owner)
-    return with_owner_labels(with_matches, new_mismatch_keys, Operator.NOT_IN, owner)
+    with_matches = with_pod_labels(selector, new_match_keys, Operator.IN, pod)
+    return with_pod_labels(with_matches, new_mismatch_keys, Operator.NOT_IN, pod)
 
 
-def with_owner_labels(selector: Selector, keys: tuple[str, ...], operator: Operator, owner: TermOwner) -> Selector:
-    """Add a requirement on the owner's value of each label in `keys`. Labels that the owner lacks are skipped."""
+def with_pod_labels(selector: Selector, keys: tuple[str, ...], operator: Operator, pod: DeclaringPod) -> Selector:
+    """Add a requirement on the Pod's value of each label in `keys`. Labels that the Pod lacks are skipped."""
     if selector.requirements is None:
         return selector  # it matches nothing already
 
     added = set()
     for key in keys:
-        if key in owner.labels:
-            added.add(Requirement(key, operator, frozenset([owner.labels[key]])))
+        if key in pod.labels:
+            added.add(Requirement(key, operator, frozenset([pod.labels[key]])))
     if not added:
         return selector
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 
 from berth_server.kinds.pod.model import points
-from berth_server.kinds.pod.model.affinity import TermOwner, parse_affinities
+from berth_server.kinds.pod.model.affinity import DeclaringPod, parse_affinities
 from berth_server.kinds.pod.model.device_needs import claim_entries, extended_requests
 from berth_server.kinds.pod.model.disks import inline_disks
 from berth_server.kinds.pod.model.features import required_features
@@ -52,7 +52,7 @@ def parse_manifest(manifest: PodManifest) -> PodNeeds:
     volumes = manifest.spec.volumes or []
     ephemeral_volumes = [volume for volume in volumes if volume.ephemeral is not None]
 
-    owner = TermOwner(manifest.namespace, manifest.labels)
+    owner = DeclaringPod(manifest.namespace, manifest.labels)
     affinity = as_mapping(spec.affinity, "spec.affinity", faults)
     node_affinity = as_mapping(affinity.get("nodeAffinity"), _NODE_AFFINITY_PATH, faults)
     required_nodes = node_affinity.get(REQUIRED_AFFINITY)

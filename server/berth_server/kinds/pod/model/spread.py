@@ -6,7 +6,7 @@ The input is unvalidated JSON. Each parser gets the `path` of its field, and rep
 from collections.abc import Mapping
 from typing import Any, Final
 
-from berth_server.kinds.pod.model.affinity import TermOwner, with_owner_labels
+from berth_server.kinds.pod.model.affinity import DeclaringPod, with_pod_labels
 from berth_server.kinds.pod.model.untyped import as_mapping, as_strings, terms_with_paths
 from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen
@@ -30,14 +30,14 @@ class Spread(Frozen):
 
 
 def parse_spreads(
-    raw: Any, owner: TermOwner, faults: Faults, path: str = "spec.topologySpreadConstraints"
+    raw: Any, pod: DeclaringPod, faults: Faults, path: str = "spec.topologySpreadConstraints"
 ) -> tuple[tuple[Spread, ...], tuple[Spread, ...]]:
     """Parse `spec.topologySpreadConstraints` into the DoNotSchedule and the ScheduleAnyway constraints."""
     required = []
     preferred = []
     for raw_entry, entry_path in terms_with_paths(raw, path, faults):
         entry = as_mapping(raw_entry, entry_path, faults)
-        spread = _parse_spread(entry, entry_path, owner, faults)
+        spread = _parse_spread(entry, entry_path, pod, faults)
         if spread is None:
             continue
         match entry.get("whenUnsatisfiable"):
@@ -50,7 +50,7 @@ def parse_spreads(
     return tuple(required), tuple(preferred)
 
 
-def _parse_spread(raw: Mapping[str, Any], path: str, owner: TermOwner, faults: Faults) -> Spread | None:
+def _parse_spread(raw: Mapping[str, Any], path: str, pod: DeclaringPod, faults: Faults) -> Spread | None:
     """Parse one constraint, or return None if it is malformed."""
     topology_key = raw.get("topologyKey")
     if not isinstance(topology_key, str) or not topology_key:
@@ -68,7 +68,7 @@ def _parse_spread(raw: Mapping[str, Any], path: str, owner: TermOwner, faults: F
     if max_skew is None or min_domains is None or selector is None or honors_affinity is None or honors_taints is None:
         return None
 
-    full_selector = with_owner_labels(selector, match_keys, Operator.IN, owner)
+    full_selector = with_pod_labels(selector, match_keys, Operator.IN, pod)
     return Spread(topology_key, max_skew, full_selector, min_domains, honors_affinity, honors_taints)
 
 

@@ -13,7 +13,7 @@ from typing_extensions import override
 
 from berth_server.framework.contracts import ArgumentError, Codes, Configurable, PreferenceScore, Score
 from berth_server.framework.fast_paths import Skippable
-from berth_server.kinds.pod.model.affinity import TermOwner
+from berth_server.kinds.pod.model.affinity import DeclaringPod
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
 from berth_server.kinds.pod.model.spread import Spread, parse_spreads
 from berth_server.kinds.pod.plugins.default_spread import SYSTEM_DEFAULTS, default_selector, with_required_defaults
@@ -156,7 +156,7 @@ def _parse_default_constraints(raw: object) -> tuple[tuple[Spread, ...], tuple[S
 
     faults = Faults()
     # Default constraints belong to no Pod, so their owner has neither a namespace nor labels.
-    hard, soft = parse_spreads(raw, TermOwner("", {}), faults, "defaultConstraints")
+    hard, soft = parse_spreads(raw, DeclaringPod("", {}), faults, "defaultConstraints")
     if fault := faults.first():
         raise ArgumentError(f"{fault.path}: not a valid topology spread constraint ({fault.message})")
     if any(spread.selector.requirements is not None for spread in (*hard, *soft)):

@@ -101,7 +101,7 @@ def _count_host_ports(spec: JSON) -> int:
 
 def _resource_names(spec: JSON) -> set[str]:
     names = set(at(spec, "overhead"))
-    for owner in (spec, *containers(spec)):
-        resources = at(owner, "resources")
+    for pod_or_container in (spec, *containers(spec)):
+        resources = at(pod_or_container, "resources")
         names.update(at(resources, "requests"), at(resources, "limits"))
     return names
