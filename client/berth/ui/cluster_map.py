@@ -31,7 +31,7 @@ MAX_ROWS: Final = 400
 # The limits for one page of a map.
 MAX_TILES: Final = 6000
 MAX_DOMAINS: Final = 300
-_MAX_SLOTS: Final = 16
+_MAX_SEGMENTS: Final = 16
 """The most segments into which a tile's bar is divided, such as one for each GPU."""
 _HOSTNAME: Final = "kubernetes.io/hostname"
 
@@ -68,9 +68,9 @@ class Tile:
         return self.used > self.capacity
 
     @property
-    def slots(self) -> int:
+    def segments(self) -> int:
         """The number of segments of the bar, for a small whole capacity such as 8 GPUs; otherwise 0."""
-        return self.capacity if self.capacity <= _MAX_SLOTS else 0
+        return self.capacity if self.capacity <= _MAX_SEGMENTS else 0
 
 
 @dataclass(slots=True)

@@ -22,7 +22,7 @@ def one_at_a_time(behaviour: Callable[[Any, Any], Awaitable[Any]]) -> Callable[[
     # The references are weak, so a caller's lock disappears with the caller's last call.
     lock_by_caller: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
-    async def run_in_turn(request: Any, context: Any) -> Any:
+    async def run_under_lock(request: Any, context: Any) -> Any:
         caller = known_caller()
         is_trusted = not caller
         if is_trusted:
@@ -30,4 +30,4 @@ def one_at_a_time(behaviour: Callable[[Any, Any], Awaitable[Any]]) -> Callable[[
         async with lock_by_caller.setdefault(caller, asyncio.Lock()):
             return await behaviour(request, context)
 
-    return run_in_turn
+    return run_under_lock

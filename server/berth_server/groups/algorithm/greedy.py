@@ -88,7 +88,7 @@ class GreedyPass:
             # This is a composite, or a leaf whose members affect each other's filters.
             if not group.key:  # without a topology key, the region is the only place
                 return await self._place_group(group, region)
-            results = await self._try_places_in_turn(group, places)
+            results = await self._try_places_one_by_one(group, places)
             best = await choose_best_place(self._context, group, results, len(places))
 
         if keep_in_trial:
@@ -156,7 +156,7 @@ class GreedyPass:
             return CountingEvaluator(subject)
         return MixedEvaluator(subject)
 
-    async def _try_places_in_turn(self, group: Tree, places: list[Region]) -> list[PlaceResult]:
+    async def _try_places_one_by_one(self, group: Tree, places: list[Region]) -> list[PlaceResult]:
         """Try a group in one place after another. Return the results of those that were tried, in the given order."""
         if not self._skip or len(places) == 1:
             return [await self._try_and_undo(group, place) for place in places]

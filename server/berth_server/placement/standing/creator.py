@@ -71,7 +71,7 @@ class StandingCreator:
                 return  # the hard reservation was made
 
     def _line_up(self, entries: Iterable[QueueEntry], *, is_soft: bool) -> list[QueueEntry]:
-        """Return the entries that are worth a try, in the order of their turns."""
+        """Return the entries that are worth a try, in the order in which to try them."""
         worth_a_try = (entry for entry in entries if self._rules.is_worth_a_try(entry, is_soft=is_soft))
         line = [self._rules.entry_in_line(entry, is_soft=is_soft) for entry in worth_a_try]
         return sorted(line, key=lambda entry: entry.order)
