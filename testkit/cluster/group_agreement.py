@@ -12,7 +12,7 @@ from typing import Final
 import pytest
 
 from berth_server.framework.cycle import Ranked
-from berth_server.groups.algorithm import best_place, greedy
+from berth_server.groups.algorithm import best_region, greedy
 from berth_server.groups.model import faults
 from berth_server.groups.status.conditions import INITIALLY_SCHEDULED
 from berth_server.kinds.pod.eligibility import Ownership
@@ -118,6 +118,6 @@ class Comparison:
 
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(greedy, "shapes_of", no_shapes)
-            patch.setattr(best_place, "best_of", best)
+            patch.setattr(best_region, "best_of", best)
             patch.setattr(Ranked, "best", best_row)
             return await served(self._objects)

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from berth_server.groups.algorithm import greedy, search
-from berth_server.groups.algorithm.bounds import places_worth_trying
+from berth_server.groups.algorithm.bounds import regions_worth_trying
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.outcome import OutcomeCode, SearchEnd
 from testkit.groups.group_objects import RACK, member_pod, pod_group, stage
@@ -43,8 +43,8 @@ async def test_the_search_finds_nothing_in_a_domain_that_is_ruled_out(chunk, mon
     monkeypatch.setattr(search, "STEPS", 100)
     for number, state, tree in worlds(chunk):
         context = pods_context(state)
-        places = context.places_for(tree, ())
-        hopeless = sorted(set(places) - set(await places_worth_trying(context, tree, places)))
+        places = context.regions_for(tree, ())
+        hopeless = sorted(set(places) - set(await regions_worth_trying(context, tree, places)))
         ruled_out += len(hopeless)
         tried = (await evaluate(context, tree, search=False)).tried
         assert not [each for each in tried if each.verdict is OutcomeCode.FITS and each.region in hopeless], number
@@ -52,7 +52,7 @@ async def test_the_search_finds_nothing_in_a_domain_that_is_ruled_out(chunk, mon
         async def only_hopeless(*_, hopeless=hopeless):
             return hopeless
 
-        monkeypatch.setattr(search, "places_worth_trying", only_hopeless)
+        monkeypatch.setattr(search, "regions_worth_trying", only_hopeless)
         assert isinstance(await search.search(context, tree), SearchEnd), f"world {number}"
     assert ruled_out >= WORLDS // 4
 

@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from berth.application.values import dotted, get, mapping, text
-from berth.manifests.places import Path
+from berth.manifests.locations import Path
 
 STORED: Final = pathlib.Path(__file__).with_suffix(".json")
 """For each type, its fields with their types. `make rules-docs` writes it."""
@@ -103,14 +103,14 @@ def _guess_intention(key: str, known_fields: Collection[str], trail: _Trail) -> 
     A very similar name in the same object is the best guess. Next is the nearest other object that has a field of
     exactly this name, and last a loosely similar name.
     """
-    right_place = _nearest_object_with_field(key, trail)
-    min_similarity = _LOOSELY_SIMILAR if right_place is None else _VERY_SIMILAR
+    right_path = _nearest_object_with_field(key, trail)
+    min_similarity = _LOOSELY_SIMILAR if right_path is None else _VERY_SIMILAR
     similar_field = _most_similar_name(key, known_fields, min_similarity)
     if similar_field:
         return f'did you mean "{similar_field}"?'
-    if right_place is None:
+    if right_path is None:
         return ""
-    return f"it belongs in {dotted(right_place) or 'the top level'}"
+    return f"it belongs in {dotted(right_path) or 'the top level'}"
 
 
 def _nearest_object_with_field(key: str, trail: _Trail) -> Path | None:

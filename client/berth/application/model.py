@@ -30,8 +30,8 @@ from berth.application.values import (
     text,
 )
 from berth.manifests.faults import shown
+from berth.manifests.locations import Path
 from berth.manifests.objects import Object
-from berth.manifests.places import Path
 from berth.v1.resources_pb2 import Verdict
 from berth.v1.simulation_pb2 import SimulationStep
 

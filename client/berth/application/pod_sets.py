@@ -17,7 +17,7 @@ from berth.application.fields import Findings, beside_template, inert_container_
 from berth.application.kinds import KindRule, PodSetRule
 from berth.application.scope import MAX_COUNT, Scope
 from berth.application.values import JSON, get, keys_or_indexes, mapping, sequence, text, values_in
-from berth.manifests.places import Path
+from berth.manifests.locations import Path
 
 _MAX_SEARCH_DEPTH: Final = 16
 _DEFAULT_NAME: Final = "pods"

@@ -10,7 +10,7 @@ from typing import Any, Final
 from berth.application.fields import Findings
 from berth.application.model import InputError, Origin
 from berth.application.values import get, keys_or_indexes
-from berth.manifests.places import Path
+from berth.manifests.locations import Path
 
 MAX_COUNT: Final = 2**31 - 1
 

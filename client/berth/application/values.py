@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from berth.manifests.gangs import LABEL, GangLink, link_of
-from berth.manifests.places import Path, value_at
+from berth.manifests.locations import Path, value_at
 
 JSON = dict[str, Any]
 TEMPLATES: Final[dict[str, Path]] = {

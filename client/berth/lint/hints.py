@@ -5,7 +5,7 @@ from functools import cache
 from typing import Any, Final
 
 from berth.lint.spelling import nearest
-from berth.manifests.places import Path, value_at
+from berth.manifests.locations import Path, value_at
 from berth.workload import models
 from berth.workload.codec import field_names
 

@@ -10,8 +10,8 @@ from typing import Any, Final, NamedTuple
 
 from berth.lint.findings import Finding, Severity
 from berth.lint.judge import finding_at
+from berth.manifests.locations import value_at
 from berth.manifests.objects import Object
-from berth.manifests.places import value_at
 from berth.workload.versions import GROUP
 
 _GROUP_KINDS: Final = ("PodGroup", "CompositePodGroup")
@@ -52,8 +52,8 @@ def cross_checks(objects: Iterable[Object]) -> Iterator[CrossFinding]:
             continue
         first = index.setdefault(_key_beside(manifest, manifest.kind, name), manifest)
         if first is not manifest:
-            place = f"{first.document.source}:{first.line_of()}"
-            yield _report(manifest, "metadata.name", f"the same object is in {place}", "warning")
+            location = f"{first.document.source}:{first.line_of()}"
+            yield _report(manifest, "metadata.name", f"the same object is in {location}", "warning")
 
     for manifest in manifests:
         if manifest.kind in _GROUP_KINDS:

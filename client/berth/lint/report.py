@@ -17,8 +17,10 @@ _ESCAPES_IN_PROPERTIES: Final = {**_ESCAPES, ":": "%3A", ",": "%2C"}
 
 def line_of_text(finding: Finding, *, colour: bool = False) -> str:
     """Return `FILE:LINE: OBJECT: FIELD: MESSAGE`, omitting empty parts. Warnings are marked as such."""
-    place = f"{finding.source}:{finding.line}" if finding.line else finding.source
-    return _join_non_empty(place, _severity_mark(finding, colour=colour), finding.label, finding.field, finding.message)
+    location = f"{finding.source}:{finding.line}" if finding.line else finding.source
+    return _join_non_empty(
+        location, _severity_mark(finding, colour=colour), finding.label, finding.field, finding.message
+    )
 
 
 def _severity_mark(finding: Finding, *, colour: bool) -> str:

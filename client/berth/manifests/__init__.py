@@ -13,7 +13,7 @@ From a name on the command line to objects:
 - `documents`: splits a file into documents, and parses each.
 - `objects`: takes the objects out of documents and lists.
 - `limits`: opens files, and bounds what is read from them.
-- `faults`: the errors. `places` finds the line of a field for them.
+- `faults`: the errors. `locations` finds the line of a field for them.
 
 Parsing one document:
 

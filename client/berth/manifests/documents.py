@@ -13,7 +13,7 @@ from berth.manifests.exact import find_lone_surrogate
 from berth.manifests.faults import NO_LINE, Fault, UnreadableError, shown
 from berth.manifests.json_values import DuplicateKeyError, NotJsonError, json_values
 from berth.manifests.limits import OUT_OF_MEMORY, TOO_DENSE, is_dense
-from berth.manifests.places import Path, line_at, lines_of
+from berth.manifests.locations import Path, line_at, lines_of
 from berth.manifests.yaml_values import AliasBudget, yaml_value
 
 _SEPARATOR: Final = re.compile(r"^\ufeff?---(.*)$", re.MULTILINE)

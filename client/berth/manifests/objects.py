@@ -7,7 +7,7 @@ from msgspec import Struct
 
 from berth.manifests.documents import Document
 from berth.manifests.faults import shown
-from berth.manifests.places import Path
+from berth.manifests.locations import Path
 
 
 class Object(Struct, frozen=True):

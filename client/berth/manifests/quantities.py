@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final
 
-from berth.manifests.places import Path
+from berth.manifests.locations import Path
 
 RESOURCE_LISTS: Final = (
     *("requests", "limits", "overhead", "podFixed", "allocatable", "capacity"),

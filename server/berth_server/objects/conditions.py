@@ -59,8 +59,8 @@ def check_conditions(raw: msgspec.Raw) -> None:
         _LIST.decode(raw)
     except msgspec.ValidationError as error:
         # msgspec ends a message with a path such as " - at `$[0]`", unless the whole value is wrong.
-        problem, _, place = str(error).partition(" - at `$")
-        inner_path = place.removesuffix("`")
+        problem, _, location = str(error).partition(" - at `$")
+        inner_path = location.removesuffix("`")
         raise msgspec.ValidationError(f"{problem} - at `$.status.conditions{inner_path}`") from None
 
 

@@ -8,7 +8,7 @@ The plain algorithm, which defines the result:
 - `members`: small steps that the other files share, such as listing a member's feasible candidates.
 - `filling`: places the members of one PodGroup in one domain, one at a time.
 - `feasibility`: whether a group can still reach its minimum. `shortfall` builds the outcome if it cannot.
-- `best_place`: chooses among the domains in which a group fits, by the `scores` of these domains.
+- `best_region`: chooses among the domains in which a group fits, by the `scores` of these domains.
 
 Further tries after that greedy pass has failed:
 
@@ -25,6 +25,5 @@ Shortcuts for large gangs, which give the same result:
 After a decision, `recheck` checks that it still holds in the current cluster.
 
 A *leaf* is a PodGroup, and a *composite* is a CompositePodGroup. A *shape* is a set of members that no plugin can
-distinguish. A *region* is the set of candidates with given topology labels, such as (("zone", "b"), ("rack", "b1")). A
-*place* is a region in which a group is tried, such as one rack.
+distinguish. A *region* is the set of candidates with given topology labels, such as (("zone", "b"), ("rack", "b1")).
 """

@@ -1,7 +1,7 @@
 """Rules out topology domains by counting, before any member is placed.
 
 Members with affinity or host ports must be placed one at a time, which is slow. So `greedy` and `search` first ask
-`places_worth_trying`. For example, a gang needs 8 members that use one host port. A rack of 6 Nodes takes at most 6,
+`regions_worth_trying`. For example, a gang needs 8 members that use one host port. A rack of 6 Nodes takes at most 6,
 however large the Nodes are.
 
 The count is an upper bound on the members that fit, in any order. It uses free capacity, the filters, and *exclusions*:
@@ -94,16 +94,16 @@ def rows_that_may_pass(cycle: Cycle, *, is_monotone: bool) -> Mask:
     return mask
 
 
-async def places_worth_trying(context: PlacementContext, group: Tree, places: Sequence[Region]) -> list[Region]:
-    """Return the places in which counting does not rule out the group's minimum. Raises PluginError."""
+async def regions_worth_trying(context: PlacementContext, group: Tree, regions: Sequence[Region]) -> list[Region]:
+    """Return the regions in which counting does not rule out the group's minimum. Raises PluginError."""
     members = [item for leaf in leaves(group) for item in leaf.pending]
     # Capacity that is kept for a member is free for that member alone, so a count for its class would be too low.
     if any(map(context.has_own_preferences, members)):
-        return list(places)
+        return list(regions)
     # If no member depends on where the others go, placing a member can only take rows away from the others.
     is_monotone = all(context.is_independent(item) for item in members)
-    mask = await _Counter(context, places, is_monotone).may_reach_minimum(group)
-    return [place for place, is_possible in zip(places, mask, strict=True) if is_possible]
+    mask = await _Counter(context, regions, is_monotone).may_reach_minimum(group)
+    return [region for region, is_possible in zip(regions, mask, strict=True) if is_possible]
 
 
 class _ExclusionKey(NamedTuple):
@@ -123,33 +123,33 @@ class _Exclusion(Mutable):
     """One of the members."""
     rows: Mask
     """The rows on which any of these members fits."""
-    place_of_row: Rows
+    region_of_row: Rows
     fitting: list[Int64s] = msgspec.field(default_factory=list)
-    """For each class of these members, the upper bound in each place without the exclusion."""
+    """For each class of these members, the upper bound in each region without the exclusion."""
 
 
 class _Counter(Frozen):
     """Counts how many members a domain can take at most. It may count too many, but never too few."""
 
     _context: PlacementContext
-    _places: Sequence[Region]
+    _regions: Sequence[Region]
     _is_monotone: bool
     """Whether placing a member can only take rows away from the others."""
 
     async def may_reach_minimum(self, group: Tree) -> Mask:
-        """Return whether the group may reach its minimum, for each place."""
+        """Return whether the group may reach its minimum, for each region."""
         if isinstance(group, Leaf):
             return await self._upper_bound(group) >= group.needed  # the pending members that its minimum takes
 
         # Each child is counted as if it were alone. Siblings can only lower the true number, so this stays a bound.
-        possible_children = np.zeros(len(self._places), np.int64)
+        possible_children = np.zeros(len(self._regions), np.int64)
         for child in group.children:
             is_possible = await self.may_reach_minimum(child)
             possible_children[is_possible] += 1
         return possible_children >= group.minimum
 
     async def _upper_bound(self, leaf: Leaf) -> Int64s:
-        """Return for each place an upper bound on the pending members of a PodGroup that fit there."""
+        """Return for each region an upper bound on the pending members of a PodGroup that fit there."""
         total, exclusions = await self._count_without_exclusions(leaf)
 
         # Each exclusion gives a bound of its own: its members count once for each domain, and all others in full.
@@ -165,26 +165,26 @@ class _Counter(Frozen):
         return bound
 
     async def _count_without_exclusions(self, leaf: Leaf) -> tuple[Int64s, dict[_ExclusionKey, _Exclusion]]:
-        """Return for each place the bound by capacity and filters alone. Also return the exclusions of the members."""
-        total = np.zeros(len(self._places), np.int64)
+        """Return for each region the bound by capacity and filters alone. Also return the exclusions of the members."""
+        total = np.zeros(len(self._regions), np.int64)
         exclusions: dict[_ExclusionKey, _Exclusion] = {}
-        places_by_row_order: dict[_RowOrder, Rows] = {}
+        regions_by_row_order: dict[_RowOrder, Rows] = {}
         for members in classify(leaf.pending, by_labels=True):
             await self._context.pause()
             cycle = self._context.cycle(members[0])
             row_order = _row_order(cycle.view)
-            if row_order not in places_by_row_order:
-                places_by_row_order[row_order] = self._place_of_rows(cycle.view)
-            place_of_row = places_by_row_order[row_order]
+            if row_order not in regions_by_row_order:
+                regions_by_row_order[row_order] = self._region_of_rows(cycle.view)
+            region_of_row = regions_by_row_order[row_order]
 
             copies_per_row = self._copies_on_passing_rows(cycle, len(members))
-            fitting = np.minimum(self._sum_by_place(place_of_row, copies_per_row), len(members))
+            fitting = np.minimum(self._sum_by_region(region_of_row, copies_per_row), len(members))
             total += fitting
 
             for rule, label in _exclusion_rules(cycle):
                 key = _ExclusionKey(row_order, rule, label)
                 usable_rows = copies_per_row > 0
-                exclusion = exclusions.setdefault(key, _Exclusion(cycle.item, usable_rows, place_of_row))
+                exclusion = exclusions.setdefault(key, _Exclusion(cycle.item, usable_rows, region_of_row))
                 exclusion.rows |= usable_rows
                 exclusion.fitting.append(fitting)
         return total, exclusions
@@ -196,35 +196,35 @@ class _Counter(Frozen):
         return np.where(may_pass, by_capacity, 0)
 
     def _exclusion_limit(self, view: View, exclusion: _Exclusion, label: str, *, unlimited: int) -> Int64s:
-        """Return for each place how many members of an exclusion it can take: one for each domain of `label`.
+        """Return for each region how many members of an exclusion it can take: one for each domain of `label`.
 
         An empty `label` means one for each candidate. A row without the label takes `unlimited` members.
         """
         if not label:
-            return self._sum_by_place(exclusion.place_of_row, exclusion.rows.astype(np.int64))
+            return self._sum_by_region(exclusion.region_of_row, exclusion.rows.astype(np.int64))
         domains = view.domains(label)
         has_label = domains.present
         lacks_label = exclusion.rows & ~has_label
         limit_per_row = np.where(lacks_label, unlimited, 0)
 
-        # Only the first row of each pair of place and domain counts 1, so the sum over a place counts its domains.
+        # Only the first row of each pair of region and domain counts 1, so the sum over a region counts its domains.
         labelled_rows = np.flatnonzero(exclusion.rows & has_label)
-        pair_numbers = exclusion.place_of_row[labelled_rows] * len(domains.values) + domains.codes[labelled_rows]
+        pair_numbers = exclusion.region_of_row[labelled_rows] * len(domains.values) + domains.codes[labelled_rows]
         _, first_of_each_pair = np.unique(pair_numbers, return_index=True)
         limit_per_row[labelled_rows[first_of_each_pair]] = 1
-        return self._sum_by_place(exclusion.place_of_row, limit_per_row)
+        return self._sum_by_region(exclusion.region_of_row, limit_per_row)
 
-    def _place_of_rows(self, view: View) -> Rows:
-        """Return each row's index in `places`. A row outside all places gets the index after the last."""
-        place_of_row = np.full(len(view.columns), len(self._places), np.intp)
-        for place_index, place in enumerate(self._places):
-            place_of_row[self._context.rows(view, place)] = place_index
-        return place_of_row
+    def _region_of_rows(self, view: View) -> Rows:
+        """Return each row's index in `regions`. A row outside all regions gets the index after the last."""
+        region_of_row = np.full(len(view.columns), len(self._regions), np.intp)
+        for region_index, region in enumerate(self._regions):
+            region_of_row[self._context.rows(view, region)] = region_index
+        return region_of_row
 
-    def _sum_by_place(self, place_of_row: Rows, amounts: Int64s) -> Int64s:
-        """Add up an amount for each row to an amount for each place."""
-        sums = np.bincount(place_of_row, weights=amounts, minlength=len(self._places) + 1)
-        return sums[:-1].astype(np.int64)  # the last entry is for the rows outside all places
+    def _sum_by_region(self, region_of_row: Rows, amounts: Int64s) -> Int64s:
+        """Add up an amount for each row to an amount for each region."""
+        sums = np.bincount(region_of_row, weights=amounts, minlength=len(self._regions) + 1)
+        return sums[:-1].astype(np.int64)  # the last entry is for the rows outside all regions
 
 
 def _row_order(view: View) -> _RowOrder:

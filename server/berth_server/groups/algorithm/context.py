@@ -4,7 +4,7 @@ Each evaluation has its own `PlacementContext`, through which the other files of
 
 - Tentative placements go into a `Trial`, on top of the cluster state, so that each member sees the members before it.
 - A `View` has a row for each candidate of one pool.
-- kube-scheduler calls a place a "placement".
+- kube-scheduler calls a region a "placement".
 - Two things make a member avoid a candidate that fits. A bind to the candidate may have been refused. And steering
   gives a cost to the candidates that another gang waits for.
 
@@ -192,8 +192,8 @@ class PlacementContext:
             self._cached_domains[key] = _split_by_label(view, self.rows(view, region), label)
         return self._cached_domains[key]
 
-    def places_for(self, group: Tree, region: Region) -> list[Region]:
-        """Return the places in which to try the group: one per domain of its topology key in `region`, in name order.
+    def regions_for(self, group: Tree, region: Region) -> list[Region]:
+        """Return the regions in which to try the group: one per domain of its topology key in `region`, in name order.
 
         If the group has no topology key, the result is just `region`. If it has scheduled members, the result is
         limited to their domain. Raises PinnedError.
@@ -214,15 +214,15 @@ class PlacementContext:
             return []
         return [(*region, (group.key, pinned_value))]
 
-    def nominated_place(self, group: Tree, places: Sequence[Region]) -> Region | None:
-        """Return the place to which the group's pending members are nominated. None if that is no place, or several."""
-        # A place also has the keys of the ancestors. Rack 1 of zone a is not rack 1 of zone b.
-        keys = [key for key, _value in places[0]]  # all places have the same keys
+    def nominated_region(self, group: Tree, regions: Sequence[Region]) -> Region | None:
+        """Return the region to which the group's pending members are nominated. None if there is none, or several."""
+        # A region also has the keys of the ancestors. Rack 1 of zone a is not rack 1 of zone b.
+        keys = [key for key, _value in regions[0]]  # all regions have the same keys
         nominated_regions = set()
         for candidate in self._nominated_candidates(group):
             region = tuple((key, topology_value(candidate, key, self._state.related)) for key in keys)
             nominated_regions.add(region)
-        matching = [place for place in places if place in nominated_regions]
+        matching = [region for region in regions if region in nominated_regions]
         return matching[0] if len(matching) == 1 else None
 
     def _nominated_candidates(self, group: Tree) -> Iterator[Candidate]:

@@ -20,7 +20,7 @@ from berth_server.framework.contracts import NO_ROW, Codes
 from berth_server.framework.cycle import ALL
 from berth_server.groups.algorithm.batch_placer import BatchPlacer
 from berth_server.groups.algorithm.bounds import count_copies_by_capacity
-from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, LeafInPlaces
+from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, LeafInRegions
 from berth_server.groups.algorithm.scores import Load
 from berth_server.groups.algorithm.shapes import Shapes
 from berth_server.groups.algorithm.shortfall import leaf_outcome
@@ -34,7 +34,7 @@ _ONLY_SHAPE: Final = 0
 """The index of the members' single shape."""
 _ANY_ROW: Final = 0
 """Stands for a member's row if the group does not fit. Then only the number of members matters."""
-# The last argument of `LeafInPlaces.explain` says whether the member is the first that does not fit in its domain.
+# The last argument of `LeafInRegions.explain` says whether the member is the first that does not fit in its domain.
 _FIRST_REFUSAL: Final = True
 _LATER_REFUSAL: Final = False
 
@@ -42,8 +42,8 @@ _LATER_REFUSAL: Final = False
 class CountingEvaluator(DomainEvaluator):
     """The DomainEvaluator for members of one shape."""
 
-    def __init__(self, subject: LeafInPlaces) -> None:
-        """`subject` has the PodGroup (`leaf`), its shapes, and the rows of each domain to try (`places`)."""
+    def __init__(self, subject: LeafInRegions) -> None:
+        """`subject` has the PodGroup (`leaf`), its shapes, and the rows of each domain to try (`regions`)."""
         self._subject = subject
         (self._shape,) = subject.shapes.distinct
 
@@ -52,10 +52,10 @@ class CountingEvaluator(DomainEvaluator):
         """Return each domain's outcome, without placements, and the usage that the members would add there."""
         members_per_row, codes_when_full = self._fill_all_rows()
         outcomes = []
-        for place, rows in self._subject.places.items():
+        for region, rows in self._subject.regions.items():
             await self._subject.context.pause()
             fitting = min(int(members_per_row[rows].sum()), len(self._subject.leaf.pending))
-            outcome = self._outcome_of_domain(place, fitting, codes_when_full)
+            outcome = self._outcome_of_domain(region, fitting, codes_when_full)
             load = Load()
             if outcome.fits and fitting:
                 load.add(self._subject.context, self._shape.cycle.item, fitting)
@@ -77,27 +77,27 @@ class CountingEvaluator(DomainEvaluator):
 
     def _rows_to_evaluate(self, pool_size: int) -> Rows | slice:
         """Return the rows of the domains if they are few, as for a gang that is tied to one rack, or else all rows."""
-        rows_of_domains = np.concatenate(list(self._subject.places.values()))
+        rows_of_domains = np.concatenate(list(self._subject.regions.values()))
         if len(rows_of_domains) * _COST_OF_INDEXING < pool_size:
             return np.sort(rows_of_domains)
         return ALL
 
-    def _outcome_of_domain(self, place: Region, fitting: int, codes_when_full: Codes) -> Outcome:
+    def _outcome_of_domain(self, region: Region, fitting: int, codes_when_full: Codes) -> Outcome:
         """Return the outcome of a domain that takes `fitting` members, with the refusal of the first one left over."""
         leaf = self._subject.leaf
         first_refusal: tuple[Refused, ...] = ()
         if fitting < len(leaf.pending):
-            rows = self._subject.places[place]
+            rows = self._subject.regions[region]
             explanation = self._subject.explain(self._shape.cycle, rows, codes_when_full[rows], _FIRST_REFUSAL)
             first_refusal = (Refused(leaf.pending[fitting], explanation),)
-        return leaf_outcome(leaf, place, fitting, self._count_refusals(fitting), first_refusal)
+        return leaf_outcome(leaf, region, fitting, self._count_refusals(fitting), first_refusal)
 
     @override
     async def completed(self, outcome: Outcome) -> Outcome:
         """Return the outcome of the chosen domain with all its placements and refusals."""
         subject = self._subject
         cycle = self._shape.cycle
-        rows = subject.places[outcome.region]
+        rows = subject.regions[outcome.region]
         refusals = self._count_refusals(outcome.found)
 
         # The first refusal already has its explanation. All later refusals share a second one. It needs the full rows

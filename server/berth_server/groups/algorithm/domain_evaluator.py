@@ -1,7 +1,7 @@
-"""Evaluates a leaf in all its places at once, with arrays.
+"""Evaluates a leaf in all its regions at once, with arrays.
 
 Placing 1,000 members one by one in each of 100 racks would be too slow. So an evaluator first only counts the members
-that fit in each place (`outcomes`). The caller chooses a place, and gets the list of placements for that place alone
+that fit in each region (`outcomes`). The caller chooses a region, and gets the list of placements for that region alone
 (`completed`). The result equals that of placing the members one by one.
 
 This module has the interface and the input of the two evaluators: `counting` for a single shape, and `mixed_evaluator`
@@ -24,13 +24,13 @@ from berth_server.state.view import Rows
 
 
 class DomainEvaluator(Protocol):
-    """Evaluates one leaf in many places.
+    """Evaluates one leaf in many regions.
 
     Both methods raise PluginError. They raise IncomparableError if the members must be tried one by one instead.
     """
 
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
-        """Return each place's outcome and added load. An outcome lists no placements and only the first refusal."""
+        """Return each region's outcome and added load. An outcome lists no placements and only the first refusal."""
         ...
 
     async def completed(self, outcome: Outcome) -> Outcome:
@@ -38,14 +38,14 @@ class DomainEvaluator(Protocol):
         ...
 
 
-class LeafInPlaces(Frozen):
+class LeafInRegions(Frozen):
     """The input of a DomainEvaluator."""
 
     context: PlacementContext
     leaf: Leaf
     shapes: Shapes
-    places: dict[Region, Rows]
-    """The rows of `shapes.view` in each place. Places are in name order."""
+    regions: dict[Region, Rows]
+    """The rows of `shapes.view` in each region. Regions are in name order."""
     explain: Explain
     """Says why a member fits none of some rows."""
 
@@ -53,7 +53,7 @@ class LeafInPlaces(Frozen):
     def allowed_refusals(self) -> int:
         """The number of members that may fail to fit while the group still reaches its minimum.
 
-        One more failure ends the evaluation of that place.
+        One more failure ends the evaluation of that region.
         """
         return len(self.leaf.pending) - self.leaf.needed
 

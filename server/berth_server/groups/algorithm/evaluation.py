@@ -87,7 +87,7 @@ async def _evaluate_once(
 
 async def _search_after_failure(context: PlacementContext, root: Tree, greedy: GreedyPass, failure: Outcome) -> Outcome:
     """Return the placement that the search finds, or else the greedy pass's `failure` with how the search ended."""
-    result = await search_for(context, root, places=greedy.possible_places_of(root))
+    result = await search_for(context, root, regions=greedy.possible_regions_of(root))
     if isinstance(result, SearchEnd):
         return replace(failure, search=result)
 

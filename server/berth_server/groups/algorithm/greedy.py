@@ -2,27 +2,27 @@
 
 The pass does this for each group:
 
-1. List the group's places within its parent's place, such as the racks of zone b.
-2. If the members are nominated to one place and fit there, take that place.
-3. Otherwise try all places. A leaf places its members, in all places at once if the members allow that. A composite
+1. List the group's regions within its parent's region, such as the racks of zone b.
+2. If the members are nominated to one region and fit there, take that region.
+3. Otherwise try all regions. A leaf places its members, in all regions at once if the members allow that. A composite
    evaluates its children in order, and each child sees the placements of its earlier siblings.
-4. Among the places in which the group reaches its minimum, take the best.
+4. Among the regions in which the group reaches its minimum, take the best.
 
-Placements go into a `Trial`, and are undone after each place so that the next place starts clean. Those of the best
-place are put back if a later sibling must see them.
+Placements go into a `Trial`, and are undone after each region so that the next region starts clean. Those of the best
+region are put back if a later sibling must see them.
 
-With `skip`, step 3 takes a shortcut where places are tried one after another: it leaves out those that a count of
-capacity rules out, tries the others best first, and stops at one that no later place can beat.
+With `skip`, step 3 takes a shortcut where regions are tried one after another: it leaves out those that a count of
+capacity rules out, tries the others best first, and stops at one that no later region can beat.
 """
 
 from dataclasses import replace
 from typing import Final
 
-from berth_server.groups.algorithm.best_place import PlaceResult, choose_best_place, drawbacks_of, summarize_places
-from berth_server.groups.algorithm.bounds import places_worth_trying
+from berth_server.groups.algorithm.best_region import RegionResult, choose_best_region, drawbacks_of, summarize_regions
+from berth_server.groups.algorithm.bounds import regions_worth_trying
 from berth_server.groups.algorithm.context import CHUNK, PlacementContext
 from berth_server.groups.algorithm.counting import CountingEvaluator
-from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, LeafInPlaces
+from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, LeafInRegions
 from berth_server.groups.algorithm.feasibility import (
     Prospect,
     is_all_or_nothing,
@@ -33,7 +33,7 @@ from berth_server.groups.algorithm.feasibility import (
 from berth_server.groups.algorithm.filling import Explain, unexplained
 from berth_server.groups.algorithm.members import place_all
 from berth_server.groups.algorithm.mixed_evaluator import MixedEvaluator
-from berth_server.groups.algorithm.scores import load_of, rank_places
+from berth_server.groups.algorithm.scores import load_of, rank_regions
 from berth_server.groups.algorithm.shapes import shapes_of
 from berth_server.groups.algorithm.sharing import fill_sharing
 from berth_server.groups.algorithm.shortfall import composite_failure, failed_outcome, leaf_outcome
@@ -41,13 +41,13 @@ from berth_server.groups.algorithm.sort_keys import IncomparableError
 from berth_server.groups.model.outcome import EVERYWHERE, Outcome, OutcomeCode, Region
 from berth_server.groups.model.tree import Composite, Leaf, Tree, pending_members
 
-_NO_PLACE_MESSAGE: Final = "no feasible placements found"
+_NO_REGION_MESSAGE: Final = "no feasible placements found"
 
 
 class GreedyPass:
     """One pass over one tree.
 
-    With `skip`, the pass saves time by leaving out the places that cannot win.
+    With `skip`, the pass saves time by leaving out the regions that cannot win.
     """
 
     def __init__(self, context: PlacementContext, explain: Explain, *, skip: bool) -> None:
@@ -55,12 +55,12 @@ class GreedyPass:
         self._explain = explain
         self._skip = skip
         self.has_skipped = False
-        """Whether `skip` took effect, so that some places may be left out or unexplained."""
-        self._possible_places_by_group_id: dict[int, list[Region]] = {}
+        """Whether `skip` took effect, so that some regions may be left out or unexplained."""
+        self._possible_regions_by_group_id: dict[int, list[Region]] = {}
 
-    def possible_places_of(self, group: Tree) -> list[Region] | None:
-        """Return the group's places that a count of capacity has not ruled out, or None if the pass made no count."""
-        return self._possible_places_by_group_id.get(id(group))
+    def possible_regions_of(self, group: Tree) -> list[Region] | None:
+        """Return the group's regions that a count of capacity has not ruled out, or None if the pass made no count."""
+        return self._possible_regions_by_group_id.get(id(group))
 
     async def evaluate_tree(self, root: Tree) -> Outcome:
         """Evaluate a tree, and undo its placements in the trial."""
@@ -69,56 +69,56 @@ class GreedyPass:
         await self._undo_trial(trial_before)
         return outcome
 
-    async def evaluate_group(self, group: Tree, region: Region, *, keep_in_trial: bool) -> Outcome:
-        """Evaluate one group in its places within a region, and return the best outcome.
+    async def evaluate_group(self, group: Tree, within: Region, *, keep_in_trial: bool) -> Outcome:
+        """Evaluate one group in its regions inside `within`, and return the best outcome.
 
         With `keep_in_trial`, the placements are sure to stay in the trial, so that later siblings see them.
         """
         await self._context.pause()
-        places = self._context.places_for(group, region)
-        if not places and is_finished(group):
-            return await self._place_group(group, region)  # all its members have succeeded, so it needs no domain
-        if not places:
-            return failed_outcome(group, _NO_PLACE_MESSAGE)
+        regions = self._context.regions_for(group, within)
+        if not regions and is_finished(group):
+            return await self._place_group(group, within)  # all its members have succeeded, so it needs no domain
+        if not regions:
+            return failed_outcome(group, _NO_REGION_MESSAGE)
 
-        best = await self._try_nominated_place(group, places)
+        best = await self._try_nominated_region(group, regions)
         if best is None and isinstance(group, Leaf):
-            best = await self._try_all_places_at_once(group, places)
+            best = await self._try_all_regions_at_once(group, regions)
         if best is None:
             # This is a composite, or a leaf whose members affect each other's filters.
-            if not group.key:  # without a topology key, the region is the only place
-                return await self._place_group(group, region)
-            results = await self._try_places_one_by_one(group, places)
-            best = await choose_best_place(self._context, group, results, len(places))
+            if not group.key:  # without a topology key, there is no other region
+                return await self._place_group(group, within)
+            results = await self._try_regions_one_by_one(group, regions)
+            best = await choose_best_region(self._context, group, results, len(regions))
 
         if keep_in_trial:
             await place_all(self._context, best.placed)
         return best
 
-    # --- three ways to try the places of a group ----------------------------------------------------------------------
+    # --- three ways to try the regions of a group ---------------------------------------------------------------------
 
-    async def _try_nominated_place(self, group: Tree, places: list[Region]) -> Outcome | None:
-        """Try a group in the place to which its members are nominated. Return None if it must be tried everywhere.
+    async def _try_nominated_region(self, group: Tree, regions: list[Region]) -> Outcome | None:
+        """Try a group in the region to which its members are nominated. Return None if it must be tried everywhere.
 
         If the group fits there, scores do not matter. For example, a preemption has emptied that rack for the group,
         and its victims would have gone in vain if the group then took a fuller rack.
         """
-        if len(places) == 1:
+        if len(regions) == 1:
             return None
-        place = self._context.nominated_place(group, places)
-        if place is None:
+        region = self._context.nominated_region(group, regions)
+        if region is None:
             return None
 
-        outcome, _load = await self._try_and_undo(group, place)
+        outcome, _load = await self._try_and_undo(group, region)
         if not outcome.placed:
             return None
         if self._context.count_refused(outcome.placed):
             return None  # a member would go to a candidate on which its bind has failed
-        return replace(outcome, tried=summarize_places([outcome]))
+        return replace(outcome, tried=summarize_regions([outcome]))
 
-    async def _try_all_places_at_once(self, leaf: Leaf, places: list[Region]) -> Outcome | None:
+    async def _try_all_regions_at_once(self, leaf: Leaf, regions: list[Region]) -> Outcome | None:
         """Evaluate a leaf with arrays, without the trial. Return None if its members must be tried one by one."""
-        evaluator = await self._make_evaluator(leaf, places)
+        evaluator = await self._make_evaluator(leaf, regions)
         if evaluator is None:
             return None
         try:
@@ -127,107 +127,107 @@ class GreedyPass:
             return None
 
         if leaf.key:
-            best = await choose_best_place(self._context, leaf, results, len(places))
+            best = await choose_best_region(self._context, leaf, results, len(regions))
         else:
-            best, _load = results[0]  # without a topology key, there is only one place
+            best, _load = results[0]  # without a topology key, there is only one region
 
-        # So far the members were only counted. Now find each member's candidate in the chosen place.
+        # So far the members were only counted. Now find each member's candidate in the chosen region.
         try:
             return await evaluator.completed(best)
         except IncomparableError:
-            # The counts are still valid, so keep the chosen place and place the members there one by one.
+            # The counts are still valid, so keep the chosen region and place the members there one by one.
             outcome, _load = await self._try_and_undo(leaf, best.region)
             return replace(outcome, tried=best.tried)
 
-    async def _make_evaluator(self, leaf: Leaf, places: list[Region]) -> DomainEvaluator | None:
-        """Return an evaluator for all places at once, or None if the leaf allows none."""
+    async def _make_evaluator(self, leaf: Leaf, regions: list[Region]) -> DomainEvaluator | None:
+        """Return an evaluator for all regions at once, or None if the leaf allows none."""
         context = self._context
         if leaf.key and context.steers:
-            return None  # steering compares places by each member's candidate, which counting does not give
+            return None  # steering compares regions by each member's candidate, which counting does not give
         if is_unresolvable(leaf):
             return None  # the leaf has too few members, so it fails without any filter
         shapes = await shapes_of(context, leaf.pending)  # the sets of members that the plugins treat alike
         if shapes is None:
             return None
 
-        rows_by_place = {place: context.rows(shapes.view, place) for place in places}
-        subject = LeafInPlaces(context, leaf, shapes, rows_by_place, self._explain)
+        rows_by_region = {region: context.rows(shapes.view, region) for region in regions}
+        subject = LeafInRegions(context, leaf, shapes, rows_by_region, self._explain)
         if len(shapes.distinct) == 1:
             return CountingEvaluator(subject)
         return MixedEvaluator(subject)
 
-    async def _try_places_one_by_one(self, group: Tree, places: list[Region]) -> list[PlaceResult]:
-        """Try a group in one place after another. Return the results of those that were tried, in the given order."""
-        if not self._skip or len(places) == 1:
-            return [await self._try_and_undo(group, place) for place in places]
+    async def _try_regions_one_by_one(self, group: Tree, regions: list[Region]) -> list[RegionResult]:
+        """Try a group in one region after another. Return the results of those that were tried, in the given order."""
+        if not self._skip or len(regions) == 1:
+            return [await self._try_and_undo(group, region) for region in regions]
 
-        results = await self._try_promising_places(group, places)
+        results = await self._try_promising_regions(group, regions)
         if not any(outcome.fits for outcome, _load in results.values()):
-            # A failure is reported with the explanations of its first place, so try that place with explanations.
-            first_place = places[0]
-            results[first_place] = await self._try_and_undo(group, first_place)
-        return [results[place] for place in places if place in results]
+            # A failure is reported with the explanations of its first region, so try that region with explanations.
+            first_region = regions[0]
+            results[first_region] = await self._try_and_undo(group, first_region)
+        return [results[region] for region in regions if region in results]
 
-    async def _try_promising_places(self, group: Tree, places: list[Region]) -> dict[Region, PlaceResult]:
-        """Try the places that may have enough capacity, the most promising first, and stop at a sure winner."""
+    async def _try_promising_regions(self, group: Tree, regions: list[Region]) -> dict[Region, RegionResult]:
+        """Try the regions that may have enough capacity, the most promising first, and stop at a sure winner."""
         context = self._context
         members = pending_members(group)
-        possible_places = await places_worth_trying(context, group, places)
-        self._possible_places_by_group_id[id(group)] = possible_places
-        ranked_places = await rank_places(context, members, possible_places, needs_all=is_all_or_nothing(group))
-        can_stop_early = ranked_places is not None
+        possible_regions = await regions_worth_trying(context, group, regions)
+        self._possible_regions_by_group_id[id(group)] = possible_regions
+        ranked_regions = await rank_regions(context, members, possible_regions, needs_all=is_all_or_nothing(group))
+        can_stop_early = ranked_regions is not None
         self.has_skipped = True
 
         without_explanations = GreedyPass(context, unexplained, skip=True)  # explanations are costly
-        results: dict[Region, PlaceResult] = {}
-        for place in ranked_places or possible_places:
-            outcome, load = await without_explanations._try_and_undo(group, place)
-            results[place] = (outcome, load)
+        results: dict[Region, RegionResult] = {}
+        for region in ranked_regions or possible_regions:
+            outcome, load = await without_explanations._try_and_undo(group, region)
+            results[region] = (outcome, load)
             if can_stop_early and await self._is_sure_winner(outcome, len(members)):
                 break
         return results
 
     async def _is_sure_winner(self, outcome: Outcome, member_count: int) -> bool:
-        """Whether no place that is ranked lower can beat this outcome.
+        """Whether no region that is ranked lower can beat this outcome.
 
-        The ranking assumes that all members fit. Once that is true of a place, no later place can score higher.
+        The ranking assumes that all members fit. Once that is true of a region, no later region can score higher.
         """
         if not outcome.fits or outcome.found != member_count:
             return False
         drawbacks = await drawbacks_of(self._context, outcome)
         return not any(drawbacks)
 
-    # --- one group in one place ---------------------------------------------------------------------------------------
+    # --- one group in one region --------------------------------------------------------------------------------------
 
-    async def _try_and_undo(self, group: Tree, place: Region) -> PlaceResult:
-        """Try a group in one place, then undo its placements. Return the outcome and the load that it would add."""
+    async def _try_and_undo(self, group: Tree, region: Region) -> RegionResult:
+        """Try a group in one region, then undo its placements. Return the outcome and the load that it would add."""
         await self._context.pause()
         trial_before = self._context.trial.mark()
-        outcome = await self._place_group(group, place)
+        outcome = await self._place_group(group, region)
         await self._undo_trial(trial_before)
         return outcome, await load_of(self._context, outcome.placed)
 
-    async def _place_group(self, group: Tree, place: Region) -> Outcome:
+    async def _place_group(self, group: Tree, region: Region) -> Outcome:
         """Place a group in the trial. Its placements stay there only if it fits."""
         trial_before = self._context.trial.mark()
         if isinstance(group, Leaf):
-            outcome = await self._place_leaf(group, place)
+            outcome = await self._place_leaf(group, region)
         else:
-            outcome = await self._place_composite(group, place)
+            outcome = await self._place_composite(group, region)
         if not outcome.fits:
             await self._undo_trial(trial_before)
         return outcome
 
-    async def _place_leaf(self, leaf: Leaf, place: Region) -> Outcome:
-        filled = await fill_sharing(self._context, leaf, place, self._explain)
+    async def _place_leaf(self, leaf: Leaf, region: Region) -> Outcome:
+        filled = await fill_sharing(self._context, leaf, region, self._explain)
         outcome = leaf_outcome(
-            leaf, place, found=len(filled.placed), unschedulable=len(filled.refused), refused=tuple(filled.refused)
+            leaf, region, found=len(filled.placed), unschedulable=len(filled.refused), refused=tuple(filled.refused)
         )
         if not outcome.fits:
             return outcome
         return replace(outcome, placed=tuple(filled.placed))
 
-    async def _place_composite(self, group: Composite, place: Region) -> Outcome:
+    async def _place_composite(self, group: Composite, region: Region) -> Outcome:
         """Evaluate the children in order, until all are tried or too few are left to reach the minimum."""
         fitting = 0
         untried = len(group.children)
@@ -237,17 +237,17 @@ class GreedyPass:
                 break
             untried -= 1
             # Later siblings must see this child's placements. Those of the last child are not needed if the composite
-            # has a topology key, because its placements are undone after each place.
+            # has a topology key, because its placements are undone after each region.
             is_needed_later = untried > 0 or not group.key
-            outcome = await self.evaluate_group(child, place, keep_in_trial=is_needed_later)
+            outcome = await self.evaluate_group(child, region, keep_in_trial=is_needed_later)
             children.append(outcome)
             if outcome.fits:
                 fitting += 1
 
         if fitting < group.minimum:
-            return composite_failure(group, place, children, untried)
+            return composite_failure(group, region, children, untried)
         placed = tuple(member for child in children for member in child.placed)
-        return Outcome(group, OutcomeCode.FITS, place, found=len(placed), placed=placed, children=tuple(children))
+        return Outcome(group, OutcomeCode.FITS, region, found=len(placed), placed=placed, children=tuple(children))
 
     async def _undo_trial(self, mark: int) -> None:
         """Undo the placements that were made since the trial had this mark."""

@@ -1,6 +1,6 @@
 """Enumerates the ways to lay a tree of groups out over topology domains, for the search.
 
-A *layout* selects the children that make up each composite's minimum, and a place, such as a rack, for each selected
+A *layout* selects the children that make up each composite's minimum, and a region, such as a rack, for each selected
 group. For example, a composite needs 2 of its children a, b and c, each within a rack. One layout is "a in rack 1 and c
 in rack 2". The number of layouts can be huge, so they are produced lazily, and each costs a step.
 """
@@ -33,14 +33,14 @@ class SearchSteps:
 
 
 class GroupLayout(Frozen):
-    """A group with its chosen place, and the layouts of the children that are chosen for its minimum."""
+    """A group with its chosen region, and the layouts of the children that are chosen for its minimum."""
 
     group: Tree
     region: Region
     children: "tuple[GroupLayout, ...]" = ()
 
     def leaves(self) -> Iterator[tuple[Leaf, Region]]:
-        """Yield each PodGroup of the layout with its place."""
+        """Yield each PodGroup of the layout with its region."""
         if isinstance(self.group, Leaf):
             yield self.group, self.region
         for child in self.children:
@@ -54,20 +54,20 @@ class LayoutEnumerator:
         self._context = context
         self._steps = steps
 
-    def layouts(self, group: Tree, places: Sequence[Region]) -> Iterator[GroupLayout]:
-        """Yield the layouts of a group in the given places, oldest children and first places first."""
-        for place in places:
+    def layouts(self, group: Tree, regions: Sequence[Region]) -> Iterator[GroupLayout]:
+        """Yield the layouts of a group in the given regions, oldest children and first regions first."""
+        for region in regions:
             if isinstance(group, Leaf):
                 self._steps.take()
-                yield GroupLayout(group, place)
+                yield GroupLayout(group, region)
                 continue
             # More children than the minimum can only make it harder. The surplus is added after the search.
             for children in combinations(group.children, group.minimum):
                 self._steps.take()
-                for child_layouts in self._combine_layouts(children, place):
-                    yield GroupLayout(group, place, child_layouts)
+                for child_layouts in self._combine_layouts(children, region):
+                    yield GroupLayout(group, region, child_layouts)
 
-    def _combine_layouts(self, groups: Sequence[Tree], region: Region) -> Iterator[tuple[GroupLayout, ...]]:
+    def _combine_layouts(self, groups: Sequence[Tree], within: Region) -> Iterator[tuple[GroupLayout, ...]]:
         """Yield each combination of one layout for each group, within a region.
 
         `itertools.product` would first list all layouts, and use up the steps before one is tried. Halving keeps the
@@ -75,23 +75,23 @@ class LayoutEnumerator:
         """
         if len(groups) == 1:
             (group,) = groups
-            for layout in self.layouts(group, allowed_places(self._context, group, region)):
+            for layout in self.layouts(group, allowed_regions(self._context, group, within)):
                 yield (layout,)
             return
 
         middle = len(groups) // 2
-        for first_half in self._combine_layouts(groups[:middle], region):
-            for second_half in self._combine_layouts(groups[middle:], region):
+        for first_half in self._combine_layouts(groups[:middle], within):
+            for second_half in self._combine_layouts(groups[middle:], within):
                 yield first_half + second_half
 
 
-def allowed_places(context: PlacementContext, group: Tree, region: Region) -> list[Region]:
-    """Return the places within a region in which a group may go."""
+def allowed_regions(context: PlacementContext, group: Tree, within: Region) -> list[Region]:
+    """Return the regions inside `within` in which a group may go."""
     if is_unresolvable(group):
         return []  # it has too few members for its minimum
     if is_finished(group):
-        return [region]  # all its members have succeeded, so it needs no domain of its own
+        return [within]  # all its members have succeeded, so it needs no domain of its own
     try:
-        return context.places_for(group, region)
+        return context.regions_for(group, within)
     except PinnedError:  # its scheduled members already violate its topology constraint
         return []

@@ -1,10 +1,10 @@
-"""Scores the places (topology domains) in which a group fits, as kube-scheduler does.
+"""Scores the regions (topology domains) in which a group fits, as kube-scheduler does.
 
-A place's score is the sum of two scores, which range from 0 to 100 and use integer division:
+A region's score is the sum of two scores, which range from 0 to 100 and use integer division:
 
-- PodGroupPodsCount: the group's members in the place, relative to the place with the most.
-- NodeResourcesFit: the place's utilization with the members in it, averaged over their resources. For places this
-  always uses MostAllocated: it prefers the fuller place, so that whole places stay free for later groups.
+- PodGroupPodsCount: the group's members in the region, relative to the region with the most.
+- NodeResourcesFit: the region's utilization with the members in it, averaged over their resources. For regions this
+  always uses MostAllocated: it prefers the fuller region, so that whole regions stay free for later groups.
 
 If a gang fits whole into a rack that gets 90 % full and into one that gets 40 % full, the racks score 190 and 140.
 """
@@ -39,15 +39,15 @@ class _ScoredResource(NamedTuple):
     """The name under which usage is summed up. It can differ: for Pods, cpu has a sum with default requests."""
 
 
-class _PlaceTotals(NamedTuple):
-    """The sums of one resource over the candidates of each place. Both lists have one entry for each place."""
+class _RegionTotals(NamedTuple):
+    """The sums of one resource over the candidates of each region. Both lists have one entry for each region."""
 
     capacity: list[int]
     used: list[int]
 
 
 class Load(Mutable):
-    """The resource usage that the placed members add to a place."""
+    """The resource usage that the placed members add to a region."""
 
     amounts: dict[_ScoredResource, int] = msgspec.field(default_factory=dict)
     member_by_pool: dict[PoolKey, Item] = msgspec.field(default_factory=dict)
@@ -71,12 +71,12 @@ async def load_of(context: PlacementContext, placed: Sequence[Placed]) -> Load:
     return load
 
 
-async def score_places(
+async def score_regions(
     context: PlacementContext, member_counts: Sequence[int], loads: Mapping[Region, Load]
 ) -> list[int]:
-    """Return the score of each place. The members that make up `loads` must not be placed in the trial yet.
+    """Return the score of each region. The members that make up `loads` must not be placed in the trial yet.
 
-    `member_counts` holds the number of scheduled and newly placed members in each place, in the order of `loads`.
+    `member_counts` holds the number of scheduled and newly placed members in each region, in the order of `loads`.
     """
     count_scores = _score_member_counts(member_counts)
     utilization_scores = await _score_utilization(context, loads)
@@ -88,15 +88,15 @@ def best_of(scores: Sequence[int]) -> int:
     return int(np.argmax(scores))
 
 
-async def rank_places(
-    context: PlacementContext, members: Sequence[Item], places: Sequence[Region], *, needs_all: bool
+async def rank_regions(
+    context: PlacementContext, members: Sequence[Item], regions: Sequence[Region], *, needs_all: bool
 ) -> list[Region] | None:
-    """Sort places by the score that each gets if it takes all members, best first.
+    """Sort regions by the score that each gets if it takes all members, best first.
 
-    The caller can then stop at the first place that does take all members, because no later place can beat it.
+    The caller can then stop at the first region that does take all members, because no later region can beat it.
 
     `needs_all` says that the group fits only with all its members. If it is False and the members use different
-    resources, a place may score more with fewer members. Then no such order exists, and the result is None.
+    resources, a region may score more with fewer members. Then no such order exists, and the result is None.
     """
     load = Load()
     resource_sets = set[Hashable]()
@@ -108,10 +108,10 @@ async def rank_places(
     if len(resource_sets) > 1 and not needs_all:
         return None
 
-    # Every place is assumed to take all members, so only the utilization differs.
-    scores = await _score_utilization(context, dict.fromkeys(places, load))
-    score_by_place = dict(zip(places, scores, strict=True))
-    return sorted(places, key=lambda place: -score_by_place[place])
+    # Every region is assumed to take all members, so only the utilization differs.
+    scores = await _score_utilization(context, dict.fromkeys(regions, load))
+    score_by_region = dict(zip(regions, scores, strict=True))
+    return sorted(regions, key=lambda region: -score_by_region[region])
 
 
 def _resources_used_by(context: PlacementContext, item: Item) -> Hashable:
@@ -127,7 +127,7 @@ def _score_member_counts(member_counts: Sequence[int]) -> list[int]:
 
 
 async def _score_utilization(context: PlacementContext, loads: Mapping[Region, Load]) -> list[int]:
-    """Return the utilization of each place with its load added, from 0 to 100."""
+    """Return the utilization of each region with its load added, from 0 to 100."""
     member_by_pool: dict[PoolKey, Item] = {}
     for load in loads.values():
         member_by_pool.update(load.member_by_pool)
@@ -137,18 +137,18 @@ async def _score_utilization(context: PlacementContext, loads: Mapping[Region, L
         await context.pause()
         views = {pool: context.trial.view(item) for pool, item in member_by_pool.items()}  # a pause outdates views
         totals = _totals_by_resource(context, views, dict(chunk))
-        for place_index, (_place, load) in enumerate(chunk):
-            scores.append(_mean_utilization(load, totals, place_index))
+        for region_index, (_region, load) in enumerate(chunk):
+            scores.append(_mean_utilization(load, totals, region_index))
     return scores
 
 
 def _totals_by_resource(
     context: PlacementContext, views: Mapping[PoolKey, View], loads: Mapping[Region, Load]
-) -> dict[_ScoredResource, _PlaceTotals]:
-    """Return the totals of the places, for each resource that one of their loads uses."""
+) -> dict[_ScoredResource, _RegionTotals]:
+    """Return the totals of the regions, for each resource that one of their loads uses."""
     rows_by_pool = {}
     for pool, view in views.items():
-        rows_by_pool[pool] = [context.rows(view, place) for place in loads]
+        rows_by_pool[pool] = [context.rows(view, region) for region in loads]
     resources = {resource for load in loads.values() for resource in load.amounts}
     return {
         resource: _sum_up_resource(views[resource.pool], rows_by_pool[resource.pool], resource)
@@ -156,15 +156,15 @@ def _totals_by_resource(
     }
 
 
-def _mean_utilization(load: Load, totals: Mapping[_ScoredResource, _PlaceTotals], place_index: int) -> int:
-    """Return the utilization of one place with its load added, averaged over the resources of the load."""
+def _mean_utilization(load: Load, totals: Mapping[_ScoredResource, _RegionTotals], region_index: int) -> int:
+    """Return the utilization of one region with its load added, averaged over the resources of the load."""
     # Pools of the same kind, such as those of two Runtimes, count together.
     used = defaultdict[tuple[str, str], int](int)
     capacities = defaultdict[tuple[str, str], int](int)
     for resource, added in load.amounts.items():
         kind_and_name = (resource.pool.kind, resource.name)
-        used[kind_and_name] += totals[resource].used[place_index] + added
-        capacities[kind_and_name] += totals[resource].capacity[place_index]
+        used[kind_and_name] += totals[resource].used[region_index] + added
+        capacities[kind_and_name] += totals[resource].capacity[region_index]
 
     utilizations = []
     for kind_and_name, capacity in capacities.items():
@@ -175,17 +175,17 @@ def _mean_utilization(load: Load, totals: Mapping[_ScoredResource, _PlaceTotals]
     return sum(utilizations) // len(utilizations)
 
 
-def _sum_up_resource(view: View, rows_of_places: Sequence[Rows], resource: _ScoredResource) -> _PlaceTotals:
-    """Return each place's capacity and usage. Candidates without the resource are ignored."""
-    rows = np.concatenate(rows_of_places)
-    edges = np.cumsum([0, *map(len, rows_of_places)])  # where each place begins and ends in `rows`
+def _sum_up_resource(view: View, rows_of_regions: Sequence[Rows], resource: _ScoredResource) -> _RegionTotals:
+    """Return each region's capacity and usage. Candidates without the resource are ignored."""
+    rows = np.concatenate(rows_of_regions)
+    edges = np.cumsum([0, *map(len, rows_of_regions)])  # where each region begins and ends in `rows`
     capacity = _read_column(view, view.columns.capacity, resource.name, rows)
     used = _read_column(view, view.used, resource.usage_name, rows)
 
     # The capacity is negative where a candidate does not list the resource.
     counted_capacity = np.maximum(capacity, 0)
     counted_usage = np.where(capacity > 0, used, 0)
-    return _PlaceTotals(_sum_between_edges(counted_capacity, edges), _sum_between_edges(counted_usage, edges))
+    return _RegionTotals(_sum_between_edges(counted_capacity, edges), _sum_between_edges(counted_usage, edges))
 
 
 def _read_column(view: View, table: Int64s, name: str, rows: Rows) -> Int64s:

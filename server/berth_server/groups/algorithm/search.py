@@ -3,7 +3,7 @@
 For example, Nodes have 4 and 2 cpu free. The greedy pass puts a member of 2 cpu on the larger Node, and the next
 member, of 4 cpu, fits nowhere. The search finds that they fit the other way round.
 
-1. Enumerate the layouts (`layouts`). A layout selects the children that make up each composite's minimum, and a place
+1. Enumerate the layouts (`layouts`). A layout selects the children that make up each composite's minimum, and a region
    for each selected group.
 2. For each layout, place one member at a time, and backtrack at a dead end (`backtracking`).
 3. Stop at the first placement of the minimum. The caller adds the surplus members afterwards.
@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from berth_server.groups.algorithm.backtracking import Backtracker
-from berth_server.groups.algorithm.bounds import classify, places_worth_trying
+from berth_server.groups.algorithm.bounds import classify, regions_worth_trying
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.feasibility import is_finished, is_unresolvable
 from berth_server.groups.algorithm.layouts import (
@@ -23,7 +23,7 @@ from berth_server.groups.algorithm.layouts import (
     LayoutEnumerator,
     OutOfStepsError,
     SearchSteps,
-    allowed_places,
+    allowed_regions,
 )
 from berth_server.groups.algorithm.shortfall import failed_outcome
 from berth_server.groups.model.outcome import EVERYWHERE, Outcome, OutcomeCode, Placed, Region, SearchEnd
@@ -34,10 +34,10 @@ STEPS: Final = 1000
 """The limit on steps, to which two are added for each member. A step is one layout, or one run of the filters."""
 
 
-async def search(context: PlacementContext, root: Tree, places: Sequence[Region] | None = None) -> Outcome | SearchEnd:
+async def search(context: PlacementContext, root: Tree, regions: Sequence[Region] | None = None) -> Outcome | SearchEnd:
     """Return a placement of the tree's minimum, or why there is none. The caller undoes the trial.
 
-    `places` are the root's places that may have enough capacity, if the caller already has them. Raises PluginError.
+    `regions` are the root's regions that may have enough capacity, if the caller already has them. Raises PluginError.
     """
     members = pending_members(root)
     # Independent members can only take candidates away from each other. Affinity or spread can also add some.
@@ -49,11 +49,11 @@ async def search(context: PlacementContext, root: Tree, places: Sequence[Region]
     if are_independent and _is_one_simple_class(root, classes_by_leaf):
         return SearchEnd.NOT_NEEDED
 
-    root_places = await _places_of_root(context, root, places)
+    root_regions = await _regions_of_root(context, root, regions)
     steps = SearchSteps(STEPS + 2 * len(members))
     has_chosen_claims = False
     try:
-        for layout in LayoutEnumerator(context, steps).layouts(root, root_places):
+        for layout in LayoutEnumerator(context, steps).layouts(root, root_regions):
             backtracker = Backtracker(context, layout, classes_by_leaf, steps, are_independent=are_independent)
             placed = await backtracker.place_minimum()
             if placed:
@@ -94,17 +94,17 @@ def _is_one_simple_class(root: Tree, classes_by_leaf: Mapping[str, list[list[Ite
     return len(root.pending[0].effects) <= 1
 
 
-async def _places_of_root(context: PlacementContext, root: Tree, known: Sequence[Region] | None) -> Sequence[Region]:
-    """Return the places in which to search: those that the caller has `known`, if they are usable."""
-    # `allowed_places` has special rules for a root with too few members, and for one whose members have all succeeded.
+async def _regions_of_root(context: PlacementContext, root: Tree, known: Sequence[Region] | None) -> Sequence[Region]:
+    """Return the regions in which to search: those that the caller has `known`, if they are usable."""
+    # `allowed_regions` has special rules for a root with too few members, and for one whose members have all succeeded.
     if known is None or is_unresolvable(root) or is_finished(root):
-        return await places_worth_trying(context, root, allowed_places(context, root, EVERYWHERE))
+        return await regions_worth_trying(context, root, allowed_regions(context, root, EVERYWHERE))
     return known
 
 
 def _outcome_of_layout(layout: GroupLayout, all_placed: Sequence[Placed]) -> Outcome:
     """Describe a solved layout as the greedy pass would have, so that callers need not tell the two apart."""
-    own_member_ids = {id(item) for leaf, _place in layout.leaves() for item in leaf.pending}
+    own_member_ids = {id(item) for leaf, _region in layout.leaves() for item in leaf.pending}
     placed = tuple(member for member in all_placed if id(member.item) in own_member_ids)
     children = _outcomes_of_children(layout, placed)
     return Outcome(layout.group, OutcomeCode.FITS, layout.region, found=len(placed), placed=placed, children=children)

@@ -81,7 +81,7 @@ class Explainer:
 
     async def explain(self, request: ExplainRequest, causes: CauseFinder) -> ExplainedItem:
         """Evaluate the item once, and build its answer."""
-        item, place = await self._locate(request, causes)
+        item, position = await self._locate(request, causes)
         is_stored = isinstance(request.item, ExistingItem)
 
         cycle = self._reader.new_cycle(item, request.read.profile)
@@ -89,7 +89,7 @@ class Explainer:
         evaluation = Evaluation(self._reader, cycle)
         plan = dry_run(self._reader, self._reservations, evaluation, now=now)
         wait_cause = causes.full_cause(evaluation, is_stored=is_stored)
-        status = self._status_of(evaluation, place, is_stored=is_stored)
+        status = self._status_of(evaluation, position, is_stored=is_stored)
         reason = self._reason_of(item, plan, status)
         if wait_cause.cause is None and _is_stored_and_has_place(plan, status):
             wait_cause = replace(wait_cause, cause=_cause_from_reason(item, plan, status))
@@ -102,7 +102,7 @@ class Explainer:
             now=instant(now),
             phase=_phase_of(item) if is_stored else "",
             created_at=_created_at(item) if is_stored else None,
-            queue=place,
+            queue=position,
             matrix=_matrix_if_asked(cycle, plan, request.matrix_rows),
             notes=[] if has_other_scheduler else self._notes(evaluation, plan, wait_cause.cause, now),
         )
@@ -122,11 +122,11 @@ class Explainer:
         if not isinstance(request.item, ExistingItem):
             return item, None
         await causes.cache_tree_of(item)
-        place = await self.queue.place_of(item)
+        position = await self.queue.position_of(item)
         # The state may have changed during the awaits, so look the item up again.
-        return self._reader.find(request.item), place
+        return self._reader.find(request.item), position
 
-    def _status_of(self, evaluation: Evaluation, place: QueuePlace | None, *, is_stored: bool) -> ItemStatus:
+    def _status_of(self, evaluation: Evaluation, position: QueuePlace | None, *, is_stored: bool) -> ItemStatus:
         item = evaluation.item
         is_unjudged = evaluation.if_unjudged() is not None
         if not is_stored:
@@ -136,7 +136,7 @@ class Explainer:
             is_unjudged=is_unjudged,
             queue=self.queue.source,
             ineligibility=self._reader.ineligibility(item),
-            place=place,
+            position=position,
             brake=self._why_paused(item),
             wait=self.queue.wait_of(item),
         )

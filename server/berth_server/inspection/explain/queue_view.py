@@ -67,7 +67,7 @@ class QueueView:
         wait_for_caller = why_left_to_caller(self._reader, may_have_label, only_present=True)
         return wait_for_caller or self._queue.wait_of(entry_uid)
 
-    async def place_of(self, item: Item) -> QueuePlace | None:
+    async def position_of(self, item: Item) -> QueuePlace | None:
         """Return the queue position of the item or its tree, or None if this replica has not queued it."""
         entry_uid = self.entry_uid_of(item)
         if self.source is QueueSource.NONE or entry_uid not in self._queue:

@@ -68,7 +68,7 @@ class ItemStatus(Frozen):
     is_unjudged: bool
     """Whether the item has an unsupported constraint that keeps Berth from placing it."""
     ineligibility: Ineligibility | None = None
-    place: QueuePlace | None = None
+    position: QueuePlace | None = None
     brake: str = ""
     """Why the circuit breaker pauses the item's workload, or "" if it does not."""
     wait: Wait | None = None
@@ -155,8 +155,8 @@ def _reason_of_stored_item(item: Item, candidate_name: str, status: ItemStatus) 
     if status.brake:
         return ReasonText(FitReason.BRAKE.value, f"{fits}, but placement is paused: {status.brake}")
 
-    if status.place is not None:
-        queue_row = status.place.item
+    if status.position is not None:
+        queue_row = status.position.item
         if queue_row.state is PendingState.IN_FLIGHT:
             return ReasonText(FitReason.IN_FLIGHT.value, f"{fits}, and is being placed")
         if queue_row.state is PendingState.BACKOFF:

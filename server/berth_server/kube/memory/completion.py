@@ -52,7 +52,7 @@ def check_unique_uids(objects: Iterable[ManifestObject]) -> None:
         uid = _own_or_generated_uid(manifest)
         first = first_by_uid.setdefault(uid, manifest)
         if first is not manifest:
-            raise manifest.fault(f"metadata.uid {uid} is also that of {first.title} in {first.place}")
+            raise manifest.fault(f"metadata.uid {uid} is also that of {first.title} in {first.location}")
 
 
 def _own_or_generated_uid(manifest: ManifestObject) -> str:

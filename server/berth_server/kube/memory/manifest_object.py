@@ -17,7 +17,7 @@ DEFAULT_NAMESPACE: Final = "default"
 class ManifestObject(msgspec.Struct, frozen=True, gc=False):
     """An object from a manifest."""
 
-    place: str
+    location: str
     """The file and document, for messages."""
     kind: str
     """The kind, as `Scheme.store_name` returns it."""
@@ -55,7 +55,7 @@ class ManifestObject(msgspec.Struct, frozen=True, gc=False):
 
     def fault(self, problem: str) -> ManifestError:
         """Return an error about this object."""
-        return ManifestError(f"{self.place}: {self.title}: {problem}")
+        return ManifestError(f"{self.location}: {self.title}: {problem}")
 
 
 def object_title(kind: str, namespace: str, name: str) -> str:

@@ -131,7 +131,7 @@ def _warn_of_first_doubtful_quantity(objects: Iterable[ManifestObject], reporter
 
         for path, problem in doubtful_quantities(manifest.whole()):
             field = ".".join(str(step) for step in path)
-            reporter.note(FileWarning(shown(f"{manifest.place}: {manifest.title}: {field}: {problem}")))
+            reporter.note(FileWarning(shown(f"{manifest.location}: {manifest.title}: {field}: {problem}")))
             return
 
 

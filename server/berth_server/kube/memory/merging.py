@@ -50,7 +50,7 @@ def _check_repetition_in_file(manifest: ManifestObject, first: ManifestObject, s
     """Two objects of one name in one file are an error, unless their UID shows that a program listed one twice."""
     is_listed_twice = manifest.uid and manifest.uid == first.uid
     if scheme.is_needed(manifest.kind) and not is_listed_twice:
-        raise manifest.fault(f"the same object is in {first.place}")
+        raise manifest.fault(f"the same object is in {first.location}")
 
 
 def _is_older(manifest: ManifestObject, *, than: ManifestObject) -> bool:
@@ -80,4 +80,4 @@ def _comparable_content(manifest: ManifestObject, scheme: Scheme) -> Resource:
 def _describe_differences(kept_copies: list[ManifestObject]) -> str:
     example, *others = kept_copies
     more = f" (and {len(others):,} more like it)" if others else ""
-    return f"{example.title} is given in different versions{more}; using that of {example.place}"
+    return f"{example.title} is given in different versions{more}; using that of {example.location}"

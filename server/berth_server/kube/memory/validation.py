@@ -39,7 +39,7 @@ def validate_object(where: str, kind: str, manifest: JSON, scheme: Scheme) -> Ma
     version = str(metadata.get("resourceVersion") or "")
     heartbeat = _decode_for_heartbeat(where, store_name, raw, scheme)
     return ManifestObject(
-        place=where,
+        location=where,
         kind=store_name,
         namespace=namespace,
         name=name,

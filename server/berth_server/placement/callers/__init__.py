@@ -9,7 +9,7 @@ Getting a reservation:
 - `line`: WaitForReservation, which waits in the queue.
 - `wait_subjects`: looks up the item or tree of such a call, and its reservations.
 - `wait_reasons`: explains a call that has timed out.
-- `turns`: keeps a caller's place in the queue between two such calls.
+- `turns`: keeps a caller's position in the queue between two such calls.
 - `giving_up`: ends a turn together with its reservations.
 - `new_claims`: waits for the claims of a Pod that was just created.
 - `answers`: what Plan, ReserveGroup and BindGroup do in addition for a caller.

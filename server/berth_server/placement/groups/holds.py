@@ -182,7 +182,7 @@ class GroupHolds:
             raise _OutdatedError(f"{group.title} would stay below its minimum of {group.minimum}")
         try:
             # This lists the group's domains, and raises an error if its placed members are in more than one.
-            context.places_for(tree, ())
+            context.regions_for(tree, ())
         except PinnedError:
             raise _OutdatedError(f"{group.title} is no longer within one domain of {group.key}", End.REJECTED) from None
 

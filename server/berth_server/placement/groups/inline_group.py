@@ -115,7 +115,7 @@ async def _find_pods_of_jobs(state: ClusterState, inline: InlineGroup, steps: Sh
 async def check_size(context: PlacementContext, root: Tree, field: str) -> None:
     """Raise PlacementError INVALID_FIELD if an inline tree has more than MAX_TRIES (group, domain) pairs.
 
-    `field` is the place of the tree in the request, for the error.
+    `field` is the path of the tree in the request, for the error.
     """
     # Each entry is a group, with the regions that its parent is tried in.
     to_visit: list[tuple[Tree, list[Region]]] = [(root, [_WHOLE_POOL])]
@@ -137,5 +137,5 @@ async def _list_regions(context: PlacementContext, tree: Tree, parent_regions: S
     for parent_region in parent_regions:
         await context.pause()
         with suppress(PinnedError):  # the evaluation reports it
-            regions += context.places_for(tree, parent_region)
+            regions += context.regions_for(tree, parent_region)
     return regions

@@ -102,7 +102,7 @@ def find_common_root(
 ) -> Group | IncompleteTree | InvalidTree:
     """Return the root above the groups of a request. Raises PlacementError if they belong to different trees.
 
-    `fields` has, for each of those groups, the place in the request that the error names.
+    `fields` has, for each of those groups, the path in the request that the error names.
     """
     roots: list[Group] = []
     for (kind, name), field in fields.items():

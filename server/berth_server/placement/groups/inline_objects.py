@@ -3,7 +3,7 @@
 Each manifest is decoded and passes a simulated admission. The manifest of a member can ask for copies, as the Pod
 template of a Job does. The objects do not exist in the cluster, so they get synthetic UIDs.
 
-`given` is one entry of the request: `given.what` has its manifest, and `given.field` is its place, which errors name.
+`given` is one entry of the request: `given.what` has its manifest, and `given.field` is its path, which errors name.
 If the manifest belongs to a Job that exists already, `job_pods` are the Pods of that Job. The manifest then stands for
 that Job's real group or Pods, and takes over their generated names.
 
@@ -79,7 +79,7 @@ class DraftObjects:
         self.groups: dict[KindAndName, Group] = {}
         self.members: dict[KindAndName, Item] = {}
         self.field_by_group: dict[KindAndName, str] = {}
-        """For each group, the place in the request of the first manifest that defines or names it."""
+        """For each group, the path in the request of the first manifest that defines or names it."""
         self.group_admissions: list[Admitted] = []
         """The results of the simulated admission of the groups."""
 

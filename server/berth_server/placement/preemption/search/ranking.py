@@ -168,7 +168,7 @@ class NeedRanking:
         if (scope, outer) in self._cached_domains:
             return self._cached_domains[scope, outer]
 
-        all_regions = self._context.places_for(scope.group, outer)
+        all_regions = self._context.regions_for(scope.group, outer)
         regions = [region for region in all_regions if len(self._possible_rows_in(region))]
         if not regions:
             return None
