@@ -99,7 +99,7 @@ def _pod_ownership(settings: Settings, config: Config, pod_mode: str) -> Ownersh
 
 def router_of(config: Config) -> Router:
     """Return the router, which predicts which scheduler the routing policy gives a new Pod."""
-    return Router(config.pods.routing, target=config.pods.scheduler_names[0])
+    return Router(config.pods.routing, scheduler_name=config.pods.scheduler_names[0])
 
 
 def preemption_of(settings: Settings, config: Config) -> PreemptionConfig:

@@ -13,7 +13,7 @@ BUDGET: Final = "PodDisruptionBudget"
 
 
 class Budget(Referring):
-    """Which items a budget covers, and how many of them may be disrupted now. `target` is the budget's namespace."""
+    """Which items a budget covers, and how many of them may be disrupted now. `referred_name` is its namespace."""
 
     selector: Selector
     allowed: int = 0

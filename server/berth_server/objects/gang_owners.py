@@ -108,8 +108,8 @@ class GangOwner(NamedTuple):
 class JobProgress(Referring):
     """How many Pods a Job runs, has finished and still needs. The state stores it as the value of a related object.
 
-    `target` is the `namespace/name` of the group that the Job's template names, or empty. A Job with `parallelism: 4`
-    and `completions: 6`, of which four have succeeded, has `size` 4, `done` 4 and `owed` 2.
+    `referred_name` is the `namespace/name` of the group that the Job's template names, or empty. A Job with
+    `parallelism: 4` and `completions: 6`, of which four have succeeded, has `size` 4, `done` 4 and `owed` 2.
     """
 
     owner: GangOwner

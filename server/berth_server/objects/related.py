@@ -36,12 +36,12 @@ DEVICE_CLASS: Final = "DeviceClass"
 
 
 class Referring(Frozen):
-    """The base of a related object's value that is looked up by the name in `target`, with `View.referring`.
+    """The base of a related object's value that is looked up by `referred_name`, with `View.referring`.
 
-    For example, the target of a VolumeAttachment is its Node, so a plugin finds all attachments of one Node.
+    For example, a VolumeAttachment refers to its Node, so a plugin finds all attachments of one Node.
     """
 
-    target: str
+    referred_name: str
 
 
 class ParentRef(Frozen):

@@ -351,9 +351,9 @@ class View:
         """Return the selectors of the objects of this kind that select `labels`. Only Services are indexed."""
         return list(self._state.selectors.matching((self.pool.key.kind, kind, namespace), labels))
 
-    def referring(self, kind: str, target: str) -> Collection[Any]:
-        """Return the values of the related objects of this kind that refer to the name `target`, such as a Node's."""
-        return self._state.references.to(self.pool.key.kind, kind, target)
+    def referring(self, kind: str, name: str) -> Collection[Any]:
+        """Return the values of the related objects of this kind that refer to `name`, such as a Node's."""
+        return self._state.references.to(self.pool.key.kind, kind, name)
 
     def assumed(self, plugin: str) -> Mapping[ClaimKey, Assumption]:
         """Return the volumes or devices that a plugin has chosen for the claims of other items, by claim.

@@ -100,7 +100,7 @@ def _drafted_jobs(added: Sequence[Membership]) -> dict[GangOwner, JobProgress]:
     sizes = Counter(member.owner for member in added)
     now = max((member.arrival for member in added), default=0)
     return {
-        owner: JobProgress(target="", owner=owner, size=size, created=now)  # no lookup needs the name of its group
+        owner: JobProgress(referred_name="", owner=owner, size=size, created=now)  # no lookup needs its group
         for owner, size in sizes.items()
         if owner.is_job
     }

@@ -167,7 +167,7 @@ class Advisor:
         state = self._reader.state
         if census is None or not census.stored:
             return []  # the controller's templates are not known
-        if census.revision_of(item) == census.model(state).target:
+        if census.revision_of(item) == census.model(state).target_revision:
             return []  # the Pod has the current template
         fact = f"It has an earlier template of its {census.key.kind}"
         if is_left_outdated(item, state):

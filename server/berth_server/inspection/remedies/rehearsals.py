@@ -109,12 +109,12 @@ def _apply_proposal(owner: Participant, rollout: CurrentRollout, proposal: Propo
     model = owner.model
     if rollout.stated_policy:
         # The remedy tells the user to resume a paused Deployment, so it is played as resumed.
-        model.apply(replace(rollout.stated_policy, is_paused=False), model.wanted, model.target)
+        model.apply(replace(rollout.stated_policy, is_paused=False), model.wanted, model.target_revision)
     if proposal.edit is None:
         return
 
-    # A model's `target` is the revision that it rolls out. The edited template becomes a further revision, named NEW.
-    owner.factory.derive_revision(NEW, model.target, proposal.edit)
+    # A model's `target_revision` is what it rolls out. The edited template becomes a further revision, named NEW.
+    owner.factory.derive_revision(NEW, model.target_revision, proposal.edit)
     policy = model.policy
     is_policy_known = rollout.is_stateful_set or rollout.stated_policy is not None
     if not is_policy_known:
@@ -171,7 +171,7 @@ async def _lower_partition(rehearsal: Rehearsal, owner: Participant) -> int | No
     """
     model = owner.model
     policy = model.policy
-    stuck_pods = [pod for pod in model.active if not pod.node and pod.revision != model.target]
+    stuck_pods = [pod for pod in model.active if not pod.node and pod.revision != model.target_revision]
     if not stuck_pods:
         return None
     lowest_ordinal = min(pod.pod_index for pod in stuck_pods)
@@ -199,7 +199,7 @@ async def _delete_outdated_pods(rehearsal: Rehearsal, owner: Participant) -> lis
 
 
 async def _set_policy(rehearsal: Rehearsal, owner: Participant, policy: UpdatePolicy) -> None:
-    owner.model.apply(policy, owner.model.wanted, owner.model.target)
+    owner.model.apply(policy, owner.model.wanted, owner.model.target_revision)
     rehearsal.queue_sync(owner)
     await rehearsal.settle()
 

@@ -46,7 +46,7 @@ class CurrentRollout:
         """
         self._census = census
         self._model = model
-        self._current_revision = model.target
+        self._current_revision = model.target_revision
         self._outdated_pods = [pod for pod in model.active if pod.revision != self._current_revision]
 
     @classmethod

@@ -97,6 +97,6 @@ def _workloads_lacking_members(state: ClusterState, namespace: str, group: str) 
 def _group_of(controller: Related) -> str:
     """Return the name of the group that a controller's Pods join, or ""."""
     if job := progress_of(controller):
-        _kind, _, group = job.target.partition("/")
+        _kind, _, group = job.referred_name.partition("/")
         return group
     return controller.gang.name if controller.gang else ""

@@ -61,8 +61,8 @@ class Editor:
         self._created_bytes = 0
         """The bytes of the related objects of all added candidates."""
 
-    async def apply(self, change: Change, target: CandidateKey | Item | Group) -> None:
-        """Apply one change. Only Without needs `target`, which is the candidate, item or group that it removes."""
+    async def apply(self, change: Change, to_remove: CandidateKey | Item | Group) -> None:
+        """Apply one change. Only Without needs `to_remove`, which is the candidate, item or group that it removes."""
         await self._pause()
         match change:
             case Add():
@@ -74,7 +74,7 @@ class Editor:
             case Drain():
                 self._drain(self._find_candidate(change.what))
             case Without():
-                await self._remove(target)
+                await self._remove(to_remove)
 
     async def _add(self, change: Add) -> None:
         """Add copies of a candidate, such as `n1-new-1` and `n1-new-2`, and note the DaemonSet items that they need."""
@@ -130,14 +130,14 @@ class Editor:
             self._created_bytes += change.count * size_of(repr(related.value).encode())
         check_created(self._created_bytes, f"{change.field}.count")
 
-    async def _remove(self, target: CandidateKey | Item | Group) -> None:
-        match target:
+    async def _remove(self, to_remove: CandidateKey | Item | Group) -> None:
+        match to_remove:
             case CandidateKey():
-                self._remove_candidate(self._find_candidate(target))
+                self._remove_candidate(self._find_candidate(to_remove))
             case Item():
-                self._fork.delete(target.uid)
+                self._fork.delete(to_remove.uid)
             case Group():
-                await self._remove_tree(target)
+                await self._remove_tree(to_remove)
 
     def _remove_candidate(self, candidate: Candidate) -> None:
         if candidate.name in self.drained_names:  # its items must still move

@@ -99,7 +99,7 @@ class Simulator:
         pause = ShortSteps(self._reader.clock)
         given_steps = map(_as_copy, request.steps) if request.repeats else request.steps
         steps = [await self._find_subject(step, read) async for step in pause.each(given_steps)]
-        targets = [await self._find_target(change, read) for change in request.changes]
+        removals = [await self._find_what_to_remove(change, read) for change in request.changes]
 
         async with self._slots:
             with closing(Fork()) as fork:
@@ -112,13 +112,13 @@ class Simulator:
                 runner = Runner(reader, fork, snapshot, request, limits, self._planner())
 
                 subjects = [subject for _, subject in steps]
-                await self._copy_state(fork, [*subjects, *targets], only, pause)
+                await self._copy_state(fork, [*subjects, *removals], only, pause)
                 await runner.apply_related_objects(request.objects)
 
                 pools = {pool async for pool in pause.each(self._pools_of(subjects))}
                 editor = Editor(reader.kinds, fork, pause, pools, request.changes)
-                for change, target in zip(request.changes, targets, strict=True):
-                    await editor.apply(change, target)
+                for change, to_remove in zip(request.changes, removals, strict=True):
+                    await editor.apply(change, to_remove)
                 yield Simulation(fork, reader, steps, request, runner, editor)
 
     async def _copy_state(
@@ -161,7 +161,7 @@ class Simulator:
         # The count has moved into the group, which is placed once.
         return replace(step, count=None, per_candidate=False), inline
 
-    async def _find_target(self, change: Change, read: ReadOptions) -> CandidateKey | Item | Group:
+    async def _find_what_to_remove(self, change: Change, read: ReadOptions) -> CandidateKey | Item | Group:
         """Look up the item or group that a change names. A candidate is looked up later, on the fork."""
         reader = self._reader
         what = change.what

@@ -81,7 +81,7 @@ def _build_record(
 def _translate_job(job: Job) -> Related | None:
     """Translate a Job. The value says how many Pods the Job has finished, and how many it still needs."""
     progress = progress_of_job(job)
-    names_group = bool(progress.target)
+    names_group = bool(progress.referred_name)
     if progress.ended is not None and not names_group:
         return None  # only gangs need to know about a Job that has ended
     return _build_record(job, progress, pool=_WAKES_NO_POD, missing=missing_of_job(job, wanted=progress.owed))

@@ -24,7 +24,7 @@ class Router(Frozen):
     """Says which scheduler gets a new Pod. If routing is off, every Pod keeps the scheduler that it names."""
 
     config: RoutingConfig = msgspec.field(default_factory=RoutingConfig)
-    target: str = ""
+    scheduler_name: str = ""
     """The schedulerName that the policy writes."""
 
     def scheduler_of(self, named: str, namespace: str, priority: int, labels: Mapping[str, str]) -> str:
@@ -33,7 +33,7 @@ class Router(Frozen):
         if has_opted_out or not self._applies_to_scheduler(named) or self.is_exempt(named, namespace, priority):
             return named
         routes_all_namespaces = not self.config.namespaces
-        return self.target if routes_all_namespaces or namespace in self.config.namespaces else named
+        return self.scheduler_name if routes_all_namespaces or namespace in self.config.namespaces else named
 
     def is_exempt(self, named: str, namespace: str, priority: int) -> bool:
         """Whether routing leaves a Pod to kube-scheduler on purpose, so that it can start while Berth is down."""

@@ -43,7 +43,7 @@ from berth_server.queue.backoff import Jitter, backoff
 T = TypeVar("T")
 POLL_SECONDS: Final = 1.0
 """After this long, a task that waits for a change looks again, even if nothing has woken it."""
-_Target = tuple[str, str, str]
+_ObjectId = tuple[str, str, str]
 """(kind, namespace, name) of an object that is written."""
 
 
@@ -69,7 +69,7 @@ class WriteRefusal(Frozen):
 class _AfterWrite(Frozen):
     """An object as a successful write has left it."""
 
-    target: _Target
+    object_id: _ObjectId
     uid: str
     version: int
     """0 after a deletion, so that nothing waits for the view to show it."""
@@ -88,15 +88,15 @@ class ClaimWriter:
         self._changes = changes
         self._log = log
         self._jitter = jitter
-        self._open: dict[_Target, Batch] = {}
+        self._open: dict[_ObjectId, Batch] = {}
         """The open batch of each object that is in one."""
         self._etcd_restores = 0
         """How often etcd was restored from a backup. A wait for a version ends when this changes."""
         self._open_undos: dict[Batch, ObjectWrite] = {}
         """The open batches of `undo`, each with its first write."""
-        self._last_refusals: dict[_Target, str] = {}
+        self._last_refusals: dict[_ObjectId, str] = {}
         """How the API server has last refused each write that is being repeated."""
-        self.unsettled: set[_Target] = set()
+        self.unsettled: set[_ObjectId] = set()
         """The objects with a write that is in flight or has an unknown outcome.
 
         A shutdown keeps the Lease while there is one, because the write may still land. So `stop` does not clear this.
@@ -108,20 +108,20 @@ class ClaimWriter:
         If one of the objects is in an open batch, nothing is sent and that batch is returned. The caller decides again
         when the batch is done.
         """
-        targets = list(dict.fromkeys(map(_target, writes)))
-        for target in targets:
-            if earlier := self._open.get(target):
+        object_ids = list(dict.fromkeys(map(_id_of, writes)))
+        for object_id in object_ids:
+            if earlier := self._open.get(object_id):
                 return earlier
         # The state keeps the assumed volumes and devices under this name, until `_run` releases them.
         holder = f"write:{secrets.token_hex(8)}"
         self._ingest.state.assume(holder, assumed)
-        batch = asyncio.create_task(self._run(writes, targets, holder), name=f"write {writes[0].title}")
-        self._open.update(dict.fromkeys(targets, batch))
+        batch = asyncio.create_task(self._run(writes, object_ids, holder), name=f"write {writes[0].title}")
+        self._open.update(dict.fromkeys(object_ids, batch))
         return batch
 
     def undo(self, writes: Sequence[ObjectWrite]) -> None:
         """Send writes that take something away from one claim. They are dropped if the claim is being written."""
-        if _target(writes[0]) not in self._open:
+        if _id_of(writes[0]) not in self._open:
             batch = self.send(writes)
             self._open_undos[batch] = writes[0]
             batch.add_done_callback(self._open_undos.pop)
@@ -136,7 +136,7 @@ class ClaimWriter:
     def describe(self, writes: Sequence[ObjectWrite]) -> str:
         """Return what an item with these writes waits for. If one keeps failing, name the cause, such as a webhook."""
         for write in writes:
-            if status := self._last_refusals.get(_target(write)):
+            if status := self._last_refusals.get(_id_of(write)):
                 return f"the write of {write.title} ({status})"
         return f"the write of {writes[0].title}"
 
@@ -153,28 +153,30 @@ class ClaimWriter:
 
     # --- the task of a batch --------------------------------------------------------------------------------------
 
-    async def _run(self, writes: Sequence[ObjectWrite], targets: Sequence[_Target], holder: str) -> WriteRefusal | None:
+    async def _run(
+        self, writes: Sequence[ObjectWrite], object_ids: Sequence[_ObjectId], holder: str
+    ) -> WriteRefusal | None:
         """Send a batch, wait until the view shows what was written, and then release the batch's assumptions."""
         restores_before = self._etcd_restores
         written, refusal = await self._send_all(writes)
         for after in written:
-            while self._etcd_restores == restores_before and not self._view_has_reached(after.target, after.version):
+            while self._etcd_restores == restores_before and not self._view_has_reached(after.object_id, after.version):
                 await self._changes.wait([after.uid], POLL_SECONDS)
 
-        for target in targets:
-            del self._open[target]
+        for object_id in object_ids:
+            del self._open[object_id]
         self._ingest.state.assume(holder, ())
         self._ingest.flush_events()
         return refusal
 
     async def _send_all(self, writes: Sequence[ObjectWrite]) -> tuple[list[_AfterWrite], WriteRefusal | None]:
         """Send the writes up to the first that fails. Return the written objects, and the refusal if there was one."""
-        written: dict[_Target, _AfterWrite] = {}
+        written: dict[_ObjectId, _AfterWrite] = {}
         for write in writes:
-            target = _target(write)
-            chained = _chained_to(written.get(target), write)
+            object_id = _id_of(write)
+            chained = _chained_to(written.get(object_id), write)
             try:
-                written[target] = await self._send_and_track(chained)
+                written[object_id] = await self._send_and_track(chained)
             except KubeError as error:
                 if not isinstance(error, ConflictError | NotFoundError):
                     return list(written.values()), WriteRefusal(write, error)
@@ -183,19 +185,19 @@ class ClaimWriter:
                     await self._changes.wait([chained.uid], POLL_SECONDS)
                 break
             finally:
-                self._last_refusals.pop(target, None)
+                self._last_refusals.pop(object_id, None)
         return list(written.values()), None
 
     async def _send_and_track(self, write: ObjectWrite) -> _AfterWrite:
         """Send a write, with its object in `unsettled` until the outcome is known. A cancellation leaves it there."""
-        target = _target(write)
-        self.unsettled.add(target)
+        object_id = _id_of(write)
+        self.unsettled.add(object_id)
         try:
             after = await self._send_until_settled(write)
         except KubeError:
-            self.unsettled.remove(target)
+            self.unsettled.remove(object_id)
             raise
-        self.unsettled.remove(target)
+        self.unsettled.remove(object_id)
         return after
 
     async def _send_until_settled(self, write: ObjectWrite) -> _AfterWrite:
@@ -219,11 +221,11 @@ class ClaimWriter:
         try:
             if isinstance(write, ItemStatusWrite):
                 version = await self._request(change_item(write.item, write.patch))
-                return _AfterWrite(_target(write), write.uid, version)
+                return _AfterWrite(_id_of(write), write.uid, version)
             result = await self._request(change_object(write))
-            return _AfterWrite(_target(write), result.uid, result.version)
+            return _AfterWrite(_id_of(write), result.uid, result.version)
         except KubeError as error:
-            self._last_refusals[_target(write)] = status_of(error)
+            self._last_refusals[_id_of(write)] = status_of(error)
             raise
         except Exception as bug:  # the write may have been sent
             raise OutcomeUnknownError(repr(bug)) from bug
@@ -234,9 +236,9 @@ class ClaimWriter:
 
     # --- what the view shows --------------------------------------------------------------------------------------
 
-    def _view_has_reached(self, target: _Target, version: int) -> bool:
+    def _view_has_reached(self, object_id: _ObjectId, version: int) -> bool:
         """Whether the view shows the object as of this version or later."""
-        kind, namespace, name = target
+        kind, namespace, name = object_id
         view = self._ingest.views[kind]
         if view.absent is not None:
             return True  # Berth cannot list the kind now, so no watch will show the write
@@ -253,7 +255,7 @@ class ClaimWriter:
         uid, version = in_view or ("", 0)
         if uid != write.uid:
             # The view lacks this object. That means a deletion only if the view has reached the object's version.
-            return self._view_has_reached(_target(write), write.version)
+            return self._view_has_reached(_id_of(write), write.version)
         return version > write.version
 
 
@@ -264,5 +266,5 @@ def _chained_to(earlier: _AfterWrite | None, write: ObjectWrite) -> ObjectWrite:
     return replace(write, uid=earlier.uid, version=earlier.version)
 
 
-def _target(write: ObjectWrite) -> _Target:
+def _id_of(write: ObjectWrite) -> _ObjectId:
     return write.kind, write.namespace, write.name

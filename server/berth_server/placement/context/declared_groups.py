@@ -89,7 +89,7 @@ class DeclaredGroups:
         if item.declaration is not None or not item.owner_uid:
             return item
         job = progress_of(owner_of(item).stored(self._state.related, item.namespace))
-        if not job or not job.target:
+        if not job or not job.referred_name:
             return item  # the Pod has no Job, or the template names neither a gang nor a PodGroup
         if not self._kinds.of(item).eligibility.is_ours(item):
             return item

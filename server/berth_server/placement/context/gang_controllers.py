@@ -27,8 +27,8 @@ class JobChange(NamedTuple):
         """Return the names of the groups that the Job's Pod template names, before or after the update."""
         gangs = set()
         for job in (self.before, self.after):
-            if job and job.target:
-                _namespace, _, gang = job.target.partition("/")  # `target` is the group's `namespace/name`
+            if job and job.referred_name:
+                _namespace, _, gang = job.referred_name.partition("/")  # the group's `namespace/name`
                 gangs.add(gang)
         return gangs
 

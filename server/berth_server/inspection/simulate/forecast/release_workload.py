@@ -59,8 +59,8 @@ class ReleaseWorkload:
     def awaits_pod_deletion(self) -> bool:
         """Whether the release brings a new template that the running Pods get only if somebody deletes them."""
         model = self.owner.model
-        has_old_pods = any(pod.revision != model.target for pod in model.active)
-        is_new_template = model.target not in self.owner.census.stored
+        has_old_pods = any(pod.revision != model.target_revision for pod in model.active)
+        is_new_template = model.target_revision not in self.owner.census.stored
         return self.policy.strategy is Strategy.ON_DELETE and has_old_pods and is_new_template
 
     def record_forecast(self, rehearsal: Rehearsal) -> None:

@@ -155,7 +155,7 @@ def _caveats_of_pod_creation(rehearsal: Rehearsal, workload: ReleaseWorkload) ->
 def _may_lack_injected_containers(workload: ReleaseWorkload) -> bool:
     """Whether a webhook has added containers, such as a sidecar, to the running Pods, and the new Pods lack them."""
     owner = workload.owner
-    is_template_new_to_cluster = owner.model.target == NEW
+    is_template_new_to_cluster = owner.model.target_revision == NEW
     has_had_dry_run = bool(workload.policy.admitted)  # then the API server's webhooks have added their containers
     return is_template_new_to_cluster and not has_had_dry_run and owner.factory.has_injected_containers()
 

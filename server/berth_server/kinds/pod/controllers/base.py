@@ -72,15 +72,15 @@ class RolloutLimits(NamedTuple):
 
 
 class ControllerModel(ABC):
-    """A controller that wants `wanted` Pods of the revision `target`, and replaces older Pods as `policy` says.
+    """A controller that wants `wanted` Pods of `target_revision`, and replaces older Pods as `policy` says.
 
     `pods` is an ordered set of its Pods that are not gone, including the terminating ones.
     """
 
-    def __init__(self, policy: UpdatePolicy, wanted: int, target: str) -> None:
+    def __init__(self, policy: UpdatePolicy, wanted: int, target_revision: str) -> None:
         self.policy = policy
         self.wanted = wanted
-        self.target = target
+        self.target_revision = target_revision
         self.pods: dict[OwnedPod, None] = {}
 
     @abstractmethod
@@ -94,11 +94,11 @@ class ControllerModel(ABC):
         else:
             self.pods[pod] = None
 
-    def apply(self, policy: UpdatePolicy, wanted: int, target: str) -> None:
+    def apply(self, policy: UpdatePolicy, wanted: int, target_revision: str) -> None:
         """Change the controller's spec."""
         self.policy = policy
         self.wanted = wanted
-        self.target = target
+        self.target_revision = target_revision
 
     def lift_limits(self) -> None:
         """Let the controller create all wanted Pods at once, to find out whether they would fit."""
@@ -120,7 +120,7 @@ class ControllerModel(ABC):
         """Whether the controller has no reason to replace the Pod. With OnDelete it keeps an old revision too."""
         if pod.is_terminating:
             return False
-        return pod.revision == self.target or self.policy.strategy is Strategy.ON_DELETE
+        return pod.revision == self.target_revision or self.policy.strategy is Strategy.ON_DELETE
 
     @property
     def updated(self) -> int:
@@ -148,7 +148,7 @@ class ControllerModel(ABC):
     def must_be_deleted(self, pod: OwnedPod) -> bool:
         """Whether an awaited Pod has an old template, and gets the new one only if somebody deletes it."""
         # A Pod of a Job or of an operator has its own UID as its revision, and is never outdated.
-        is_outdated = pod.revision not in (self.target, pod.item.uid)
+        is_outdated = pod.revision not in (self.target_revision, pod.item.uid)
         return is_outdated and self.policy.strategy is Strategy.ON_DELETE
 
     def _choose_surplus_pods(self, pods: list[OwnedPod], size: int, chance: Chance) -> list[OwnedPod]:

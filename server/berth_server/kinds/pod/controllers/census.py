@@ -267,5 +267,5 @@ def is_left_outdated(pending: Item, state: ClusterState) -> bool:
     policy = model.policy
     rolls_in_order = policy.strategy is Strategy.ROLLING and not policy.is_parallel
     controller_waits = policy.strategy is Strategy.ON_DELETE or rolls_in_order
-    has_newer_template = model.target not in (_UNKNOWN_REVISION, pod.revision)
+    has_newer_template = model.target_revision not in (_UNKNOWN_REVISION, pod.revision)
     return controller_waits and has_newer_template and model.must_be_deleted(pod)

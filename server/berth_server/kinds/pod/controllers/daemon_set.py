@@ -3,10 +3,10 @@
 A sync first gives each Node the Pods that it should have. Only then does a rolling update take its next step: with a
 surge it starts new Pods beside old ones, and without one it deletes old Pods, which a later sync replaces.
 
-An *old* Pod has another revision than the target. It is *working* if it is available, and otherwise *broken*. A sync
-must look at a Node whose Pod is missing, unavailable or unwanted, or that has two Pods (`_unsettled_indexes`). It must
-also look at a Node whose only Pod is a working old one (`_outdated_indexes`). `IndexedModel` keeps both sets up to
-date, and a sync looks at no other Node.
+An *old* Pod has another revision than the target revision. It is *working* if it is available, and otherwise *broken*.
+A sync must look at a Node whose Pod is missing, unavailable or unwanted, or that has two Pods (`_unsettled_indexes`).
+It must also look at a Node whose only Pod is a working old one (`_outdated_indexes`). `IndexedModel` keeps both sets up
+to date, and a sync looks at no other Node.
 
 "Follows" names the function of Kubernetes that a rule follows.
 """
@@ -84,7 +84,7 @@ class DaemonSetModel(IndexedModel):
         """Create the missing Pods, and delete the superfluous ones. Follows `manage`."""
         # The Pods are created at about the same time, so some rehearsals shuffle them.
         empty_indexes = chance.raced(self._empty_indexes(unsettled))
-        create = [NewPod(self.target, pod_index) for pod_index in empty_indexes if self._is_wanted(pod_index)]
+        create = [NewPod(self.target_revision, pod_index) for pod_index in empty_indexes if self._is_wanted(pod_index)]
 
         delete = []
         for pod_index, pods in unsettled.items():
@@ -109,8 +109,8 @@ class DaemonSetModel(IndexedModel):
             return pods
         if not self.policy.max_surge.amount:
             return pods[1:]  # no surge: all but the oldest
-        new = [pod for pod in pods if pod.revision == self.target]
-        old = [pod for pod in pods if pod.revision != self.target]
+        new = [pod for pod in pods if pod.revision == self.target_revision]
+        old = [pod for pod in pods if pod.revision != self.target_revision]
         if new and old:
             is_old_pod_dispensable = new[0].is_available or not old[0].is_ready
             if is_old_pod_dispensable:
@@ -134,13 +134,13 @@ class DaemonSetModel(IndexedModel):
         unwanted = [pod for pod in old if not self._is_wanted(pod.pod_index)]
         broken = [pod for pod in wanted if not pod.is_available]
         working = self._pick_working_pods(wanted, max_surge - len(surging), chance)
-        successors = [NewPod(self.target, pod.pod_index) for pod in broken + working]
+        successors = [NewPod(self.target_revision, pod.pod_index) for pod in broken + working]
         return NextStep(create=successors, delete=unwanted)
 
     def _lone_old_pods(self, unsettled: _PodsByNode) -> list[OwnedPod]:
         """Return the old Pods that have no successor yet. Follows `findUpdatedPodsOnNode`."""
         lone = [pods[0] for pods in unsettled.values() if len(pods) == 1]
-        return [pod for pod in lone if pod.revision != self.target]
+        return [pod for pod in lone if pod.revision != self.target_revision]
 
     def _pick_working_pods(self, old: list[OwnedPod], count: int, chance: Chance) -> list[OwnedPod]:
         """Pick up to `count` working old Pods, from `old` and from the outdated Nodes.

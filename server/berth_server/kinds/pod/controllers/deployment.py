@@ -31,8 +31,8 @@ class SetSize(Frozen):
 class DeploymentModel(ControllerModel):
     """A Deployment with its ReplicaSets. `sets` has those whose size is above 0, by revision, the oldest first."""
 
-    def __init__(self, policy: UpdatePolicy, wanted: int, target: str, sets: dict[str, SetSize]) -> None:
-        super().__init__(policy, wanted, target)
+    def __init__(self, policy: UpdatePolicy, wanted: int, target_revision: str, sets: dict[str, SetSize]) -> None:
+        super().__init__(policy, wanted, target_revision)
         self._sets = sets
 
     @property
@@ -137,19 +137,19 @@ class DeploymentModel(ControllerModel):
         """Stop all old Pods, and start the new ones once the old ones are gone. Follows `rolloutRecreate`."""
         for revision in self._old_revisions:
             self._resize(revision, 0)
-        if all(pod.revision == self.target for pod in self.pods):
-            self._resize(self.target, self.wanted)
+        if all(pod.revision == self.target_revision for pod in self.pods):
+            self._resize(self.target_revision, self.wanted)
 
     def _roll(self) -> None:
         """Grow the new ReplicaSet as far as maxSurge allows, or else shrink the old ones.
 
         Follows `reconcileNewReplicaSet`.
         """
-        size = self._size(self.target)
+        size = self._size(self.target_revision)
         unused_surge = max(self._max_total - self._total_size, 0)
         new_size = min(size + unused_surge, self.wanted)
         if new_size != size:
-            self._resize(self.target, new_size)
+            self._resize(self.target_revision, new_size)
         else:
             self._shrink_old_within_limit()
 
@@ -159,8 +159,8 @@ class DeploymentModel(ControllerModel):
         min_available = self.wanted - self.limits.max_unavailable
 
         # Unavailable old Pods go first, as long as the old Pods and the available new ones add up to the minimum.
-        old_size = self._total_size - self._size(self.target)
-        self._shrink_old(old_size + available[self.target] - min_available, down_to=available)
+        old_size = self._total_size - self._size(self.target_revision)
+        self._shrink_old(old_size + available[self.target_revision] - min_available, down_to=available)
 
         # Then available old Pods go, as long as the minimum stays available.
         self._shrink_old(available.total() - min_available, down_to=Counter())
@@ -192,7 +192,7 @@ class DeploymentModel(ControllerModel):
 
     @property
     def _old_revisions(self) -> list[str]:
-        return [revision for revision in self._sets if revision != self.target]
+        return [revision for revision in self._sets if revision != self.target_revision]
 
     @property
     def _total_size(self) -> int:

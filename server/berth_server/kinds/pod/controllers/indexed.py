@@ -24,8 +24,8 @@ from berth_server.objects.updates import UpdatePolicy
 class IndexedModel(ControllerModel):
     """A controller that wants one Pod for each index. `observe` keeps the two sets of indexes up to date."""
 
-    def __init__(self, policy: UpdatePolicy, wanted: int, target: str) -> None:
-        super().__init__(policy, wanted, target)
+    def __init__(self, policy: UpdatePolicy, wanted: int, target_revision: str) -> None:
+        super().__init__(policy, wanted, target_revision)
         self._pods_by_index: dict[int, list[OwnedPod]] = {}
         self._unsettled_indexes: set[int] = set()
         """The indexes that are not wanted but have a Pod, and the wanted ones without exactly one available Pod."""

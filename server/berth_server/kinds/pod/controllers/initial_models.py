@@ -1,6 +1,6 @@
 """Builds the model of a running workload's controller, from the Pods and the stored controllers that Berth sees.
 
-It does not always have the whole spec, so the rest is inferred from the Pods. New Pods get the revision `target`.
+It does not always have the whole spec, so the rest is inferred from the Pods. New Pods get `target_revision`.
 
 Both public functions get the stored controllers by revision, and the Pods that are not being deleted, the oldest first.
 """
@@ -29,8 +29,8 @@ def build_direct_owner_model(
     kind: str, controllers: Mapping[str, StoredController], active_pods: list[OwnedPod]
 ) -> ControllerModel:
     """Build the model of any workload but a Deployment. Such a workload has at most one stored controller."""
-    target = _target_of_direct_owner(kind, controllers, active_pods)
-    controller = controllers.get(target)
+    target_revision = _target_revision_of_direct_owner(kind, controllers, active_pods)
+    controller = controllers.get(target_revision)
     if controller is None:
         policy, replicas = _infer_spec_from_pods(kind, active_pods)
     else:
@@ -39,13 +39,15 @@ def build_direct_owner_model(
     wanted = min(replicas, MAX_REPLICAS)
 
     if kind == "DaemonSet":
-        return DaemonSetModel(policy, wanted, target)
+        return DaemonSetModel(policy, wanted, target_revision)
     if kind == "StatefulSet":
-        return _build_stateful_set_model(controller, policy, wanted, target)
-    return PlainModel(wanted, target)
+        return _build_stateful_set_model(controller, policy, wanted, target_revision)
+    return PlainModel(wanted, target_revision)
 
 
-def _target_of_direct_owner(kind: str, controllers: Mapping[str, StoredController], active_pods: list[OwnedPod]) -> str:
+def _target_revision_of_direct_owner(
+    kind: str, controllers: Mapping[str, StoredController], active_pods: list[OwnedPod]
+) -> str:
     """Return the revision of the stored controller, or else that of the newest Pod, or else ""."""
     stored_revision = next(iter(controllers), "")
     if stored_revision:
@@ -67,17 +69,17 @@ def _infer_spec_from_pods(kind: str, active_pods: list[OwnedPod]) -> tuple[Updat
 
 
 def _build_stateful_set_model(
-    controller: StoredController | None, policy: UpdatePolicy, wanted: int, target: str
+    controller: StoredController | None, policy: UpdatePolicy, wanted: int, target_revision: str
 ) -> StatefulSetModel:
     if controller is None:
-        return StatefulSetModel(policy, wanted, target, current=target, is_serial=False)
+        return StatefulSetModel(policy, wanted, target_revision, current=target_revision, is_serial=False)
 
     # An API server with the feature MaxUnavailableStatefulSet fills in maxUnavailable. Without the feature, the
     # controller replaces one Pod at a time.
     rolling_update = at(controller.spec.update_strategy, "rollingUpdate")
     is_serial = bool(rolling_update) and "maxUnavailable" not in rolling_update
-    current_revision = controller.status.current_revision or target
-    return StatefulSetModel(policy, wanted, target, current_revision, is_serial=is_serial)
+    current_revision = controller.status.current_revision or target_revision
+    return StatefulSetModel(policy, wanted, target_revision, current_revision, is_serial=is_serial)
 
 
 def build_deployment_model(
@@ -86,10 +88,10 @@ def build_deployment_model(
     """Build the model of a Deployment from its ReplicaSets, because Berth does not watch Deployments."""
     sizes = _replica_set_sizes(replica_sets, active_pods)
     total_size = sum(sizes.values())
-    target = _target_of_deployment(replica_sets, sizes)
+    target_revision = _target_revision_of_deployment(replica_sets, sizes)
 
     # A Deployment notes its `replicas`, and its `replicas` plus maxSurge, in annotations of its ReplicaSets.
-    newest = replica_sets.get(target)
+    newest = replica_sets.get(target_revision)
     noted_replicas = newest.desired if newest else None
     noted_max_total = newest.allowed if newest else None
     wanted = min(noted_replicas or total_size, MAX_REPLICAS)
@@ -98,15 +100,15 @@ def build_deployment_model(
 
     # Nothing gives maxUnavailable, so it is taken to be the value at which the rollout has stopped. For example, 10
     # Pods are wanted, the old ReplicaSet has shrunk to 8, and no new Pod is available. Then maxUnavailable is 2.
-    old_replicas = total_size - sizes.get(target, 0)
-    available_new_pods = [pod for pod in active_pods if pod.revision == target and pod.is_available]
+    old_replicas = total_size - sizes.get(target_revision, 0)
+    available_new_pods = [pod for pod in active_pods if pod.revision == target_revision and pod.is_available]
     max_unavailable = max(wanted - old_replicas - len(available_new_pods), 0)
 
     # Without the annotations, nothing shows that a rollout is under way.
     is_paused = noted_replicas is None
     policy = UpdatePolicy(Strategy.ROLLING, IntOrPercent(max_surge), IntOrPercent(max_unavailable), is_paused=is_paused)
     sets = {revision: SetSize(size, wanted, max_total) for revision, size in sizes.items() if size}
-    return DeploymentModel(policy, wanted, target, sets)
+    return DeploymentModel(policy, wanted, target_revision, sets)
 
 
 def _replica_set_sizes(replica_sets: Mapping[str, StoredController], active_pods: list[OwnedPod]) -> dict[str, int]:
@@ -123,7 +125,7 @@ def _replica_set_sizes(replica_sets: Mapping[str, StoredController], active_pods
     return sizes
 
 
-def _target_of_deployment(replica_sets: Mapping[str, StoredController], sizes: dict[str, int]) -> str:
+def _target_revision_of_deployment(replica_sets: Mapping[str, StoredController], sizes: dict[str, int]) -> str:
     """Return the revision of the latest template, which has the highest `serial`. Among equals, the youngest wins."""
 
     def serial_of(revision: str) -> int:

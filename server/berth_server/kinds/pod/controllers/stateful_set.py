@@ -32,15 +32,17 @@ class StatefulSetModel(IndexedModel):
     because the cluster lacks the feature MaxUnavailableStatefulSet, which is on by default since 1.37.
     """
 
-    def __init__(self, policy: UpdatePolicy, wanted: int, target: str, current: str, *, is_serial: bool) -> None:
-        super().__init__(policy, wanted, target)
+    def __init__(
+        self, policy: UpdatePolicy, wanted: int, target_revision: str, current: str, *, is_serial: bool
+    ) -> None:
+        super().__init__(policy, wanted, target_revision)
         self._last_complete_revision = current
         self._is_serial = is_serial
         self._classify(self._ordinals)
 
     @override
-    def apply(self, policy: UpdatePolicy, wanted: int, target: str) -> None:
-        super().apply(policy, wanted, target)
+    def apply(self, policy: UpdatePolicy, wanted: int, target_revision: str) -> None:
+        super().apply(policy, wanted, target_revision)
         self._classify({*self._pods_by_index, *self._ordinals})
 
     @property
@@ -80,8 +82,8 @@ class StatefulSetModel(IndexedModel):
     @override
     def sync(self, chance: Chance) -> NextStep:
         """Follows `updateStatefulSet` and `recreateDeleteAndWait`."""
-        if self.policy.strategy is Strategy.RECREATE and any(pod.revision != self.target for pod in self.pods):
-            return NextStep(delete=[pod for pod in self.active if pod.revision != self.target])
+        if self.policy.strategy is Strategy.RECREATE and any(pod.revision != self.target_revision for pod in self.pods):
+            return NextStep(delete=[pod for pod in self.active if pod.revision != self.target_revision])
         if self.policy.is_parallel:
             return self._sync_in_parallel()
         if self._unsettled_indexes:
@@ -173,7 +175,7 @@ class StatefulSetModel(IndexedModel):
         old_ordinals = self._ordinals[: self._count_of_old_ordinals()]
         if self._last_complete_revision and pod_index in old_ordinals:
             return NewPod(self._last_complete_revision, pod_index)
-        return NewPod(self.target, pod_index)
+        return NewPod(self.target_revision, pod_index)
 
     def _count_of_old_ordinals(self) -> int:
         """Return how many of the lowest ordinals get the old template when their Pod is created.
@@ -186,7 +188,7 @@ class StatefulSetModel(IndexedModel):
         return self._count_pods_not_updated()
 
     def _count_pods_not_updated(self) -> int:
-        is_updating = self._last_complete_revision and self._last_complete_revision != self.target
+        is_updating = self._last_complete_revision and self._last_complete_revision != self.target_revision
         if not is_updating:
             return 0
         return sum(1 for pod in self.active if pod.revision == self._last_complete_revision)
@@ -196,7 +198,11 @@ class StatefulSetModel(IndexedModel):
 
         With the policy Parallel, the controller does not wait for such a Pod to be ready before it deletes the Pod.
         """
-        return self.policy.is_parallel and new.revision != self.target and new.pod_index in self._ordinals_to_update
+        return (
+            self.policy.is_parallel
+            and new.revision != self.target_revision
+            and new.pod_index in self._ordinals_to_update
+        )
 
     @property
     def is_looping(self) -> bool:

@@ -57,7 +57,7 @@ def set_consumers(claim: Claim, consumers: Sequence[Consumer]) -> ObjectWrite:
         wire.strings({1: consumer.api_group, 3: consumer.resource, 4: consumer.name, 5: consumer.uid})
         for consumer in consumers
     ]
-    return ExactPatch(*_target(claim), body, subresource="status", path=_RESERVED_FOR_PATH, values=values)
+    return ExactPatch(*_identity_of(claim), body, subresource="status", path=_RESERVED_FOR_PATH, values=values)
 
 
 def deallocation_write(claim: Claim) -> ObjectWrite:
@@ -73,20 +73,20 @@ def deletion_writes(claim: Claim) -> list[ObjectWrite]:
         other_finalizers = [finalizer for finalizer in claim.finalizers if finalizer != FINALIZER]
         writes.append(_set_finalizers(claim, other_finalizers))
     if not claim.stored.deleting:
-        writes.append(DeleteObject(*_target(claim)))
+        writes.append(DeleteObject(*_identity_of(claim)))
     return writes
 
 
 def _patch_status(claim: Claim, status: dict[str, Any]) -> ObjectWrite:
-    return PatchObject(*_target(claim), {"status": status}, subresource="status")
+    return PatchObject(*_identity_of(claim), {"status": status}, subresource="status")
 
 
 def _set_finalizers(claim: Claim, finalizers: Sequence[str]) -> ObjectWrite:
     body = {"metadata": {"finalizers": finalizers}}
     values = [finalizer.encode() for finalizer in finalizers]
-    return ExactPatch(*_target(claim), body, subresource="", path=_FINALIZERS_PATH, values=values)
+    return ExactPatch(*_identity_of(claim), body, subresource="", path=_FINALIZERS_PATH, values=values)
 
 
-def _target(claim: Claim) -> tuple[str, str, str, str, int]:
+def _identity_of(claim: Claim) -> tuple[str, str, str, str, int]:
     """Return the first arguments of an ObjectWrite: the claim's kind, namespace, name, UID and version."""
     return ResourceClaim.kind, claim.namespace, claim.name, claim.uid, claim.version

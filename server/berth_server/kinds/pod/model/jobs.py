@@ -112,7 +112,7 @@ def progress_of_job(job: Job) -> JobProgress:
     created = micros(metadata.creation_timestamp) or 0
     group_name, declaration = _group_and_declaration(spec, metadata)
     return JobProgress(
-        target=f"{metadata.namespace}/{group_name}" if group_name else "",
+        referred_name=f"{metadata.namespace}/{group_name}" if group_name else "",
         owner=_as_gang_owner(metadata),
         size=size,
         owed=0 if end_conditions else owed,

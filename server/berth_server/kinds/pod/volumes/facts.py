@@ -146,7 +146,7 @@ class CapacityReport(Frozen):
 
 
 class Attachment(Referring):
-    """A VolumeAttachment. `target` is the name of its Node."""
+    """A VolumeAttachment. `referred_name` is the name of its Node."""
 
     driver: str
     volume: str

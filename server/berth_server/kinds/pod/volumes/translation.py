@@ -292,7 +292,7 @@ def _attachment(attachment: VolumeAttachment) -> Attachment | None:
     if spec is None or not spec.attacher or spec.source is None:
         return None
     volume_name = spec.source.persistent_volume_name or ""
-    return Attachment(target=spec.node_name or "", driver=spec.attacher, volume=volume_name)
+    return Attachment(referred_name=spec.node_name or "", driver=spec.attacher, volume=volume_name)
 
 
 # --- Fields ---------------------------------------------------------------------------------------------------------

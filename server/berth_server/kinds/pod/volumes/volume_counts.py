@@ -147,7 +147,7 @@ class VolumeCounts:
         if changed.kind == StorageClass.kind:
             return list(self._counts.by_node)  # a class decides the driver of unbound claims on any Node
         if changed.kind == VolumeAttachment.kind:
-            return [changed.value.target]  # the attachment's Node
+            return [changed.value.referred_name]  # the attachment's Node
         return self._counts.nodes_with((changed.kind, changed.namespace, changed.name))
 
     def _forget_counts(self, nodes: Iterable[str]) -> None:

@@ -46,18 +46,18 @@ class SpentBudgets:
 
         candidates: set[str] = set()
         for budget in (*removed.values(), *added.values()):
-            placed_in_namespace = units.state.occupancy.targets.get((kind, budget.target))
+            placed_in_namespace = units.state.occupancy.targets.get((kind, budget.referred_name))
             if placed_in_namespace:
                 # For each set of labels that matches, `selected` yields the numbers of items by the candidate's UID.
                 candidates.update(*placed_in_namespace.selected(budget.selector))
         return candidates
 
     def _add_to_lookup(self, key: RelatedKey, budget: Budget) -> None:
-        in_namespace = self._by_namespace.setdefault(budget.target, BySelector())
+        in_namespace = self._by_namespace.setdefault(budget.referred_name, BySelector())
         in_namespace.add(key, budget.selector)
 
     def _remove_from_lookup(self, key: RelatedKey, budget: Budget) -> None:
-        in_namespace = self._by_namespace[budget.target]
+        in_namespace = self._by_namespace[budget.referred_name]
         in_namespace.remove(key)
         if not in_namespace:
-            del self._by_namespace[budget.target]
+            del self._by_namespace[budget.referred_name]

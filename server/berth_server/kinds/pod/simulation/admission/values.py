@@ -33,15 +33,15 @@ def fill_missing(parent: JSON, path: tuple[str, ...], defaults: JSON) -> None:
     """Add the missing keys of `defaults` to the object at a path. Creates the object, but replaces no other value."""
     if not defaults:
         return
-    target = parent
+    current = parent
     for step in path:
-        if target.get(step) is None:
-            target[step] = {}
-        if not isinstance(target[step], dict):
+        if current.get(step) is None:
+            current[step] = {}
+        if not isinstance(current[step], dict):
             return
-        target = target[step]
+        current = current[step]
     for key, value in defaults.items():
-        target.setdefault(key, value)
+        current.setdefault(key, value)
 
 
 def parse_quantities(quantities: Any) -> Amounts:
