@@ -23,7 +23,7 @@ Translating custom objects:
 - `trainer`: turns a TrainJob into a JobSet.
 - `embedded_objects`: finds the objects inside an object, such as the RayCluster of a RayJob.
 - `pod_sets`: finds the templates and their counts.
-- `stand_in_jobs`: turns Pod sets into Jobs. `labels` gives their Pods the operator's labels.
+- `substitute_jobs`: turns Pod sets into Jobs. `labels` gives their Pods the operator's labels.
 - `expansion`: limits those Jobs to what a request can hold.
 - `gangs`: adds the PodGroups that the Jobs need.
 - `gang_order`, `queues`: add caveats about the start order of a gang, and about other projects' quotas.

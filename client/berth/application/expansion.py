@@ -1,6 +1,6 @@
 """Stops the translation of custom objects before the result outgrows a request.
 
-A short manifest can ask for a million replicas, and each replica may need a stand-in Job of its own. Without a limit,
+A short manifest can ask for a million replicas, and each replica may need a substitute Job of its own. Without a limit,
 building those Jobs would exhaust the memory, for a request that could never be sent.
 """
 
@@ -19,7 +19,7 @@ _FIX: Final = "give fewer workloads, or fewer replicas of them"
 
 
 class ExpansionLimit:
-    """Limits the Jobs that stand in for the custom objects of one input to what a request can hold.
+    """Limits the Jobs that substitute for the custom objects of one input to what a request can hold.
 
     The Jobs are counted as they are built, while they still share their templates and so take little memory.
     """

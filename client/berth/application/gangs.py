@@ -3,7 +3,7 @@
 An `Entry` is a manifest for the server, and its `origin` is the object in the user's file that it came from. There are
 two passes, and both record their caveats in the origins:
 
-1. `build_stand_ins` replaces one custom object with Jobs. A RayCluster with a head and four workers becomes a Job of
+1. `build_substitutes` replaces one custom object with Jobs. A RayCluster with a head and four workers becomes a Job of
    one Pod and a Job of four. If the Pods must start together or share a topology domain, a PodGroup is added, and the
    Jobs name it.
 2. `insert_pod_groups` runs on all entries. One that names a gang gets that PodGroup of another project, such as
@@ -21,7 +21,7 @@ from berth.application.kinds import KindRule
 from berth.application.model import Entry
 from berth.application.pod_sets import PodSet
 from berth.application.scope import Scope
-from berth.application.stand_in_jobs import KUEUE_REQUIRED_TOPOLOGY, StandInJobs
+from berth.application.substitute_jobs import KUEUE_REQUIRED_TOPOLOGY, SubstituteJobs
 from berth.application.values import (
     JSON,
     TEMPLATES,
@@ -57,7 +57,7 @@ class UniqueNames:
         return name if uses == 1 else f"{name}-again{uses}"
 
 
-def build_stand_ins(
+def build_substitutes(
     whole: Scope, kind: KindRule, sets: Sequence[PodSet], name: str, limit: ExpansionLimit
 ) -> Iterator[Entry]:
     """Yield Jobs and PodGroups that need the same capacity as the Pod sets of an object. Raises InputError.
@@ -67,7 +67,7 @@ def build_stand_ins(
     # A copy repeats all Pod sets, as each replica of a LeaderWorkerSet does.
     copies = whole.number(kind.copies, default=1)
     pod_sets = [pod_set for pod_set in sets if copies * pod_set.pod_count != 0]
-    jobs = StandInJobs(whole, kind, pod_sets, name, copies, limit)
+    jobs = SubstituteJobs(whole, kind, pod_sets, name, copies, limit)
     whole.origin.caveats += jobs.label_caveats
     for position, pod_set in enumerate(pod_sets):
         jobs.add_pod_set(position, pod_set)

@@ -63,7 +63,7 @@ class Labeller:
             yield f"the indexes of its Pods, because more than {_MAX_JOBS} differ"
 
     def job_specs(self, position: int, pod_numbers: range) -> Iterator[JSON]:
-        """Yield the specs of the Jobs that stand in for some Pods of the Pod set at `position` in `sets`."""
+        """Yield the specs of the Jobs that substitute for some Pods of the Pod set at `position` in `sets`."""
         job_size = self._size_of_split_jobs(self._pod_sets[position])
         if job_size is None or self._has_too_many_jobs:
             job_size = pod_numbers.stop - pod_numbers.start
@@ -71,7 +71,7 @@ class Labeller:
         for first_pod in pod_numbers[::job_size]:
             spec: JSON = {"parallelism": job_size, "template": self._template_of_job(position, first_pod, job_size)}
             if self._rules_read_job_name():
-                # Otherwise the stand-in Job would label its Pods with its own name, not that of the operator's Job.
+                # Otherwise the substitute Job would label its Pods with its own name, not that of the operator's Job.
                 spec["manualSelector"] = True
             yield spec
 

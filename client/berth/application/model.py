@@ -3,7 +3,7 @@
 A *step* is one entry of a Simulate request: one manifest, or a tree of groups with its members. From small to large:
 
 - An `Origin` is an object in the user's file, such as a JobSet.
-- An `Entry` is a manifest for the server, such as one of the Jobs and PodGroups that stand in for that JobSet.
+- An `Entry` is a manifest for the server, such as one of the Jobs and PodGroups that substitute for that JobSet.
 - A `Workload` has the steps that place the JobSet.
 - The `Application` has all workloads, and maps the server's errors back to files and lines.
 """
@@ -210,20 +210,20 @@ class Application:
         return steps
 
     def without_gangs(self, *, with_caveat: bool = True) -> "Application":
-        """Drop the PodGroups that stand in for other kinds of gangs, for a cluster without the PodGroup API.
+        """Drop the PodGroups that substitute for other kinds of gangs, for a cluster without the PodGroup API.
 
         `with_caveat` adds a caveat to the origins of their members. The result shares its origins with this
         application, so both then have the caveat.
         """
-        stand_in_groups = {key_of_group(entry.manifest) for entry in self.entries if _is_stand_in_group(entry)}
+        substitute_groups = {key_of_group(entry.manifest) for entry in self.entries if _is_substitute_group(entry)}
 
         entries = []
         for entry in self.entries:
-            if parent_group(entry.manifest) in stand_in_groups:
+            if parent_group(entry.manifest) in substitute_groups:
                 entries.append(_without_scheduling_group(entry))
                 if with_caveat:
                     entry.origin.caveats.append(_NO_GANGS)
-            elif key_of_group(entry.manifest) not in stand_in_groups:
+            elif key_of_group(entry.manifest) not in substitute_groups:
                 entries.append(entry)
         return replace(self, entries=entries)
 
@@ -280,7 +280,7 @@ def _owner_of_step(step_entries: Sequence[Entry]) -> Origin | None:
     if len(origins) != 1:  # a tree without members, or with members from several objects
         return None
     origin = origins.pop()
-    if _has_translated_origin(step_entries):  # the server would name a stand-in or a PodGroup, not the workload
+    if _has_translated_origin(step_entries):  # the server would name a substitute or a PodGroup, not the workload
         return origin
 
     is_tree_written_by_user = len(step_entries) > 1
@@ -290,7 +290,7 @@ def _owner_of_step(step_entries: Sequence[Entry]) -> Origin | None:
     return origin
 
 
-def _is_stand_in_group(entry: Entry) -> bool:
+def _is_substitute_group(entry: Entry) -> bool:
     """Whether the entry is a PodGroup that the translation has added, or that belongs to another project."""
     return entry.origin.translated and entry.manifest["kind"] in GROUPS
 
@@ -317,7 +317,7 @@ def _build_step(
 
 
 def _owner_of_existing_pods(source: Object) -> str:
-    """Return the `Kind/name` by which the server finds the Pods that an object has already. Its stand-ins own none."""
+    """Return the `Kind/name` by which the server finds an object's existing Pods. Its substitutes own none."""
     owner_kind = _OWNER_KIND_OF_PODS.get(source.kind, source.kind)
     return f"{owner_kind}/{source.name}"
 

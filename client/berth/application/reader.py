@@ -131,7 +131,7 @@ class _Reader:
         self._warnings: list[str] = []
         self._left_out: list[Origin] = []
 
-        self._stand_in_names = gangs.UniqueNames()
+        self._substitute_names = gangs.UniqueNames()
         self._limit_of_jobs = ExpansionLimit()
         self._limit_of_job_sets = ExpansionLimit()
         """Limits the JobSets of TrainJobs. Each repeats all of its runtime, also the parts that become no Job."""
@@ -145,7 +145,7 @@ class _Reader:
 
         autoscalers = InputAutoscalers(self._origins)
         scaled_entries = [autoscalers.scale(entry) for entry in self._entries]
-        entries = gangs.insert_pod_groups(scaled_entries, self._foreign_groups, self._stand_in_names)
+        entries = gangs.insert_pod_groups(scaled_entries, self._foreign_groups, self._substitute_names)
         self._count_unused_foreign_groups_as_skipped()
 
         entries_to_send = [*entries, *self._applied]
@@ -168,7 +168,7 @@ class _Reader:
                 self._add(Scope(source.body, (), origin), source.name or "hypothetical", depth=0)
 
     def _add(self, whole: Scope, name: str, depth: int) -> None:
-        """Sort one object by its kind. `name` names its stand-in Jobs, and `depth` counts the objects around it."""
+        """Sort one object by its kind. `name` names its substitute Jobs, and `depth` counts the objects around it."""
         body = whole.value
         origin = whole.origin
         group = api_group(body)
@@ -204,7 +204,7 @@ class _Reader:
         if rule.embeds:
             for inner_name, inner in find_embedded_objects(whole, rule.embeds, name):
                 self._add(inner, inner_name, depth + 1)
-        self._add_stand_ins(whole, rule, list(pod_sets.read_by_rule(whole, rule)), name)
+        self._add_substitutes(whole, rule, list(pod_sets.read_by_rule(whole, rule)), name)
 
         kind_creates_pods = rule.pod_sets or rule.embeds
         if not kind_creates_pods:
@@ -236,17 +236,17 @@ class _Reader:
         guessed_sets = list(pod_sets.guess(whole.value, whole.path))
         if guessed_sets:
             origin.caveats.append(f"the kind {kind} is unknown, so its Pod counts are guessed; describe it in --kinds")
-            self._add_stand_ins(whole, KindRule(group=group, kind=kind), guessed_sets, name)
+            self._add_substitutes(whole, KindRule(group=group, kind=kind), guessed_sets, name)
         elif _may_create_pods(group, kind, whole.value):
             self._leave_out(whole, "skipped, but it may create Pods; describe it in --kinds")
         else:
             self._skipped[kind] += 1
 
-    def _add_stand_ins(self, whole: Scope, rule: KindRule, sets: Sequence[PodSet], name: str) -> None:
-        """Add the Jobs and PodGroups that stand in for the Pod sets, and warn of unknown fields in their templates."""
+    def _add_substitutes(self, whole: Scope, rule: KindRule, sets: Sequence[PodSet], name: str) -> None:
+        """Add the substitute Jobs and PodGroups of the Pod sets, and warn of unknown fields in their templates."""
         whole.origin.translated = True
-        unique_name = self._stand_in_names.unique(whole.origin.namespace, name)
-        self._entries += gangs.build_stand_ins(whole, rule, sets, unique_name, self._limit_of_jobs)
+        unique_name = self._substitute_names.unique(whole.origin.namespace, name)
+        self._entries += gangs.build_substitutes(whole, rule, sets, unique_name, self._limit_of_jobs)
         for pod_set in sets:
             template = {key: value for key, value in pod_set.template.items() if key not in _POD_ONLY_FIELDS}
             self._warn(whole.origin, unknown_fields(template, pod_set.path, POD_TEMPLATE))

@@ -17,7 +17,7 @@ class NeededClasses(NamedTuple):
     """The PriorityClasses with which to review one object."""
 
     classes: list[PriorityClass]
-    """The default classes, and each class that the object names. A missing class has a stand-in."""
+    """The default classes, and each class that the object names. A missing class has a substitute."""
     missing_names: list[str]
     """The names of the classes that are not in the input."""
 
@@ -53,12 +53,12 @@ class PriorityClassIndex:
                 needed.classes.append(self._by_name[name])
             elif name not in needed.missing_names:
                 needed.missing_names.append(name)
-                needed.classes.append(_stand_in_class(name, part))
+                needed.classes.append(_substitute_class(name, part))
         return needed
 
 
-def _stand_in_class(name: str, part: dict[str, Any]) -> PriorityClass:
-    """Return a stand-in for a missing class, with the priority and the policy of the spec or template that names it."""
+def _substitute_class(name: str, part: dict[str, Any]) -> PriorityClass:
+    """Return a substitute for a missing class, with the priority and policy of the spec or template that names it."""
     value = part.get("priority")
     policy = part.get("preemptionPolicy")
     return PriorityClass(

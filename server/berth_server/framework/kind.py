@@ -40,7 +40,7 @@ Seen = Item | Candidate | Related | None
 
 
 class Hides(Enum):
-    """The result of `KindDecoding.stand_in` if nothing can take the place of an undecodable object."""
+    """The result of `KindDecoding.substitute` if nothing can take the place of an undecodable object."""
 
     OBJECTS = "objects"
     """Berth acts as if it could not list any object of this type, because the object could hold anything.
@@ -124,7 +124,7 @@ class KindDecoding(Protocol):
         """Translate a watched object. `before` is the previous version of the item with the same UID, if any."""
         ...
 
-    def stand_in(self, remains: Remains, translated: Seen) -> Seen | Hides:
+    def substitute(self, remains: Remains, translated: Seen) -> Seen | Hides:
         """Return what replaces an object that cannot be decoded, so that the capacity it holds does not look free.
 
         `translated` is the translation of the object's readable fields. If the result is None, the state keeps the last

@@ -36,13 +36,13 @@ def without_old_defaults(pod: JSON, *, sent: JSON, returned: JSON, changes: Sequ
     """Return the `returned` Pod without the old defaults, or None if they cannot be told from a webhook's changes.
 
     `pod` is the Pod as its controller would create it, and `sent` is the Pod of the dry run. They differ if `pod` names
-    a class that does not exist yet: `sent` then has a stand-in, which is the workload's present class or none.
+    a class that does not exist yet: `sent` then has a substitute, which is the workload's present class or none.
 
     Each change is an object of the release: `body` is its new version, and `live` the one in the cluster now.
     """
     result = deepcopy(returned)  # the functions below edit this copy in place
     try:
-        _replace_stand_in_classes(result["spec"], wanted_spec=pod["spec"], sent_spec=sent["spec"])
+        _replace_substitute_classes(result["spec"], wanted_spec=pod["spec"], sent_spec=sent["spec"])
         for change in changes:
             kind = change.body["kind"]
             if kind == "LimitRange" and change.namespace in ("", pod["metadata"]["namespace"]):
@@ -56,16 +56,16 @@ def without_old_defaults(pod: JSON, *, sent: JSON, returned: JSON, changes: Sequ
     return result
 
 
-def _replace_stand_in_classes(result_spec: JSON, wanted_spec: JSON, sent_spec: JSON) -> None:
-    """Put the release's new classes in place of their stand-ins."""
+def _replace_substitute_classes(result_spec: JSON, wanted_spec: JSON, sent_spec: JSON) -> None:
+    """Put the release's new classes in place of their substitutes."""
     for field in ("priorityClassName", "runtimeClassName"):
         if sent_spec.get(field) == wanted_spec.get(field):
             continue
-        stand_in_class = text(sent_spec, field)
-        if text(result_spec, field) != stand_in_class:
+        substitute_class = text(sent_spec, field)
+        if text(result_spec, field) != substitute_class:
             raise _InseparableError  # admission has chosen a class of its own
-        if field == "runtimeClassName" and stand_in_class:
-            raise _InseparableError  # the stand-in RuntimeClass has left its own settings in the Pod
+        if field == "runtimeClassName" and substitute_class:
+            raise _InseparableError  # the substitute RuntimeClass has left its own settings in the Pod
         result_spec[field] = wanted_spec[field]
 
 

@@ -49,7 +49,7 @@ class RefusedPod(Frozen):
     """The objects that Helm will have created, changed or deleted when the real Pod is created."""
     workload: TriedObject
     pod: JSON
-    is_stand_in: bool
+    is_substitute: bool
     """Whether `pod` has the workload's present ServiceAccount or class, because the new one does not exist yet."""
 
     @property
@@ -155,8 +155,8 @@ class RefusedPod(Frozen):
 
     def _report_lasting_refusal(self, message: str, code: int) -> TriedObject:
         problem = _describe_refusal(message)
-        # A policy may have refused only the stand-in. Pod Security would refuse the real Pod too.
-        if self.is_stand_in and not messages.is_from_pod_security(message):
+        # A policy may have refused only the substitute. Pod Security would refuse the real Pod too.
+        if self.is_substitute and not messages.is_from_pod_security(message):
             return self.workload.with_doubt(f"without the release's new ServiceAccount or class, {problem}")
 
         may_be_unreachable_webhook = code == HTTPStatus.INTERNAL_SERVER_ERROR

@@ -114,7 +114,7 @@ def titles_of_new_objects(objects: Sequence[TriedObject], pod_namespace: str, re
     return titles
 
 
-def build_stand_in(pod: JSON, workload: TriedObject, new_titles: set[str]) -> JSON:
+def build_substitute(pod: JSON, workload: TriedObject, new_titles: set[str]) -> JSON:
     """Return the Pod with the ServiceAccount and classes that the workload has today in place of the new ones.
 
     `new_titles` are the objects that the release creates. A dry run stores none of them, and the API server refuses a

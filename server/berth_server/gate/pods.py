@@ -28,7 +28,7 @@ from berth_server.gate.defaults import without_old_defaults
 from berth_server.gate.pod_refusal import RefusedPod
 from berth_server.gate.pod_requests import (
     build_first_pod,
-    build_stand_in,
+    build_substitute,
     dry_run_pod,
     is_refusal,
     titles_of_new_objects,
@@ -129,16 +129,16 @@ class PodChecks:
         node_names = await self._nodes_of_daemon_set(workload, pod)
         tied_pod = tied_to_node(pod, node_names[0]) if node_names else pod
         sent_pod, response = await self._send_with_owner(workload, tied_pod)
-        is_stand_in = False
+        is_substitute = False
 
         # The API server stops at a ServiceAccount or class that does not exist yet, before it asks any policy. In that
-        # case, send a stand-in: the same Pod with the ServiceAccount or class that the workload has today.
+        # case, send a substitute: the same Pod with the ServiceAccount or class that the workload has today.
         if is_refusal(response):
             new_titles = titles_of_new_objects(changes, pod["metadata"]["namespace"], self._release_namespace)
-            stand_in = build_stand_in(tied_pod, workload, new_titles)
-            is_stand_in = stand_in != tied_pod
-            if is_stand_in:
-                sent_pod, response = await self._send_with_owner(workload, stand_in)
+            substitute = build_substitute(tied_pod, workload, new_titles)
+            is_substitute = substitute != tied_pod
+            if is_substitute:
+                sent_pod, response = await self._send_with_owner(workload, substitute)
 
         # The API server notices a taken name only after admission. So the Pod has passed, but has not come back.
         if messages.is_name_taken(response):
@@ -162,7 +162,7 @@ class PodChecks:
             changes=changes,
             workload=workload,
             pod=sent_pod,
-            is_stand_in=is_stand_in,
+            is_substitute=is_substitute,
         )
         return await refused_pod.interpret(response)
 
@@ -192,7 +192,7 @@ class PodChecks:
     ) -> TriedObject:
         """Hand the returned Pod to the simulation, unless the Pod will look different after the upgrade.
 
-        `pod` is the Pod as its controller would create it. `sent_pod` is that Pod or its stand-in.
+        `pod` is the Pod as its controller would create it. `sent_pod` is that Pod or its substitute.
         """
         if await self._gap_reporter.may_lose_mutating_rule(pod, changes):
             # The Pod may have passed only thanks to that rule, as with a webhook that adds a securityContext.

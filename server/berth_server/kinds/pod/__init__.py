@@ -5,7 +5,7 @@
 - `kind`: joins the parts, and picks the translation for each watched object.
 - `model/`: decodes Pods and Nodes, and translates them to items and candidates.
 - `related`: translates the other objects, such as Namespaces, Jobs and volumes.
-- `stand_ins`: replaces an object that cannot be decoded.
+- `substitutes`: replaces an object that cannot be decoded.
 - `eligibility`: which Pods this server schedules, and when.
 - `router`: which new Pods the routing policy gives to this server.
 - `unmade_claims`: the claims that Kubernetes has yet to create for a new Pod.

@@ -21,7 +21,7 @@ from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kinds.pod.related import related_of
 from berth_server.kinds.pod.simulation.admission import policies
 from berth_server.kinds.pod.simulation.changes import PodSimulation
-from berth_server.kinds.pod.stand_ins import stand_in_for
+from berth_server.kinds.pod.substitutes import substitute_for
 from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.kinds.pod.writes import PodWrites
 from berth_server.objects.candidate import Candidate
@@ -76,9 +76,9 @@ class _PodDecoding(KindDecoding):
         return related_of(resource)
 
     @override
-    def stand_in(self, remains: Remains, translated: Seen) -> Seen | Hides:
+    def substitute(self, remains: Remains, translated: Seen) -> Seen | Hides:
         """Return what counts in place of an undecodable object. `remains` has the fields that are readable."""
-        return stand_in_for(remains, translated)
+        return substitute_for(remains, translated)
 
     @override
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:

@@ -34,7 +34,7 @@ class KindView(Mutable):
 
     # Objects that cannot be decoded.
     undecodable_keys: set[Named] = msgspec.field(default_factory=set)
-    """Objects whose newest version cannot be decoded. The state has a stand-in, their last good version, or nothing."""
+    """Objects whose newest version cannot be decoded. The state has a substitute, an older version, or nothing."""
     hiding_keys: set[Named] = msgspec.field(default_factory=set)
     """The undecodable objects that may use any capacity, such as a claim whose allocation is unreadable."""
     nameless: int = 0

@@ -9,7 +9,7 @@ Each object takes these steps, without an await:
 4. The subscribers get an `Update`.
 
 An object that cannot be decoded may still use capacity. So an object that is built from the readable fields stands in
-for it. If there is no stand-in, the last good version stays.
+for it. If there is no substitute, the last good version stays.
 
 In this module, `resource` is the name of a watched type, such as "Node", and `observed` is an object of that type.
 """
@@ -180,7 +180,7 @@ class ObjectApplier:
     def _put_undecodable(self, resource: str, observed: Undecodable, key: Named, *, is_new: bool) -> None:
         outcome = None
         if observed.remains:
-            outcome = self._put_stand_in(observed.remains, key)
+            outcome = self._put_substitute(observed.remains, key)
         if outcome is None:
             outcome = "ignoring it" if is_new else "keeping its last good version"
 
@@ -190,19 +190,19 @@ class ObjectApplier:
             undecodable_keys.add(key)
             self._warn(resource, observed, outcome)
 
-    def _put_stand_in(self, remains: Remains, key: Named) -> str | None:
+    def _put_substitute(self, remains: Remains, key: Named) -> str | None:
         """Keep an undecodable object's capacity from being given out. Return the outcome for the log, if any."""
         readable_part = remains.resource
         resource = readable_part.kind
         for kind, role in self._kinds.followers(resource):
-            stand_in = kind.decoding.stand_in(remains, self._translate(kind, role, readable_part))
-            if stand_in is Hides.OBJECTS:
-                # Nothing can stand in, because the object may use any capacity. An example is a claim whose allocation
-                # is unreadable.
+            substitute = kind.decoding.substitute(remains, self._translate(kind, role, readable_part))
+            if substitute is Hides.OBJECTS:
+                # There is no substitute, because the object may use any capacity. An example is a claim whose
+                # allocation is unreadable.
                 self._start_hiding(resource, key)
                 return "what depends on its kind waits until it is fixed or deleted"
-            if stand_in is not None:
-                self._store_translation(stand_in, resource)
+            if substitute is not None:
+                self._store_translation(substitute, resource)
                 self._stop_hiding(resource, key)
                 return "counting what it may hold"
         return None

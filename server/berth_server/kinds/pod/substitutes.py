@@ -1,6 +1,6 @@
-"""Builds an object to stand in for one that cannot be decoded, so that what it holds is not given to another Pod.
+"""Builds an object to substitute for one that cannot be decoded, so that what it holds is not given to another Pod.
 
-A stand-in is built from the fields that are readable. If a lost field says how much the object holds, the stand-in
+A substitute is built from the fields that are readable. If a lost field says how much the object holds, the substitute
 holds all that it could. For example, a bound Pod whose containers are unreadable takes its whole Node, and a
 ResourceClaim that does not show how much of a shared device it uses takes the whole device.
 """
@@ -36,16 +36,16 @@ _POD_COUNT_THAT_FILLS_NODE: Final = 2**20
 _HIGHEST_PRIORITY: Final = 2**31 - 1
 
 
-def stand_in_for(remains: Remains, translated: Seen) -> Seen | Hides:
-    """Return the stand-in, `Hides.OBJECTS` if the object could hold anything, or None if no stand-in is needed.
+def substitute_for(remains: Remains, translated: Seen) -> Seen | Hides:
+    """Return the substitute, `Hides.OBJECTS` if the object could hold anything, or None if no substitute is needed.
 
-    This implements `KindDecoding.stand_in`. `translated` is the translation of the readable fields, and
+    This implements `KindDecoding.substitute`. `translated` is the translation of the readable fields, and
     `remains` says which fields are lost. With `Hides.OBJECTS`, Berth acts as if it could not list the object's kind.
     """
     resource = remains.resource
     if isinstance(translated, Item):
         # A Pod that is pending or has ended holds nothing.
-        return _stand_in_for_pod(translated, remains) if translated.uses_capacity else None
+        return _substitute_for_pod(translated, remains) if translated.uses_capacity else None
     if isinstance(resource, ResourceClaim):
         if remains.lacks(*_DEVICE_IDS):
             return Hides.OBJECTS
@@ -56,7 +56,7 @@ def stand_in_for(remains: Remains, translated: Seen) -> Seen | Hides:
     return None
 
 
-def _stand_in_for_pod(item: Item, remains: Remains) -> Item:
+def _substitute_for_pod(item: Item, remains: Remains) -> Item:
     """Assume the worst for each lost field of a Pod: it fills its Node, and cannot be preempted."""
     if remains.lacks(*_REQUESTS):
         requests = dict(item.requests) | {PODS: _POD_COUNT_THAT_FILLS_NODE}

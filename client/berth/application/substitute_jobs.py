@@ -1,4 +1,4 @@
-"""Builds the Jobs that stand in for the Pods of a custom object, which the server cannot place as it is.
+"""Builds the Jobs that substitute for the Pods of a custom object, which the server cannot place as it is.
 
 Each Pod set (the Pods of one template) becomes Jobs with the same number of Pods. Some Pods must share a topology
 domain, such as a rack, and their Jobs are collected into gangs. A Pod set can ask for that in two ways:
@@ -49,7 +49,7 @@ class _GangPlan:
     """Pod sets with the same shared name join the same gangs. Empty if the Pod set has its gangs to itself."""
 
 
-class StandInJobs:
+class SubstituteJobs:
     """Collects the Jobs of the custom object `whole`. The names of its Jobs and gangs begin with `name`.
 
     `copies` is how often the object repeats all its Pod sets, as a LeaderWorkerSet does for each of its replicas.
