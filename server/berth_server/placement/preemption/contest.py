@@ -32,8 +32,8 @@ from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.rivals import Rivals, has_extender, place_beside_rivals, place_rival
 from berth_server.placement.preemption.lost_places import paused_until
+from berth_server.placement.preemption.search.filter_summaries import possible_rows
 from berth_server.placement.preemption.search.result import Preemption
-from berth_server.placement.preemption.search.shapes import possible_rows
 from berth_server.state.kept_places import above_kept_places
 from berth_server.state.trial import Trial
 

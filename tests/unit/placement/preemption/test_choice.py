@@ -10,10 +10,10 @@ import pytest
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.outcome import Placed
 from berth_server.placement.preemption.search.constraints import ConstraintChecker
+from berth_server.placement.preemption.search.filter_summaries import filter_summaries_of
 from berth_server.placement.preemption.search.index import current_index
 from berth_server.placement.preemption.search.problem import Problem
 from berth_server.placement.preemption.search.scenario import Scenario
-from berth_server.placement.preemption.search.shapes import shapes_of
 from berth_server.placement.preemption.search.units import Units
 from berth_server.placement.preemption.search.victim_rules import InFlight, VictimRules
 from berth_server.placement.preemption.search.victim_search import VictimSearch
@@ -167,13 +167,13 @@ async def test_the_remembered_verdicts_are_those_of_the_filters(seed, number):
     world = World(generated.objects)
     members = [item for item in world.state.items.values() if not item.assigned]
     scenario = Scenario(world.context(), world.units(PRIORITY))
-    shapes = await shapes_of(scenario.context, members, world.state.view(members[0]).columns)
-    checker = ConstraintChecker(scenario, members, shapes)
+    filter_summaries = await filter_summaries_of(scenario.context, members, world.state.view(members[0]).columns)
+    checker = ConstraintChecker(scenario, members, filter_summaries)
     nodes = sorted(world.state.candidates)
     units = list(dict.fromkeys(unit for node in nodes for unit in scenario.units.on(node)))
     for _ in range(40):
         victims = rng.sample(units, rng.randint(0, len(units)))
         member, *earlier = (Placed(item, rng.choice(nodes)) for item in rng.sample(members, len(members)))
         remembered = await checker.find_rejection(checker.circumstances(member, victims, earlier))
-        real = await scenario.find_rejection(victims, earlier, member, shapes[member.item.uid].capacity_codes)
+        real = await scenario.find_rejection(victims, earlier, member, filter_summaries[member.item.uid].capacity_codes)
         assert (remembered is None) == (real is None)

@@ -34,10 +34,10 @@ from berth_server.kinds.pod.devices.site_search import (
     NODE_STEPS,
     DeviceSolution,
     reorder_site,
+    request_set_of,
     run_search,
     score_options,
     search_nodes,
-    shape_of,
 )
 from berth_server.kinds.pod.devices.variant import Variant, VariantBuilder, assumptions_for
 from berth_server.kinds.pod.model.node_masks import Mask
@@ -163,7 +163,7 @@ class Demand:
     def _score_pending_claims(self, variant: Variant, rows: Rows) -> Int64s:
         self._search_nodes(variant, rows)  # called only to fill the cache that is read below
         layout = self.index.layout(self.view)
-        cache = layout.results(shape_of(variant.pending))
+        cache = layout.results(request_set_of(variant.pending))
         site_numbers = layout.site_of[rows]
         return cache.scores[site_numbers]
 
@@ -228,7 +228,7 @@ class Demand:
             yield claims, site, self._new_search(claims, site)
 
     def _new_search(self, claims: Sequence[Claim], site: Site) -> DeviceSearch:
-        return DeviceSearch(shape_of(claims), self.index.classes, site, self.index.usage.uses, NODE_STEPS)
+        return DeviceSearch(request_set_of(claims), self.index.classes, site, self.index.usage.uses, NODE_STEPS)
 
     def _search_nodes(self, variant: Variant, rows: Rows) -> Codes:
         """Return the code of each row. Sites without a cached result are searched, which caches their scores too."""

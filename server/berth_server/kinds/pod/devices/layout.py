@@ -1,11 +1,11 @@
 """Maps each Node to the devices that it can reach, and caches the results of the device search.
 
-Nodes that reach the same devices share one Site, and so one search. A *shape* is the requests of the claims that a Pod
-needs allocated. The replicas of a Deployment have the same shape.
+Nodes that reach the same devices share one Site, and so one search. A `RequestSet` has the requests of the claims that
+a Pod needs allocated. The replicas of a Deployment have the same request set.
 
-Results are cached for each shape and Site. An allocation outdates only the results of the Sites that reach its pools.
-For example, with 1,000 Nodes that each have their own GPUs, the first replica searches 1,000 Sites. The second replica
-searches only the Site on which the first was placed.
+Results are cached for each request set and Site. An allocation outdates only the results of the Sites that reach its
+pools. For example, with 1,000 Nodes that each have their own GPUs, the first replica searches 1,000 Sites. The second
+replica searches only the Site on which the first was placed.
 
 Two Nodes that reach the same devices still get different Sites if one of the devices has `skipNodeOperations`, and only
 one of the two kubelets supports that.
@@ -28,9 +28,9 @@ from berth_server.kinds.pod.model.node_selectors import compile_node_selector
 from berth_server.objects.faults import Faults
 from berth_server.state.view import Rows, View
 
-_MAX_SHAPES: Final = 64
+_MAX_REQUEST_SETS: Final = 64
 
-Shape = tuple[Requests, ...]
+RequestSet = tuple[Requests, ...]
 """The requests of each claim that a Pod needs allocated."""
 _PartRef = tuple[DevicePool, int]
 """A pool, and an index into its `parts`. A part is a group of devices that the same Nodes reach."""
@@ -49,8 +49,8 @@ class Layout:
         self._number_by_key: dict[_SiteKey, int] = {}
         self._numbers_by_pool: dict[PoolId, list[int]] = {}
         """The numbers of the Sites that reach each pool."""
-        self._results: dict[Shape, SiteResults] = {}
-        """Ordered from the least recently used shape to the most recently used one."""
+        self._results: dict[RequestSet, SiteResults] = {}
+        """Ordered from the least recently used request set to the most recently used one."""
 
     def rebuild(self, pools: Collection[DevicePool], view: View) -> None:
         """Compute the Site of each of the view's Nodes. A Site that has not changed keeps its cached results."""
@@ -71,7 +71,7 @@ class Layout:
         self.site_of = np.array(number_of_row, np.intp)
         self._number_by_key = number_by_key
         self._numbers_by_pool = _site_numbers_by_pool(sites)
-        self._results = {shape: results.renumbered(old_numbers) for shape, results in self._results.items()}
+        self._results = {request_set: results.renumbered(old_numbers) for request_set, results in self._results.items()}
         self.cost_limit = SelectorCostLimit(tuple(pools))
 
     def site(self, row: int) -> Site:
@@ -79,15 +79,15 @@ class Layout:
         site: Site = self.sites[self.site_of[row]]
         return site
 
-    def results(self, shape: Shape) -> SiteResults:
-        """Return the cached results of a shape. The caller searches for the UNKNOWN entries, and fills them in."""
-        cached = self._results.pop(shape, None)
+    def results(self, request_set: RequestSet) -> SiteResults:
+        """Return the cached results of a request set. The caller fills in the UNKNOWN entries by searching."""
+        cached = self._results.pop(request_set, None)
         if cached is None:
             cached = SiteResults.unknown(len(self.sites))
-            if len(self._results) >= _MAX_SHAPES:
+            if len(self._results) >= _MAX_REQUEST_SETS:
                 least_recently_used = next(iter(self._results))
                 del self._results[least_recently_used]
-        self._results[shape] = cached
+        self._results[request_set] = cached
         return cached
 
     def outdate(self, pool: PoolId) -> None:

@@ -18,7 +18,7 @@ from berth_server.kinds.pod.devices.allocator import AllocationError, DeviceSear
 from berth_server.kinds.pod.devices.claims import Claim, Option
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.inventory import INCOMPLETE, DeviceId, Site
-from berth_server.kinds.pod.devices.layout import Layout, Shape
+from berth_server.kinds.pod.devices.layout import Layout, RequestSet
 from berth_server.kinds.pod.devices.picks import Pick
 from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
 from berth_server.kinds.pod.devices.site_results import UNKNOWN
@@ -46,7 +46,7 @@ class DeviceSolution(Frozen):
     """The error in a request or selector, if the code is INVALID."""
 
 
-def shape_of(claims: Sequence[Claim]) -> Shape:
+def request_set_of(claims: Sequence[Claim]) -> RequestSet:
     """Return the requests of the claims, which are the key under which their results are cached."""
     return tuple(claim.requests for claim in claims)
 
@@ -57,8 +57,8 @@ def search_nodes(claims: Sequence[Claim], rows: Rows, layout: Layout, index: Dev
     Only Sites without a cached result are searched. The caller must first switch the shared `index.usage` to the Pod's
     view, because the searches read from it which devices are in use.
     """
-    shape = shape_of(claims)
-    cache = layout.results(shape)
+    request_set = request_set_of(claims)
+    cache = layout.results(request_set)
     site_numbers = layout.site_of[rows]
     is_uncached = cache.codes[site_numbers] == UNKNOWN
     uncached_sites = dict.fromkeys(site_numbers[is_uncached].tolist())  # each Site once, in the order of the rows
@@ -67,7 +67,7 @@ def search_nodes(claims: Sequence[Claim], rows: Rows, layout: Layout, index: Dev
     for number in uncached_sites:
         site = layout.sites[number]
         max_steps = NODE_STEPS if spent_steps < _STEPS_PER_CALL else _FEW_STEPS
-        search = DeviceSearch(shape, index.classes, site, index.usage.uses, max_steps)
+        search = DeviceSearch(request_set, index.classes, site, index.usage.uses, max_steps)
         solution = run_search(search, claims, site)
         spent_steps += solution.steps
 

@@ -75,15 +75,15 @@ def _warm_up_claims(claims: Sequence[Claim], view: View) -> Iterator[None]:
     classes = dict(index.classes)
     sites = layout.sites
     cost_limit = layout.cost_limit
-    shape = tuple(claim.requests for claim in claims)
+    request_set = tuple(claim.requests for claim in claims)
 
-    warmth = layout.results(shape).warmth  # the layout's own array, by Site number, which is updated below
+    warmth = layout.results(request_set).warmth  # the layout's own array, by Site number, which is updated below
     cold_site_numbers = np.flatnonzero(warmth == COLD).tolist()
     if not cold_site_numbers:
         return
 
     # The cycle evaluates nothing in three cases, and neither does the warm-up. The last is known only after compiling.
-    options = _all_options(shape)
+    options = _all_options(request_set)
     selector_lists = selectors_of(claims, classes)
     has_too_much_text = is_oversized(selector_lists)
     if has_too_much_text or _lacks_class(options, classes):
@@ -93,14 +93,15 @@ def _warm_up_claims(claims: Sequence[Claim], view: View) -> Iterator[None]:
     if is_too_slow_to_evaluate:
         return
 
-    enough_devices = _devices_that_end_the_search(shape, options)
+    enough_devices = _devices_that_end_the_search(request_set, options)
     for site_number in cold_site_numbers:
         site = sites[site_number]
         wanted_devices = enough_devices if len(site.devices) <= _FEW_DEVICES else inf
         # Other Pods' cycles change these allocations between the steps. At worst, the warm-up then stops at another
         # device than the Pod's cycle will, which evaluates the rest itself.
         allocations = index.usage.uses
-        search = DeviceSearch(shape, classes, site, allocations, steps=0)  # never run, only asked about single devices
+        # This search is never run, only asked about single devices.
+        search = DeviceSearch(request_set, classes, site, allocations, steps=0)
         for option in options:
             yield from _evaluate_option(search, site, option, wanted_devices)
         warmth[site_number] = ALL_DEVICES if wanted_devices == inf else FIRST_FREE
@@ -111,10 +112,10 @@ def _lacks_class(options: Sequence[Option], classes: Container[str]) -> bool:
     return any(option.device_class not in classes for option in options)
 
 
-def _all_options(shape: Sequence[Requests]) -> list[Option]:
+def _all_options(request_set: Sequence[Requests]) -> list[Option]:
     """Return each way to meet each request. A request with `firstAvailable` has several."""
     options: list[Option] = []
-    for requests in shape:
+    for requests in request_set:
         for alternatives in requests.options:
             options += alternatives
     return options
@@ -138,19 +139,19 @@ def _load_cel_library() -> None:
     compile_device_selector("true")
 
 
-def _devices_that_end_the_search(shape: Sequence[Requests], options: Sequence[Option]) -> float:
+def _devices_that_end_the_search(request_set: Sequence[Requests], options: Sequence[Option]) -> float:
     """Return how many free matching devices of each option are enough for the search to succeed on a Node.
 
     That is the total that the requests ask for. With constraints or a request for all devices, the search may look at
     every device, and the result is infinity.
     """
     asks_for_all_devices = any(option.wants_all for option in options)
-    has_constraints = any(requests.spec.constraints for requests in shape)
+    has_constraints = any(requests.spec.constraints for requests in request_set)
     if asks_for_all_devices or has_constraints:
         return inf
 
     total = 0
-    for requests in shape:
+    for requests in request_set:
         for alternatives in requests.options:
             first_choice = alternatives[0]
             total += first_choice.count

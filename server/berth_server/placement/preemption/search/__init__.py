@@ -35,7 +35,7 @@ What the searches use:
 - `problem`: builds the input of a search from the modules below.
 - `best`, `work`: the best solution so far, and the limits on the effort.
 - `steps`: turns a tree of groups into a list of choices.
-- `shapes`: on which rows evictions could help a member.
+- `filter_summaries`: on which rows evictions could help a member.
 - `ranking`: which rows and domains to try first.
 - `row_covers`, `covers`: list the covers of one row, with the filters and by arithmetic.
 - `constraints`: remembers the verdicts of the filters other than capacity.

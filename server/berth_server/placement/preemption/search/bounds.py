@@ -17,8 +17,8 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from berth_server.placement.preemption.search.filter_summaries import Mask
 from berth_server.placement.preemption.search.item_arrays import Floats, ItemTable
-from berth_server.placement.preemption.search.shapes import Mask
 from berth_server.state.pool import Int64s
 
 

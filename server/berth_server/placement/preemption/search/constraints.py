@@ -11,8 +11,8 @@ from berth_server.framework.recheck import CandidateGone, Rejected
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.covers import Cover
+from berth_server.placement.preemption.search.filter_summaries import FilterSummary
 from berth_server.placement.preemption.search.scenario import Scenario
-from berth_server.placement.preemption.search.shapes import MemberShape
 from berth_server.placement.preemption.search.victim_unit import Unit
 from berth_server.state.domains import ONE_CANDIDATE, WHOLE_POOL
 
@@ -34,9 +34,9 @@ class Circumstances(NamedTuple):
 class ConstraintChecker:
     """Answers for the members of one preemptor. A solution still needs `Scenario.all_fit`, which remembers nothing."""
 
-    def __init__(self, scenario: Scenario, members: Sequence[Item], shapes: dict[str, MemberShape]) -> None:
+    def __init__(self, scenario: Scenario, members: Sequence[Item], filter_summaries: dict[str, FilterSummary]) -> None:
         self._scenario = scenario
-        self._shapes = shapes
+        self._filter_summaries = filter_summaries
         self._rules = scenario.units.rules
         self._opaque_uids = {item.uid for item in members if self._is_opaque(item)}
         self.fragile_uids: set[str] = set()
@@ -59,7 +59,7 @@ class ConstraintChecker:
 
     def _is_opaque(self, member: Item) -> bool:
         """Whether any item may matter to a member, as for one with volumes, devices or a custom filter."""
-        has_other_filters = not self._shapes[member.uid].wide_filters <= self._rules.reach_filters
+        has_other_filters = not self._filter_summaries[member.uid].wide_filters <= self._rules.reach_filters
         return has_other_filters or self._scenario.context.profile_of(member).couples_items
 
     def circumstances(self, member: Placed, victims: Iterable[Unit], earlier: Sequence[Placed]) -> Circumstances:
@@ -75,7 +75,7 @@ class ConstraintChecker:
         victims = given.victims.union(self.relevant_units(member, more))
         question = (given.placement_id, victims)
         if question not in self._rejections:
-            ignored = self._shapes[member.item.uid].capacity_codes
+            ignored = self._filter_summaries[member.item.uid].capacity_codes
             self._rejections[question] = await self._scenario.find_rejection(victims, given.earlier, member, ignored)
         return self._rejections[question]
 

@@ -16,9 +16,9 @@ import numpy as np
 
 from berth_server.placement.preemption.search.capacity import FreeCapacity
 from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost
+from berth_server.placement.preemption.search.filter_summaries import FILTER_PASSED, FilterSummary, Mask
 from berth_server.placement.preemption.search.item_arrays import Floats
 from berth_server.placement.preemption.search.problem import Problem
-from berth_server.placement.preemption.search.shapes import FILTER_PASSED, Mask, MemberShape
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 
@@ -35,7 +35,7 @@ async def rank_by_least_cost(problem: Problem) -> tuple[Rows, Int64s]:
     highest_victim_priority = problem.priorities[-1]
     capacity.switch_admitted_to(highest_victim_priority)
     rows, needs = problem.ranking.unrounded_needs(member)
-    is_rejected = _rejected_by_any_filter(problem.shapes[member.item.uid], rows)
+    is_rejected = _rejected_by_any_filter(problem.filter_summaries[member.item.uid], rows)
     requests = capacity.request_array(member.item)
 
     least_violations, least_priority, least_victims = await _bounds_by_capacity(problem, requests, rows)
@@ -55,9 +55,9 @@ async def rank_by_least_cost(problem: Problem) -> tuple[Rows, Int64s]:
     return rows[order], bounds[:, order]
 
 
-def _rejected_by_any_filter(shape: MemberShape, rows: Rows) -> Mask:
+def _rejected_by_any_filter(filter_summary: FilterSummary, rows: Rows) -> Mask:
     """Return for each of `rows` whether it rejects the member before any eviction, for capacity or anything else."""
-    codes = shape.verdicts[:, rows]  # indexed by [filter, position in the rows]
+    codes = filter_summary.verdicts[:, rows]  # indexed by [filter, position in the rows]
     is_rejected: Mask = np.logical_or.reduce(codes != FILTER_PASSED)
     return is_rejected
 

@@ -34,12 +34,12 @@ from numpy.typing import NDArray
 from berth_server.groups.model.outcome import Placed
 from berth_server.placement.preemption.search.best import BestSoFar
 from berth_server.placement.preemption.search.cost import Cost, Solution, cost_of
+from berth_server.placement.preemption.search.filter_summaries import FILTER_PASSED, FilterSummary
 from berth_server.placement.preemption.search.harm import Harm
 from berth_server.placement.preemption.search.item_ranking import rank_by_least_cost
 from berth_server.placement.preemption.search.problem import Problem
 from berth_server.placement.preemption.search.row_covers import CoverRequest
 from berth_server.placement.preemption.search.row_deficit import RowDeficit
-from berth_server.placement.preemption.search.shapes import FILTER_PASSED, MemberShape
 from berth_server.placement.preemption.search.victim_unit import Unit
 from berth_server.placement.preemption.search.work import (
     MAX_ALIKE_ROWS,
@@ -70,7 +70,7 @@ class ItemSearch:
         self._units = problem.scenario.units
         self._best = BestSoFar(None, hard_budgets=self._units.rules.hard_budgets)
 
-        self._needs_more_than_capacity = _rows_with_other_rejections(problem.shapes[self._item.uid])
+        self._needs_more_than_capacity = _rows_with_other_rejections(problem.filter_summaries[self._item.uid])
         self._rows_since_first_solution = 0
         """How many rows were searched, starting with the one that gave the first solution."""
         self._visits_by_likeness: Counter[Hashable] = Counter()
@@ -290,10 +290,10 @@ class ItemSearch:
         return self._problem.capacity.columns.uids[row]
 
 
-def _rows_with_other_rejections(shape: MemberShape) -> NDArray[np.bool_]:
+def _rows_with_other_rejections(filter_summary: FilterSummary) -> NDArray[np.bool_]:
     """Return for each row whether a filter rejects the item for something other than capacity."""
-    code_by_filter_and_row = shape.verdicts
-    passes_or_lacks_capacity = np.isin(code_by_filter_and_row, [FILTER_PASSED, *shape.capacity_codes])
+    code_by_filter_and_row = filter_summary.verdicts
+    passes_or_lacks_capacity = np.isin(code_by_filter_and_row, [FILTER_PASSED, *filter_summary.capacity_codes])
     has_other_rejection: NDArray[np.bool_] = np.logical_or.reduce(~passes_or_lacks_capacity)
     return has_other_rejection
 

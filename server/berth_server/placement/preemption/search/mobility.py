@@ -13,7 +13,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import assemble, prepare_some
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.objects.item import Item
-from berth_server.placement.preemption.search.shapes import FILTER_PASSED, Mask, possible_rows
+from berth_server.placement.preemption.search.filter_summaries import FILTER_PASSED, Mask, possible_rows
 from berth_server.placement.preemption.search.victim_unit import Unit
 from berth_server.state.cluster import ClusterState
 

@@ -13,13 +13,17 @@ from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.capacity import FreeCapacity
 from berth_server.placement.preemption.search.constraints import ConstraintChecker
 from berth_server.placement.preemption.search.cost import NO_PRIORITY
+from berth_server.placement.preemption.search.filter_summaries import (
+    FilterSummary,
+    LayoutChangedError,
+    filter_summaries_of,
+)
 from berth_server.placement.preemption.search.fullness import Fullness
 from berth_server.placement.preemption.search.harm import HarmMeter
 from berth_server.placement.preemption.search.index import OccupantIndex
 from berth_server.placement.preemption.search.ranking import NeedRanking
 from berth_server.placement.preemption.search.row_covers import CoverFinder
 from berth_server.placement.preemption.search.scenario import Scenario
-from berth_server.placement.preemption.search.shapes import LayoutChangedError, MemberShape, shapes_of
 from berth_server.placement.preemption.search.steps import MemberStep, SearchScope, SearchStep, steps_of
 from berth_server.state.view import View
 
@@ -42,18 +46,18 @@ class Problem:
         whole_pool = SearchScope(group=None, parent=None)
         steps = list(steps_of(tree, wanted, whole_pool))
         items = [step.item for step in steps if isinstance(step, MemberStep)]
-        shapes = await shapes_of(scenario.context, items, occupants.columns)
+        filter_summaries = await filter_summaries_of(scenario.context, items, occupants.columns)
 
         view = scenario.context.trial.view(items[0])
         if view.columns is not occupants.columns:
             raise LayoutChangedError
-        return cls(scenario, steps, shapes, view.detach(), occupants)
+        return cls(scenario, steps, filter_summaries, view.detach(), occupants)
 
     def __init__(
         self,
         scenario: Scenario,
         steps: Sequence[SearchStep],
-        shapes: dict[str, MemberShape],
+        filter_summaries: dict[str, FilterSummary],
         view: View,
         occupants: OccupantIndex,
     ) -> None:
@@ -63,9 +67,9 @@ class Problem:
         self.occupants = occupants
         self.steps = steps
         self.members = [step for step in steps if isinstance(step, MemberStep)]
-        self.shapes = shapes
+        self.filter_summaries = filter_summaries
         """What the filters say about each member before any eviction, by the member's UID."""
-        self.simple = all(shape.simple for shape in shapes.values())
+        self.simple = all(filter_summary.simple for filter_summary in filter_summaries.values())
         """Whether only capacity can reject the members, so that the search needs no filters."""
         self.priorities = _priorities_to_try(occupants, preemptor_priority)
 
@@ -81,10 +85,10 @@ class Problem:
 
         items_in_domains = [member.item for member in self.members if member.scope.group is not None]
         fullness = Fullness(context, items_in_domains, view, occupants.arrays, preemptor_priority)
-        self.ranking = NeedRanking(context, steps, shapes, view, self.capacity, fullness)
+        self.ranking = NeedRanking(context, steps, filter_summaries, view, self.capacity, fullness)
         """Says which rows and domains to try first."""
-        self.constraints = ConstraintChecker(scenario, items, shapes)
-        self.cover_finder = CoverFinder(scenario, self.capacity, shapes, self.constraints, simple=self.simple)
+        self.constraints = ConstraintChecker(scenario, items, filter_summaries)
+        self.cover_finder = CoverFinder(scenario, self.capacity, filter_summaries, self.constraints, simple=self.simple)
         """Finds the sets of victims with which a member fits a row."""
         self.harm_meter = HarmMeter(scenario, steps, view, fullness)
         """Decides between solutions of equal cost."""

@@ -21,9 +21,9 @@ import numpy as np
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.outcome import Region
 from berth_server.placement.preemption.search.capacity import FreeCapacity, UnitLevels, round_up_items
+from berth_server.placement.preemption.search.filter_summaries import FilterSummary
 from berth_server.placement.preemption.search.fullness import ONE_DOMAIN, Fullness
 from berth_server.placement.preemption.search.item_arrays import Floats
-from berth_server.placement.preemption.search.shapes import MemberShape
 from berth_server.placement.preemption.search.steps import MemberStep, SearchScope, SearchStep
 from berth_server.placement.preemption.search.victim_unit import Unit
 from berth_server.state.view import Rows, View
@@ -54,7 +54,7 @@ class NeedRanking:
         self,
         context: PlacementContext,
         steps: Sequence[SearchStep],
-        shapes: dict[str, MemberShape],
+        filter_summaries: dict[str, FilterSummary],
         view: View,
         capacity: FreeCapacity,
         fullness: Fullness,
@@ -63,11 +63,13 @@ class NeedRanking:
         self._first_group = steps[0] if isinstance(steps[0], SearchScope) else None
         """The group whose domain the search chooses first. None if the search begins with a member."""
         self._members = [step for step in steps if isinstance(step, MemberStep)]
-        self._shapes = shapes
+        self._filter_summaries = filter_summaries
         self._view = view
         self._capacity = capacity
         self._fullness = fullness
-        self._is_possible = np.logical_or.reduce([shape.possible for shape in set(shapes.values())])
+        self._is_possible = np.logical_or.reduce(
+            [filter_summary.possible for filter_summary in set(filter_summaries.values())]
+        )
         """For each row, whether evictions could make any member fit there."""
 
         self._cached_smallest_requests: dict[SearchScope, Floats] = {}
@@ -138,7 +140,7 @@ class NeedRanking:
     def unrounded_needs(self, member: MemberStep) -> tuple[Rows, Floats]:
         """Return the rows that could take a member, and the need of each before it is rounded up to whole items."""
         region_rows = self._possible_rows_in(member.scope.region)
-        is_possible = self._shapes[member.item.uid].possible[region_rows]
+        is_possible = self._filter_summaries[member.item.uid].possible[region_rows]
         rows = region_rows[is_possible]
 
         prospects = self._capacity.prospects(self._capacity.request_array(member.item), rows, members=1)

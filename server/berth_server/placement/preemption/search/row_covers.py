@@ -20,8 +20,8 @@ from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.capacity import Deficit, FreeCapacity
 from berth_server.placement.preemption.search.constraints import Circumstances, ConstraintChecker
 from berth_server.placement.preemption.search.covers import Cover, Covers
+from berth_server.placement.preemption.search.filter_summaries import FILTER_PASSED, FilterSummary
 from berth_server.placement.preemption.search.scenario import Scenario
-from berth_server.placement.preemption.search.shapes import FILTER_PASSED, MemberShape
 from berth_server.placement.preemption.search.sparing import find_needed
 from berth_server.placement.preemption.search.victim_unit import Unit
 
@@ -63,15 +63,15 @@ class CoverFinder:
         self,
         scenario: Scenario,
         capacity: FreeCapacity,
-        shapes: dict[str, MemberShape],
+        filter_summaries: dict[str, FilterSummary],
         constraints: ConstraintChecker,
         *,
         simple: bool,
     ) -> None:
-        """`shapes` has each member's shape by UID. `simple` says that only capacity can reject the members."""
+        """`filter_summaries` is by the UID of the member. `simple` says that only capacity can reject the members."""
         self._scenario = scenario
         self._capacity = capacity
-        self._shapes = shapes
+        self._filter_summaries = filter_summaries
         self._simple = simple
         self._cached_covers: dict[Hashable, RowCovers] = {}
         self._constraints = constraints
@@ -102,7 +102,7 @@ class CoverFinder:
             return True
         if any(map(_may_reach_other_rows, local_units)):
             return False  # removing all units would prove nothing, because the member may fit with fewer removed
-        capacity_codes = self._shapes[member.item.uid].capacity_codes
+        capacity_codes = self._filter_summaries[member.item.uid].capacity_codes
         rejection_without_units = await scenario.find_rejection(local_units, (), member, capacity_codes)
         return self._is_something_still_in_the_way(member, rejection_without_units)
 
@@ -192,7 +192,7 @@ class CoverFinder:
         """Return the names of the filters that reject a member on a row before any eviction."""
         reasons = self._scenario.context.profile_of(item).reasons
         names = set()
-        for code in self._shapes[item.uid].verdicts[:, row].tolist():
+        for code in self._filter_summaries[item.uid].verdicts[:, row].tolist():
             if code != FILTER_PASSED:
                 plugin_name, _reason = reasons[code - 1]  # the codes count from 1
                 names.add(plugin_name)

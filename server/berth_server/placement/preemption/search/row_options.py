@@ -21,7 +21,7 @@ from berth_server.placement.preemption.search.work import ROWS_PER_BATCH
 from berth_server.state.view import Rows
 
 if TYPE_CHECKING:
-    from berth_server.placement.preemption.search.shapes import MemberShape
+    from berth_server.placement.preemption.search.filter_summaries import FilterSummary
 
 MAX_SCANNED_ROWS: Final = 200
 """How many rows the greedy pass prices for one member.
@@ -59,7 +59,7 @@ class GreedyRowScan:
     def __init__(self, search_round: SearchRound) -> None:
         self._round = search_round
         self._problem = search_round.problem
-        self._known_prices: dict[MemberShape, Floats] = {}
+        self._known_prices: dict[FilterSummary, Floats] = {}
 
     async def find_cheapest(self, member: MemberStep) -> RowChoice | None:
         """Return the cheapest row that a short scan finds, or None if no scanned row can take the member."""
@@ -86,10 +86,10 @@ class GreedyRowScan:
 
     def _prices_for(self, member: MemberStep) -> Floats:
         """Return the known price of each row. Members that no filter can tell apart share the array."""
-        shape = self._problem.shapes[member.item.uid]
-        if shape not in self._known_prices:
-            self._known_prices[shape] = np.full(len(self._problem.capacity.columns), _UNKNOWN_PRICE)
-        return self._known_prices[shape]
+        filter_summary = self._problem.filter_summaries[member.item.uid]
+        if filter_summary not in self._known_prices:
+            self._known_prices[filter_summary] = np.full(len(self._problem.capacity.columns), _UNKNOWN_PRICE)
+        return self._known_prices[filter_summary]
 
     async def _price_row(self, member: MemberStep, row: int) -> tuple[Cover, float]:
         """Return a row's cheapest cover, and what that adds to the cost. The price is infinite if there is no cover."""
@@ -170,4 +170,4 @@ class FullRowScan:
             self._excluded[self._exclusion_key(member, row)] -= 1
 
     def _exclusion_key(self, member: MemberStep, row: int) -> Hashable:
-        return member.scope, self._problem.shapes[member.item.uid], row
+        return member.scope, self._problem.filter_summaries[member.item.uid], row

@@ -29,9 +29,9 @@ from berth_server.groups.model.outcome import Outcome, Placed
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.cost import Solution, cost_of
+from berth_server.placement.preemption.search.filter_summaries import FILTER_PASSED
 from berth_server.placement.preemption.search.item_arrays import Floats
 from berth_server.placement.preemption.search.scenario import Scenario
-from berth_server.placement.preemption.search.shapes import FILTER_PASSED
 from berth_server.placement.preemption.search.victim_unit import Unit, importance
 from berth_server.state.pool import Columns
 from berth_server.state.view import Rows

@@ -1,7 +1,7 @@
 """Runs the filters for each member before any eviction, to learn on which rows (candidates) evictions could help.
 
 For example, no eviction helps on a Node whose taint the member does not tolerate, but evictions may help on a Node that
-lacks cpu. The result is the member's *shape*. Members that no filter can tell apart share one shape.
+lacks cpu. The result is the member's `FilterSummary`. Members that no filter can tell apart share one filter summary.
 """
 
 from collections.abc import Hashable, Sequence
@@ -25,7 +25,7 @@ FILTER_PASSED: Final = 0
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class MemberShape:
+class FilterSummary:
     """The filters' view of a member before any eviction."""
 
     possible: Mask
@@ -47,10 +47,12 @@ class LayoutChangedError(Exception):
     """Candidates were added or removed while a search was being prepared."""
 
 
-async def shapes_of(context: PlacementContext, members: Sequence[Item], columns: Columns) -> dict[str, MemberShape]:
-    """Return each member's shape by UID. Raises LayoutChangedError and PluginError."""
-    by_template: dict[Hashable, MemberShape] = {}
-    by_filter_input: dict[Hashable, MemberShape] = {}
+async def filter_summaries_of(
+    context: PlacementContext, members: Sequence[Item], columns: Columns
+) -> dict[str, FilterSummary]:
+    """Return each member's filter summary by UID. Raises LayoutChangedError and PluginError."""
+    by_template: dict[Hashable, FilterSummary] = {}
+    by_filter_input: dict[Hashable, FilterSummary] = {}
     by_uid = {}
     for item in members:
         template = item.template
@@ -62,7 +64,7 @@ async def shapes_of(context: PlacementContext, members: Sequence[Item], columns:
                 raise LayoutChangedError
             filter_input = _filter_input(cycle, item)
             if filter_input not in by_filter_input:
-                by_filter_input[filter_input] = _compute_shape(cycle, has_siblings=len(members) > 1)
+                by_filter_input[filter_input] = _compute_filter_summary(cycle, has_siblings=len(members) > 1)
             by_template[template] = by_filter_input[filter_input]
         by_uid[item.uid] = by_template[template]
     return by_uid
@@ -77,7 +79,7 @@ def _filter_input(cycle: Cycle, item: Item) -> Hashable:
     return tuple(parts)
 
 
-def _compute_shape(cycle: Cycle, *, has_siblings: bool) -> MemberShape:
+def _compute_filter_summary(cycle: Cycle, *, has_siblings: bool) -> FilterSummary:
     verdicts = cycle.verdicts()
     possible = _rows_with_curable_rejections(cycle.profile, verdicts, has_siblings=has_siblings)
     capacity_codes = _codes_of_row_local_filters(cycle.profile)
@@ -86,7 +88,7 @@ def _compute_shape(cycle: Cycle, *, has_siblings: bool) -> MemberShape:
     if simple and _requests_unknown_resource(cycle):
         possible[:] = False
     wide_filters = frozenset(plugin.NAME for plugin, _, _ in cycle.cycle_state.filters if not plugin.ROW_LOCAL)
-    return MemberShape(possible, simple, capacity_codes, verdicts, wide_filters)
+    return FilterSummary(possible, simple, capacity_codes, verdicts, wide_filters)
 
 
 def _codes_of_row_local_filters(profile: Profile) -> frozenset[int]:
