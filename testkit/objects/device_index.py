@@ -35,7 +35,7 @@ def index_of(manifests):
 
 def site_of(index):
     """Return the devices that the only Node can reach."""
-    return index.layout(VIEW).site(0)
+    return index.site_map(VIEW).site(0)
 
 
 def device_object(kind, **spec):

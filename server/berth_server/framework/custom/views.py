@@ -153,7 +153,7 @@ def candidate_values(reads: Reads, candidate: Candidate) -> Values:
     return *name, *label_values, *annotation_values
 
 
-class _Layout:
+class _Schema:
     """Where each attribute of a view is in the declared values: first the `fields`, then the keys of each mapping.
 
     For example, an item with the declared labels `team` and `app` has the values (kind, team, app).
@@ -192,9 +192,9 @@ class Views:
 
     def __init__(self, reads: Reads) -> None:
         item_fields = ["kind", *_declared_item_fields(reads)]
-        self._item_layout = _Layout(reads, "item", item_fields, ("labels", "annotations", "requests"))
+        self._item_schema = _Schema(reads, "item", item_fields, ("labels", "annotations", "requests"))
         candidate_fields = ["name"] if reads.candidate_name else []
-        self._candidate_layout = _Layout(
+        self._candidate_schema = _Schema(
             reads, "candidate", candidate_fields, ("labels", "annotations", "capacity", "used")
         )
         self.item = lru_cache(maxsize=16)(self._item_view)
@@ -202,16 +202,16 @@ class Views:
 
     def candidate(self, values: Values) -> Any:
         """Return a `berth.plugins.Candidate`. `values` are the `candidate_values`, then capacities, then usages."""
-        return _CandidateView(self._candidate_layout.attributes(values))
+        return _CandidateView(self._candidate_schema.attributes(values))
 
     def candidates(self, columns: Sequence[NDArray[Any]], size: int) -> Any:
         """Return a `berth.plugins.Candidates`. `columns` has an array for each value that `candidate` takes."""
         for column in columns:
             column.setflags(write=False)
-        return _CandidatesView(self._candidate_layout.attributes(columns), size)
+        return _CandidatesView(self._candidate_schema.attributes(columns), size)
 
     def _item_view(self, values: Values) -> Any:
-        attributes = self._item_layout.attributes(values)
+        attributes = self._item_schema.attributes(values)
         if "created" in attributes:
             attributes["created"] = instant(attributes["created"])  # from microseconds to a datetime
         return _ItemView(attributes)

@@ -14,7 +14,7 @@ Further tries after that greedy pass has failed:
 
 - `sharing`: other devices or volumes for a claim that members share.
 - `search`: other orders and candidates, for the minimum only. `surplus` then adds the other members.
-- `layouts`, `backtracking`: the search's choice of domains, and its choice of candidates within them.
+- `arrangements`, `backtracking`: the search's choice of domains, and its choice of candidates within them.
 
 Shortcuts for large gangs, which give the same result:
 

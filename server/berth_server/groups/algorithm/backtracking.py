@@ -13,9 +13,9 @@ from typing import NamedTuple
 import msgspec
 
 from berth_server.framework.cycle import Cycle
+from berth_server.groups.algorithm.arrangements import GroupArrangement, SearchSteps
 from berth_server.groups.algorithm.bounds import count_copies_by_capacity, rows_that_may_pass
 from berth_server.groups.algorithm.context import PlacementContext
-from berth_server.groups.algorithm.layouts import GroupLayout, SearchSteps
 from berth_server.groups.algorithm.members import choose_claims, feasible_among, uids_best_first
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Leaf
@@ -80,7 +80,7 @@ class _Branch(NamedTuple):
 
 
 class Backtracker:
-    """The search for one layout, which gives each leaf its topology domain.
+    """The search for one arrangement, which gives each leaf its topology domain.
 
     `classes_by_leaf` has the members of each class, by the name of their leaf. `are_independent` says that placing a
     member can only take candidates away from the others, so that the order of the moves does not matter.
@@ -89,7 +89,7 @@ class Backtracker:
     def __init__(
         self,
         context: PlacementContext,
-        layout: GroupLayout,
+        arrangement: GroupArrangement,
         classes_by_leaf: Mapping[str, list[list[Item]]],
         steps: SearchSteps,
         *,
@@ -107,7 +107,7 @@ class Backtracker:
         self._classes: list[_MemberClass] = []
         self._needed: dict[_Goal, int] = {}
         """For each goal, how many members are still to be placed."""
-        for leaf, region in layout.leaves():
+        for leaf, region in arrangement.leaves():
             self._add_leaf(leaf, region, classes_by_leaf[leaf.name])
 
     def _add_leaf(self, leaf: Leaf, region: Region, classes: list[list[Item]]) -> None:

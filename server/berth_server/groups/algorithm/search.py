@@ -3,9 +3,9 @@
 For example, Nodes have 4 and 2 cpu free. The greedy pass puts a member of 2 cpu on the larger Node, and the next
 member, of 4 cpu, fits nowhere. The search finds that they fit the other way round.
 
-1. Enumerate the layouts (`layouts`). A layout selects the children that make up each composite's minimum, and a region
-   for each selected group.
-2. For each layout, place one member at a time, and backtrack at a dead end (`backtracking`).
+1. Enumerate the arrangements (`arrangements`). An arrangement selects the children that make up each composite's
+   minimum, and a region for each selected group.
+2. For each arrangement, place one member at a time, and backtrack at a dead end (`backtracking`).
 3. Stop at the first placement of the minimum. The caller adds the surplus members afterwards.
 
 The search does not try the different orders of a class of equal members.
@@ -14,24 +14,24 @@ The search does not try the different orders of a class of equal members.
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from berth_server.groups.algorithm.backtracking import Backtracker
-from berth_server.groups.algorithm.bounds import classify, regions_worth_trying
-from berth_server.groups.algorithm.context import PlacementContext
-from berth_server.groups.algorithm.feasibility import is_finished, is_unresolvable
-from berth_server.groups.algorithm.layouts import (
-    GroupLayout,
-    LayoutEnumerator,
+from berth_server.groups.algorithm.arrangements import (
+    ArrangementEnumerator,
+    GroupArrangement,
     OutOfStepsError,
     SearchSteps,
     allowed_regions,
 )
+from berth_server.groups.algorithm.backtracking import Backtracker
+from berth_server.groups.algorithm.bounds import classify, regions_worth_trying
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.feasibility import is_finished, is_unresolvable
 from berth_server.groups.algorithm.shortfall import failed_outcome
 from berth_server.groups.model.outcome import EVERYWHERE, Outcome, OutcomeCode, Placed, Region, SearchEnd
 from berth_server.groups.model.tree import Leaf, Tree, leaves, pending_members
 from berth_server.objects.item import Item
 
 STEPS: Final = 1000
-"""The limit on steps, to which two are added for each member. A step is one layout, or one run of the filters."""
+"""The limit on steps, to which two are added for each member. A step is one arrangement, or one run of the filters."""
 
 
 async def search(context: PlacementContext, root: Tree, regions: Sequence[Region] | None = None) -> Outcome | SearchEnd:
@@ -53,16 +53,16 @@ async def search(context: PlacementContext, root: Tree, regions: Sequence[Region
     steps = SearchSteps(STEPS + 2 * len(members))
     has_chosen_claims = False
     try:
-        for layout in LayoutEnumerator(context, steps).layouts(root, root_regions):
-            backtracker = Backtracker(context, layout, classes_by_leaf, steps, are_independent=are_independent)
+        for arrangement in ArrangementEnumerator(context, steps).arrangements(root, root_regions):
+            backtracker = Backtracker(context, arrangement, classes_by_leaf, steps, are_independent=are_independent)
             placed = await backtracker.place_minimum()
             if placed:
-                return _outcome_of_layout(layout, placed)
+                return _outcome_of_arrangement(arrangement, placed)
             has_chosen_claims |= backtracker.has_chosen_claims
     except OutOfStepsError:
         return SearchEnd.OUT_OF_STEPS
 
-    # Every layout was tried. That is no proof if another choice of volumes or devices could have helped.
+    # Every arrangement was tried. That is no proof if another choice of volumes or devices could have helped.
     return SearchEnd.NOT_PROVEN if has_chosen_claims else SearchEnd.PROVEN
 
 
@@ -102,23 +102,25 @@ async def _regions_of_root(context: PlacementContext, root: Tree, known: Sequenc
     return known
 
 
-def _outcome_of_layout(layout: GroupLayout, all_placed: Sequence[Placed]) -> Outcome:
-    """Describe a solved layout as the greedy pass would have, so that callers need not tell the two apart."""
-    own_member_ids = {id(item) for leaf, _region in layout.leaves() for item in leaf.pending}
+def _outcome_of_arrangement(arrangement: GroupArrangement, all_placed: Sequence[Placed]) -> Outcome:
+    """Describe a solved arrangement as the greedy pass would have, so that callers need not tell the two apart."""
+    own_member_ids = {id(item) for leaf, _region in arrangement.leaves() for item in leaf.pending}
     placed = tuple(member for member in all_placed if id(member.item) in own_member_ids)
-    children = _outcomes_of_children(layout, placed)
-    return Outcome(layout.group, OutcomeCode.FITS, layout.region, found=len(placed), placed=placed, children=children)
+    children = _outcomes_of_children(arrangement, placed)
+    return Outcome(
+        arrangement.group, OutcomeCode.FITS, arrangement.region, found=len(placed), placed=placed, children=children
+    )
 
 
-def _outcomes_of_children(layout: GroupLayout, placed: Sequence[Placed]) -> tuple[Outcome, ...]:
-    """Return an outcome for each child of the layout's group, including the children that the layout leaves out."""
-    if isinstance(layout.group, Leaf):
+def _outcomes_of_children(arrangement: GroupArrangement, placed: Sequence[Placed]) -> tuple[Outcome, ...]:
+    """Return an outcome for each child of the arrangement's group, including those that were left out."""
+    if isinstance(arrangement.group, Leaf):
         return ()
-    layout_by_group_id = {id(child.group): child for child in layout.children}
+    arrangement_by_group_id = {id(child.group): child for child in arrangement.children}
     outcomes = []
-    for child in layout.group.children:
-        if id(child) in layout_by_group_id:
-            outcomes.append(_outcome_of_layout(layout_by_group_id[id(child)], placed))
+    for child in arrangement.group.children:
+        if id(child) in arrangement_by_group_id:
+            outcomes.append(_outcome_of_arrangement(arrangement_by_group_id[id(child)], placed))
         else:
             outcomes.append(failed_outcome(child, "left out to fit its parent's minimum"))
     return tuple(outcomes)

@@ -6,7 +6,7 @@ devices, not a pool of candidates. A *Site* is the list of devices that a Node c
 Reading the objects of resource.k8s.io:
 
 - `resources`: which resources Berth watches, and what it cannot do without them.
-- `objects`, `v1beta1`: their fields, in the current and in the older layout.
+- `objects`, `v1beta1`: their fields, in the current and in the older schema.
 - `stored`: the form in which the state keeps them.
 - `amounts`, `semver`: the quantities and versions in them.
 - `claims`: parses claims and classes.
@@ -17,7 +17,7 @@ Knowing which devices exist and which are free:
 
 - `index`: keeps all of the above current.
 - `uses`, `usage`: the allocations of each device, stored or only reserved.
-- `layout`, `site_results`: the Site of each Node, and the cached search results of each Site.
+- `site_map`, `site_results`: the Site of each Node, and the cached search results of each Site.
 - `kept_counters`: remembers what an allocated device consumes if its driver stops publishing it.
 - `stored_counters`: the form in which the state keeps that.
 

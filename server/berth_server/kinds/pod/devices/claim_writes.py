@@ -36,11 +36,11 @@ from berth_server.kinds.pod.devices.claims import Claim, allocation_of
 from berth_server.kinds.pod.devices.conditions import awaited_condition, failed_device, unready_devices
 from berth_server.kinds.pod.devices.extended import ExtendedClaim
 from berth_server.kinds.pod.devices.index import DeviceIndex
-from berth_server.kinds.pod.devices.layout import nodes_matching_selector
 from berth_server.kinds.pod.devices.objects import Allocation, Consumer
 from berth_server.kinds.pod.devices.picks import PickStack
 from berth_server.kinds.pod.devices.pod_claims import PodClaim, group_of, pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
+from berth_server.kinds.pod.devices.site_map import nodes_matching_selector
 from berth_server.kinds.pod.devices.usage import devices_of
 from berth_server.kinds.pod.devices.uses import Uses
 from berth_server.kinds.pod.model.pod import routing_of
@@ -182,7 +182,7 @@ class _DevicePreBind(Frozen):
         For example, another scheduler may have allocated the device since Reserve.
         """
         index = self.view.index(DeviceIndex)
-        site = index.layout(self.view).site(self.row)
+        site = index.site_map(self.view).site(self.row)
         reachable_devices = {device.id: device for device in site.devices}
         options = {option.name: option for option in chosen_options(claim, allocation)}
         # Without any picks, the stack tells what would keep a new search from taking a device.

@@ -25,11 +25,11 @@ from berth_server.kinds.pod.devices.claims import Claim
 from berth_server.kinds.pod.devices.conditions import failed_device
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.inventory import DeviceId, Site
-from berth_server.kinds.pod.devices.layout import nodes_matching_selector, nodes_that_can_skip_operations
 from berth_server.kinds.pod.devices.objects import Allocation
 from berth_server.kinds.pod.devices.picks import Pick
 from berth_server.kinds.pod.devices.pod_claims import released_claims
 from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
+from berth_server.kinds.pod.devices.site_map import nodes_matching_selector, nodes_that_can_skip_operations
 from berth_server.kinds.pod.devices.site_search import (
     NODE_STEPS,
     DeviceSolution,
@@ -162,9 +162,9 @@ class Demand:
 
     def _score_pending_claims(self, variant: Variant, rows: Rows) -> Int64s:
         self._search_nodes(variant, rows)  # called only to fill the cache that is read below
-        layout = self.index.layout(self.view)
-        cache = layout.results(request_set_of(variant.pending))
-        site_numbers = layout.site_of[rows]
+        site_map = self.index.site_map(self.view)
+        cache = site_map.results(request_set_of(variant.pending))
+        site_numbers = site_map.site_of[rows]
         return cache.scores[site_numbers]
 
     # --- reserve --------------------------------------------------------------------------------------------------
@@ -210,7 +210,7 @@ class Demand:
         """
         claims = self.variant(row).pending
         self.index.usage.switch_to(self._assumed, self._released | released)
-        site = self.index.layout(self.view).site(row)
+        site = self.index.site_map(self.view).site(row)
         if first or last:
             site = reorder_site(site, first, last)
         return run_search(self._new_search(claims, site), claims, site)
@@ -221,10 +221,10 @@ class Demand:
         The searches read the shared table of devices in use, so they are valid only until another Demand is used.
         """
         self._switch_shared_usage()
-        layout = self.index.layout(self.view)
+        site_map = self.index.site_map(self.view)
         for row in rows:
             claims = self.variant(row).pending
-            site = layout.site(row)
+            site = site_map.site(row)
             yield claims, site, self._new_search(claims, site)
 
     def _new_search(self, claims: Sequence[Claim], site: Site) -> DeviceSearch:
@@ -233,7 +233,7 @@ class Demand:
     def _search_nodes(self, variant: Variant, rows: Rows) -> Codes:
         """Return the code of each row. Sites without a cached result are searched, which caches their scores too."""
         self._switch_shared_usage()
-        return search_nodes(variant.pending, rows, self.index.layout(self.view), self.index)
+        return search_nodes(variant.pending, rows, self.index.site_map(self.view), self.index)
 
     def _switch_shared_usage(self) -> None:
         """Switch the table of devices in use, which all Demands share, to this Demand's view."""

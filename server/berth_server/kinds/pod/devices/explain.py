@@ -16,8 +16,8 @@ from berth_server.kinds.pod.devices.claims import MAX_DEVICES, Claim, Option
 from berth_server.kinds.pod.devices.conditions import failed_device
 from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.inventory import SKIPS_OPERATIONS, Site
-from berth_server.kinds.pod.devices.layout import nodes_matching_selector
 from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
+from berth_server.kinds.pod.devices.site_map import nodes_matching_selector
 from berth_server.objects.frozen import Frozen
 from berth_server.state.view import Rows
 
@@ -126,7 +126,7 @@ def _row_with_least_shortfall(demand: Demand, rows: Rows) -> int:
 
 def _first_row_of_each_site(demand: Demand, rows: Rows) -> list[int]:
     """Leave out the Nodes that reach the same devices (the same Site) as an earlier one, and so have its result."""
-    site_numbers = demand.index.layout(demand.view).site_of[rows]
+    site_numbers = demand.index.site_map(demand.view).site_of[rows]
     _, first_positions = np.unique(site_numbers, return_index=True)
     first_rows: list[int] = np.sort(rows[first_positions]).tolist()
     return first_rows

@@ -1,12 +1,13 @@
 """An incremental index of the device pools, DeviceClasses and ResourceClaims of a cluster.
 
-The state calls `apply` for each change of such an object. Claims and classes are parsed at once. Pools and the layout
+The state calls `apply` for each change of such an object. Claims and classes are parsed at once. Pools and the site map
 of the Nodes cost more, so a change only marks them as outdated, and they are rebuilt when a Pod next needs them:
 
-    slices, taint rules, kept counters  ->  pools (`build_pools`)  ->  the devices that each Node reaches (`layout`)
+    slices, taint rules, kept counters  ->  pools (`build_pools`)  ->  the devices that each Node reaches (`site_map`)
 
 The index also owns `usage`, the one table of the devices that are in use. Views differ in that, so each reader switches
-the table to its own view first. A change of the table makes the layout forget the cached searches of the device's pool.
+the table to its own view first. A change of the table makes the site map forget the cached searches of the device's
+pool.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -17,9 +18,9 @@ import msgspec
 from berth_server.kinds.pod.devices.claims import Claim, Class, claim_of, class_of
 from berth_server.kinds.pod.devices.device_parsing import rule_taints
 from berth_server.kinds.pod.devices.inventory import Counters, DeviceId, DevicePool, PoolId, newest_slices
-from berth_server.kinds.pod.devices.layout import Layout
 from berth_server.kinds.pod.devices.objects import DeviceTaint, RuleSpec, SliceSpec
 from berth_server.kinds.pod.devices.pool_builder import build_pool
+from berth_server.kinds.pod.devices.site_map import SiteMap
 from berth_server.kinds.pod.devices.stored import (
     DeviceClass,
     DeviceTaintRule,
@@ -50,8 +51,8 @@ class DeviceIndex:
     def __init__(self) -> None:
         self.classes: dict[str, Class] = {}
         self.claims: dict[ClaimKey, Claim] = {}
-        self._layout = Layout()
-        self.usage = Usage(self.claims, changed=self._layout.outdate)
+        self._site_map = SiteMap()
+        self.usage = Usage(self.claims, changed=self._site_map.outdate)
         """Which devices are in use. Views differ in that, so a reader first selects its own with `usage.switch_to`."""
         self._claim_keys_by_uid: dict[str, set[ClaimKey]] = {}
         """For the UID of a Pod or PodGroup, the claims that it controls or that are reserved for it."""
@@ -68,8 +69,8 @@ class DeviceIndex:
 
         self._built_pools: dict[PoolId, DevicePool] = {}
         """The pools that have been built since their last change."""
-        self._facets_of_layout: object = None
-        """The `facets` of the Nodes at the time the layout was built, or None if a device pool has changed since.
+        self._facets_of_site_map: object = None
+        """The `facets` of the Nodes at the time the site map was built, or None if a device pool has changed since.
 
         The state replaces that object when the labels or status of a Node change, so its identity serves as a version.
         """
@@ -84,14 +85,14 @@ class DeviceIndex:
         if changed is not None and changed.kind == ResourceClaim.kind:
             self.usage.recount((changed.namespace, changed.name))
 
-    def layout(self, view: View) -> Layout:
-        """Return the devices that each of the view's Nodes reaches. An outdated layout is rebuilt first."""
-        if self._facets_of_layout is not view.pool.facets:
+    def site_map(self, view: View) -> SiteMap:
+        """Return the devices that each of the view's Nodes reaches. An outdated site map is rebuilt first."""
+        if self._facets_of_site_map is not view.pool.facets:
             for _ in self.build_pools():
                 pass  # build them all now, without a pause
-            self._layout.rebuild(self._built_pools.values(), view)
-            self._facets_of_layout = view.pool.facets
-        return self._layout
+            self._site_map.rebuild(self._built_pools.values(), view)
+            self._facets_of_site_map = view.pool.facets
+        return self._site_map
 
     def build_pools(self) -> Iterator[None]:
         """Build the pools that have changed, and yield after each. The index may change at each yield."""
@@ -169,7 +170,7 @@ class DeviceIndex:
                 self._add_slice(related.name, slice_of(related))
             case DeviceClass.kind:
                 self.classes[related.name] = class_of(related)
-                self._layout.outdate_all()
+                self._site_map.outdate_all()
             case DeviceTaintRule.kind:
                 self._rules[related.name] = _rule_decoder.decode(related.value.json)
                 self._outdate_pools(self._slices.keys())  # a rule may taint devices of any pool
@@ -186,7 +187,7 @@ class DeviceIndex:
                 self._remove_slice(related.name, slice_of(related))
             case DeviceClass.kind:
                 del self.classes[related.name]
-                self._layout.outdate_all()
+                self._site_map.outdate_all()
             case DeviceTaintRule.kind:
                 del self._rules[related.name]
                 self._outdate_pools(self._slices.keys())
@@ -221,8 +222,8 @@ class DeviceIndex:
         self._outdate_pools([pool_id])
 
     def _outdate_pools(self, pool_ids: Iterable[PoolId]) -> None:
-        """Have these pools, and the layout, rebuilt when they are next needed."""
-        self._facets_of_layout = None
+        """Have these pools, and the site map, rebuilt when they are next needed."""
+        self._facets_of_site_map = None
         for pool_id in pool_ids:
             self._built_pools.pop(pool_id, None)
 

@@ -128,7 +128,7 @@ def _solve_as_pods_end(demand: Demand, row: int) -> DeviceSolution:
     """Search the Node as if its terminating Pods were gone. If that fails, search as if all its devices were free."""
     index = demand.index
     view = demand.view
-    devices_of_node = index.layout(view).site(row).devices
+    devices_of_node = index.site_map(view).site(row).devices
     devices_in_use = [device.id for device in devices_of_node if device.id in index.usage.uses]
 
     leaving_pods = {*view.leaving(row), *view.removed}  # terminating, or removed by a what-if

@@ -1,7 +1,7 @@
 """What is known about each Site for one set of requests: the result of the search, and how far the warm-up has got.
 
-`layout` numbers the Sites, and keeps one `SiteResults` for each set of requests. Two modules write into the arrays, at
-the number of a Site:
+`site_map` numbers the Sites, and keeps one `SiteResults` for each set of requests. Two modules write into the arrays,
+at the number of a Site:
 
 - `site_search` writes `codes` and `scores` after it has searched the Site.
 - `warm_up` writes `warmth`. Evaluating selectors on many devices would block the event loop, and a search cannot pause.

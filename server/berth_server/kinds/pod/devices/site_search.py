@@ -1,7 +1,7 @@
 """Runs the search for devices on one Node or on many, and translates its results to filter codes and scores.
 
-Nodes that reach the same devices share a Site, and so one search. `layout` caches the result of each Site, so Pods with
-equal requests share the searches too.
+Nodes that reach the same devices share a Site, and so one search. `site_map` caches the result of each Site, so Pods
+with equal requests share the searches too.
 
 The work is limited, so that other Pods do not wait long. A Site gets NODE_STEPS. Once a call has spent _STEPS_PER_CALL,
 each further Site gets only _FEW_STEPS. A search that runs out of steps rejects its Nodes with SEARCH_LIMIT.
@@ -18,9 +18,9 @@ from berth_server.kinds.pod.devices.allocator import AllocationError, DeviceSear
 from berth_server.kinds.pod.devices.claims import Claim, Option
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.inventory import INCOMPLETE, DeviceId, Site
-from berth_server.kinds.pod.devices.layout import Layout, RequestSet
 from berth_server.kinds.pod.devices.picks import Pick
 from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
+from berth_server.kinds.pod.devices.site_map import RequestSet, SiteMap
 from berth_server.kinds.pod.devices.site_results import UNKNOWN
 from berth_server.objects.frozen import Frozen
 from berth_server.state.view import Rows
@@ -51,21 +51,21 @@ def request_set_of(claims: Sequence[Claim]) -> RequestSet:
     return tuple(claim.requests for claim in claims)
 
 
-def search_nodes(claims: Sequence[Claim], rows: Rows, layout: Layout, index: DeviceIndex) -> Codes:
-    """Return the search's code for each Node, and fill the layout's cache of codes and scores.
+def search_nodes(claims: Sequence[Claim], rows: Rows, site_map: SiteMap, index: DeviceIndex) -> Codes:
+    """Return the search's code for each Node, and fill the site map's cache of codes and scores.
 
     Only Sites without a cached result are searched. The caller must first switch the shared `index.usage` to the Pod's
     view, because the searches read from it which devices are in use.
     """
     request_set = request_set_of(claims)
-    cache = layout.results(request_set)
-    site_numbers = layout.site_of[rows]
+    cache = site_map.results(request_set)
+    site_numbers = site_map.site_of[rows]
     is_uncached = cache.codes[site_numbers] == UNKNOWN
     uncached_sites = dict.fromkeys(site_numbers[is_uncached].tolist())  # each Site once, in the order of the rows
 
     spent_steps = 0
     for number in uncached_sites:
-        site = layout.sites[number]
+        site = site_map.sites[number]
         max_steps = NODE_STEPS if spent_steps < _STEPS_PER_CALL else _FEW_STEPS
         search = DeviceSearch(request_set, index.classes, site, index.usage.uses, max_steps)
         solution = run_search(search, claims, site)

@@ -55,16 +55,16 @@ class DeviceClaimMeta(ObjectMeta, frozen=True, rename="camel"):
 
 
 class _Versioned(Resource, frozen=True, rename="camel"):
-    """A resource whose layout in v1beta1 differs from the current one."""
+    """A resource whose schema in v1beta1 differs from the current one."""
 
     api_version: str = ""
     """Empty in the items of a list."""
 
     @property
     def may_be_v1beta1(self) -> bool:
-        """Whether the object may have the layout of v1beta1, which must then be translated.
+        """Whether the object may have the schema of v1beta1, which must then be translated.
 
-        In an object that names a later version, that layout is a mistake, and a translation would hide it.
+        In an object that names a later version, that schema is a mistake, and a translation would hide it.
         """
         return self.api_version in ("", "resource.k8s.io/v1beta1")
 

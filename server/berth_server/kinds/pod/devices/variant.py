@@ -138,7 +138,7 @@ class VariantBuilder(Frozen):
         """Return why the selectors of the pending claims are too expensive to evaluate, or "" if they are not."""
         if not pending:
             return ""
-        cost_limit = self.index.layout(self.view).cost_limit
+        cost_limit = self.index.site_map(self.view).cost_limit
         return cost_limit.excess(pending, self.index.classes)
 
 

@@ -4,7 +4,7 @@ A cycle cannot yield to the event loop, and on a large cluster a new selector ta
 caches of `selectors`: the cycle reaches the same result without it.
 
 The work is done for each Site, which is the list of devices that a Node reaches. The search stops at the first free
-devices that suffice, so the warm-up usually stops there too. The layout's array `warmth` remembers how far each Site
+devices that suffice, so the warm-up usually stops there too. The site map's array `warmth` remembers how far each Site
 has got for these requests:
 
 - COLD: no device has been evaluated. Only such Sites are worked on.
@@ -71,13 +71,13 @@ def _warm_up_claims(claims: Sequence[Claim], view: View) -> Iterator[None]:
     """Compile the selectors of these claims, and evaluate them on each Site that is not warmed up for them yet."""
     # The view is valid only until the first yield, so it is not used after these lines.
     index = view.index(DeviceIndex)
-    layout = index.layout(view)
+    site_map = index.site_map(view)
     classes = dict(index.classes)
-    sites = layout.sites
-    cost_limit = layout.cost_limit
+    sites = site_map.sites
+    cost_limit = site_map.cost_limit
     request_set = tuple(claim.requests for claim in claims)
 
-    warmth = layout.results(request_set).warmth  # the layout's own array, by Site number, which is updated below
+    warmth = site_map.results(request_set).warmth  # the site map's own array, by Site number, which is updated below
     cold_site_numbers = np.flatnonzero(warmth == COLD).tolist()
     if not cold_site_numbers:
         return

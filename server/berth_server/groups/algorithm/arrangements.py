@@ -1,8 +1,8 @@
 """Enumerates the ways to lay a tree of groups out over topology domains, for the search.
 
-A *layout* selects the children that make up each composite's minimum, and a region, such as a rack, for each selected
-group. For example, a composite needs 2 of its children a, b and c, each within a rack. One layout is "a in rack 1 and c
-in rack 2". The number of layouts can be huge, so they are produced lazily, and each costs a step.
+A `GroupArrangement` selects the children that make up each composite's minimum, and a region, such as a rack, for each
+selected group. For example, a composite needs 2 of its children a, b and c, each within a rack. One arrangement is "a
+in rack 1 and c in rack 2". The number of arrangements can be huge, so they are produced lazily, and each costs a step.
 """
 
 from collections.abc import Iterator, Sequence
@@ -32,56 +32,56 @@ class SearchSteps:
             raise OutOfStepsError
 
 
-class GroupLayout(Frozen):
-    """A group with its chosen region, and the layouts of the children that are chosen for its minimum."""
+class GroupArrangement(Frozen):
+    """A group with its chosen region, and the arrangements of the children that are chosen for its minimum."""
 
     group: Tree
     region: Region
-    children: "tuple[GroupLayout, ...]" = ()
+    children: "tuple[GroupArrangement, ...]" = ()
 
     def leaves(self) -> Iterator[tuple[Leaf, Region]]:
-        """Yield each PodGroup of the layout with its region."""
+        """Yield each PodGroup of the arrangement with its region."""
         if isinstance(self.group, Leaf):
             yield self.group, self.region
         for child in self.children:
             yield from child.leaves()
 
 
-class LayoutEnumerator:
-    """Produces the layouts for one search."""
+class ArrangementEnumerator:
+    """Produces the arrangements for one search."""
 
     def __init__(self, context: PlacementContext, steps: SearchSteps) -> None:
         self._context = context
         self._steps = steps
 
-    def layouts(self, group: Tree, regions: Sequence[Region]) -> Iterator[GroupLayout]:
-        """Yield the layouts of a group in the given regions, oldest children and first regions first."""
+    def arrangements(self, group: Tree, regions: Sequence[Region]) -> Iterator[GroupArrangement]:
+        """Yield the arrangements of a group in the given regions, oldest children and first regions first."""
         for region in regions:
             if isinstance(group, Leaf):
                 self._steps.take()
-                yield GroupLayout(group, region)
+                yield GroupArrangement(group, region)
                 continue
             # More children than the minimum can only make it harder. The surplus is added after the search.
             for children in combinations(group.children, group.minimum):
                 self._steps.take()
-                for child_layouts in self._combine_layouts(children, region):
-                    yield GroupLayout(group, region, child_layouts)
+                for child_arrangements in self._combine_arrangements(children, region):
+                    yield GroupArrangement(group, region, child_arrangements)
 
-    def _combine_layouts(self, groups: Sequence[Tree], within: Region) -> Iterator[tuple[GroupLayout, ...]]:
-        """Yield each combination of one layout for each group, within a region.
+    def _combine_arrangements(self, groups: Sequence[Tree], within: Region) -> Iterator[tuple[GroupArrangement, ...]]:
+        """Yield each combination of one arrangement for each group, within a region.
 
-        `itertools.product` would first list all layouts, and use up the steps before one is tried. Halving keeps the
-        recursion shallow for a composite with hundreds of children.
+        `itertools.product` would first list all arrangements, and use up the steps before one is tried. Halving keeps
+        the recursion shallow for a composite with hundreds of children.
         """
         if len(groups) == 1:
             (group,) = groups
-            for layout in self.layouts(group, allowed_regions(self._context, group, within)):
-                yield (layout,)
+            for arrangement in self.arrangements(group, allowed_regions(self._context, group, within)):
+                yield (arrangement,)
             return
 
         middle = len(groups) // 2
-        for first_half in self._combine_layouts(groups[:middle], within):
-            for second_half in self._combine_layouts(groups[middle:], within):
+        for first_half in self._combine_arrangements(groups[:middle], within):
+            for second_half in self._combine_arrangements(groups[middle:], within):
                 yield first_half + second_half
 
 

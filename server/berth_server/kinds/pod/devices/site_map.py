@@ -38,7 +38,7 @@ _SiteKey = tuple[tuple[_PartRef, ...], bool]
 """Identifies a Site: the parts that a Node reaches, and `Site.skips_operations`."""
 
 
-class Layout:
+class SiteMap:
     """The Sites of all Nodes, and their cached results. Rebuilt when a pool of devices or a Node's labels change."""
 
     def __init__(self) -> None:
