@@ -95,8 +95,8 @@ async def calls_in_each_step(harness, work, slow, monkeypatch):
     ("before", "work", "slow"),
     [
         pytest.param(drive, sweep, "placement.recovery.sweep.Evaluation", id="the sweep"),
-        pytest.param(None, drive, "kinds.pod.devices.index.build_pool", id="device pools for the driver"),
-        pytest.param(None, dry_runs, "kinds.pod.devices.index.build_pool", id="device pools for a caller"),
+        pytest.param(None, drive, "kinds.pod.devices.index.build_device_pool", id="device pools for the driver"),
+        pytest.param(None, dry_runs, "kinds.pod.devices.index.build_device_pool", id="device pools for a caller"),
         pytest.param(None, drive, "kinds.pod.volumes.index.StorageIndex.apply", id="an index on first use"),
         pytest.param(None, drive, "kinds.pod.volumes.volume_counts.attached_csi_volumes", id="attached volumes"),
         pytest.param(add_equal_pods, drive, "queue.class_probe.ClassProbe.try_to_join_class", id="joining a class"),
@@ -125,7 +125,7 @@ async def test_a_slow_loop_yields(before, work, slow, monkeypatch) -> None:
 @pytest.mark.parametrize(
     ("needs", "slow"),
     [
-        pytest.param({"gpus": 1}, "kinds.pod.devices.index.build_pool", id="devices"),
+        pytest.param({"gpus": 1}, "kinds.pod.devices.index.build_device_pool", id="devices"),
         pytest.param({"disks": 1}, "kinds.pod.volumes.volume_counts.attached_csi_volumes", id="volumes"),
     ],
 )

@@ -1,7 +1,7 @@
 """Dynamic resource allocation (DRA): finds devices, such as GPUs, for the ResourceClaims of a Pod.
 
-The plugin that calls this package is in `plugins.dynamic_resources`. Here a *pool* is a driver's resource pool of
-devices, not a pool of candidates. A *Site* is the list of devices that a Node can reach.
+The plugin that calls this package is in `plugins.dynamic_resources`. A DRA driver publishes its devices in device
+pools. A *Site* is the list of devices that a Node can reach.
 
 Reading the objects of resource.k8s.io:
 
@@ -10,7 +10,7 @@ Reading the objects of resource.k8s.io:
 - `stored`: the form in which the state keeps them.
 - `amounts`, `semver`: the quantities and versions in them.
 - `claims`: parses claims and classes.
-- `inventory`: the parsed devices, pools and Sites.
+- `inventory`: the parsed devices, device pools and Sites.
 - `pool_builder`, `device_parsing`: build a pool of devices from ResourceSlices.
 
 Knowing which devices exist and which are free:

@@ -44,11 +44,11 @@ def _allocated_device(claim: Claim, pick: Pick) -> AllocatedDevice:
     """Return the entry of `devices.results` for one pick. Empty values become None, which leaves them out of JSON."""
     device = pick.device
     option = pick.option
-    driver, pool, device_name = device.id
+    driver, device_pool, device_name = device.id
     return AllocatedDevice(
         request=option.name,
         driver=driver,
-        pool=pool,
+        pool=device_pool,
         device=device_name,
         admin_access=option.admin or None,
         tolerations=list(option.tolerations) or None,

@@ -115,10 +115,10 @@ class DeviceSearch:
 
     def _find_all_matches(self, claim: int, option: Option) -> list[Device]:
         """Return the devices that an option with `allocationMode: All` asks for, whether free or not."""
-        for pool in self._site.pools:
+        for device_pool in self._site.device_pools:
             # Nobody knows what "all" means until every pool is complete, whatever its driver is.
-            if pool.problem:
-                problem = f"asks for all devices, but resource pool {pool.title} is {pool.problem}"
+            if device_pool.problem:
+                problem = f"asks for all devices, but resource pool {device_pool.title} is {device_pool.problem}"
                 raise UnusablePoolError(claim, f"request {option.name}: {problem}")
 
         matches = []

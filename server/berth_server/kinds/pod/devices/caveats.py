@@ -90,7 +90,7 @@ def _needs_devices(item: Item, view: View) -> bool:
 def _has_unsupported_devices(view: View) -> bool:
     """Whether some Node reaches a pool with a device that uses a feature that Berth does not implement."""
     sites = view.index(DeviceIndex).site_map(view).sites
-    return any(pool.unsupported for site in sites for pool in site.pools)
+    return any(device_pool.unsupported for site in sites for device_pool in site.device_pools)
 
 
 def _why_extended_resources_are_unserved(item: Item, view: View) -> Iterator[str]:

@@ -166,8 +166,8 @@ def _to_cel_value(value: AttributeValue) -> Any:
 
 def _group_by_domain(values: dict[str, Any]) -> dict[str, dict[str, Any]]:
     """Group values by the domain of their full names: `a.com/model` becomes `{"a.com": {"model": ...}}`."""
-    domains: dict[str, dict[str, Any]] = {}
+    attribute_domains: dict[str, dict[str, Any]] = {}
     for full_name, value in values.items():
-        domain, _, name = full_name.partition("/")
-        domains.setdefault(domain, {})[name] = value
-    return domains
+        attribute_domain, _, name = full_name.partition("/")
+        attribute_domains.setdefault(attribute_domain, {})[name] = value
+    return attribute_domains

@@ -69,12 +69,12 @@ class _DeviceVariable:
         if extent.items:  # some device has list attributes, so a value may also be a list of strings
             value = replace(value, count=extent.items, item=self._string)
         names = ValueSize(count=extent.names, key=self._string, item=value)
-        self._domains = ValueSize(count=extent.domains, key=self._string, item=names)
+        self._attribute_domains = ValueSize(count=extent.attribute_domains, key=self._string, item=names)
         # `device` has four fields, so 6 is a safe bound on their number.
-        self.size = ValueSize(count=6, key=self._string, item=covering_size([self._string, self._domains]))
+        self.size = ValueSize(count=6, key=self._string, item=covering_size([self._string, self._attribute_domains]))
 
     def size_of_field(self, name: Constant) -> ValueSize:
-        return self._string if name.value in _SCALAR_FIELDS_OF_DEVICE else self._domains
+        return self._string if name.value in _SCALAR_FIELDS_OF_DEVICE else self._attribute_domains
 
 
 class _WorkMeter:

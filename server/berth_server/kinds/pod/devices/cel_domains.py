@@ -1,6 +1,6 @@
-"""Rewrites a CEL selector so that an unknown domain is an empty map, as in Kubernetes, and not an error.
+"""Rewrites a CEL selector so that an unknown attribute domain is an empty map, as in Kubernetes, and not an error.
 
-A *domain* is the first part of an attribute's name: `gpu.example.com` in `device.attributes["gpu.example.com"].model`.
+An attribute's name begins with a DNS domain: `gpu.example.com` in `device.attributes["gpu.example.com"].model`.
 Kubernetes has a special type of map for `device.attributes` and `device.capacity`, and the CEL library has none. So
 each lookup of a domain becomes an optional lookup with a default:
 

@@ -45,8 +45,8 @@ class _CostProblem(NamedTuple):
 class SelectorCostLimit:
     """Checks the selectors of claims against the limits, for a fixed set of device pools. It caches its decisions."""
 
-    def __init__(self, pools: Collection[DevicePool]) -> None:
-        self._devices = _DeviceStatistics(pools)
+    def __init__(self, device_pools: Collection[DevicePool]) -> None:
+        self._devices = _DeviceStatistics(device_pools)
         self._cached_find_problem = lru_cache(maxsize=256)(self._find_problem)
 
     def excess(self, claims: Sequence[Claim], classes: Mapping[str, Class]) -> str:
@@ -98,23 +98,23 @@ class SelectorCostLimit:
 class _DeviceStatistics:
     """How many devices the pools have, how large they are, and how much they differ. Computed on first use."""
 
-    def __init__(self, pools: Collection[DevicePool]) -> None:
-        self._pools = pools
+    def __init__(self, device_pools: Collection[DevicePool]) -> None:
+        self._device_pools = device_pools
 
     @cached_property
     def count(self) -> int:
-        return sum(len(part.devices) for pool in self._pools for part in pool.parts)
+        return sum(len(part.devices) for device_pool in self._device_pools for part in device_pool.parts)
 
     @cached_property
     def largest_extent(self) -> Extent:
         """Upper bounds on the size of a device in any pool."""
-        extents = {pool.extent for pool in self._pools}
-        extents.add(Extent())  # the smallest size, for a cluster without pools
-        domains = max(extent.domains for extent in extents)
+        extents = {device_pool.extent for device_pool in self._device_pools}
+        extents.add(Extent())  # the smallest size, for a cluster without device pools
+        attribute_domains = max(extent.attribute_domains for extent in extents)
         names = max(extent.names for extent in extents)
         text = max(extent.text for extent in extents)
         items = max(extent.items for extent in extents)
-        return Extent(domains, names, text, items)
+        return Extent(attribute_domains, names, text, items)
 
     def most_evaluations(self, selector: CompiledSelector) -> int:
         """Return the most evaluations that the selector needs: one for each group of devices that look equal to it."""
@@ -139,7 +139,7 @@ class _DeviceStatistics:
 
     @cached_property
     def _different_devices(self) -> set[Properties]:
-        return {device.properties for pool in self._pools for device in pool.devices()}
+        return {device.properties for device_pool in self._device_pools for device in device_pool.devices()}
 
 
 def selectors_of(claims: Iterable[Claim], classes: Mapping[str, Class]) -> frozenset[Selectors]:

@@ -10,14 +10,14 @@ already, or Berth does not know what an allocated device consumes.
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from berth_server.kinds.pod.devices.inventory import Counters, Device, DevicePool, PoolId
+from berth_server.kinds.pod.devices.inventory import Counters, Device, DevicePool, DevicePoolId
 from berth_server.kinds.pod.devices.uses import Uses
 
 _SHORT_OF_COUNTERS: Final = "short of shared counters"
 
 
 class _PoolAccount(NamedTuple):
-    """The counters of one pool during a search."""
+    """The counters of one device pool during a search."""
 
     balance: Counters
     """What is left of each counter. `take` and `put_back` change it in place."""
@@ -31,11 +31,11 @@ class CounterLedger:
     A device is charged once, even if it is shared by several claims. A pool's balance is computed on first use.
     """
 
-    def __init__(self, pools: Sequence[DevicePool], uses: Uses) -> None:
+    def __init__(self, device_pools: Sequence[DevicePool], uses: Uses) -> None:
         """`uses` has the devices that were allocated before the search."""
-        self._pools = pools
+        self._device_pools = device_pools
         self._uses = uses
-        self._accounts: dict[PoolId, _PoolAccount] = {}
+        self._accounts: dict[DevicePoolId, _PoolAccount] = {}
         self._times_picked: dict[Device, int] = {}
 
     def balance(self, device: Device) -> Counters:
@@ -67,19 +67,19 @@ class CounterLedger:
     def _is_charged(self, device: Device) -> bool:
         return device.id in self._uses or self._times_picked.get(device, 0) > 0
 
-    def _account_of(self, pool_id: PoolId) -> _PoolAccount:
+    def _account_of(self, pool_id: DevicePoolId) -> _PoolAccount:
         if pool_id not in self._accounts:
-            pool = next(pool for pool in self._pools if pool.id == pool_id)
-            self._accounts[pool_id] = _open_account(pool, self._uses)
+            device_pool = next(device_pool for device_pool in self._device_pools if device_pool.id == pool_id)
+            self._accounts[pool_id] = _open_account(device_pool, self._uses)
         return self._accounts[pool_id]
 
 
-def _open_account(pool: DevicePool, uses: Uses) -> _PoolAccount:
+def _open_account(device_pool: DevicePool, uses: Uses) -> _PoolAccount:
     """Subtract the pool's allocated devices from its counters, and find out whether the pool is blocked."""
-    balance = dict(pool.counters)
+    balance = dict(device_pool.counters)
     why_blocked = ""
-    for device_id in sorted(uses.in_pool(pool.id)):
-        consumed = pool.consumption.get(device_id)
+    for device_id in sorted(uses.in_pool(device_pool.id)):
+        consumed = device_pool.consumption.get(device_id)
         if consumed is not None and consumed.keys() <= balance.keys():
             _subtract(balance, consumed)
         else:

@@ -86,8 +86,10 @@ def _rule_selects(rule: RuleSpec, device_id: DeviceId) -> bool:
     selector = rule.device_selector
     if selector is None:
         return False
-    driver, pool, name = device_id
-    return selector.driver in (None, driver) and selector.pool in (None, pool) and selector.device in (None, name)
+    driver, device_pool, name = device_id
+    return (
+        selector.driver in (None, driver) and selector.pool in (None, device_pool) and selector.device in (None, name)
+    )
 
 
 def _parse_attribute(raw: Attribute) -> AttributeValue | None:

@@ -178,8 +178,8 @@ def _describe_unavailable_claim(demand: Demand, row: int) -> str:
         return failure
     selected_nodes = nodes_matching_selector(allocation.node_selector, demand.view)
     if not selected_nodes[row]:
-        pools = dict.fromkeys(f"{result.driver}/{result.pool}" for result in allocation.results)
-        return f"{claim.title} is allocated from pool {', '.join(pools)}, for other Nodes"
+        device_pools = dict.fromkeys(f"{result.driver}/{result.pool}" for result in allocation.results)
+        return f"{claim.title} is allocated from pool {', '.join(device_pools)}, for other Nodes"
     # That leaves only one cause.
     return f"{claim.title} has a device that needs the Node feature {SKIPS_OPERATIONS}"
 
@@ -191,7 +191,9 @@ def _describe_shortage(demand: Demand, row: int) -> str:
     worst = max(supplies, key=lambda supply: supply.missing_devices)
 
     notes = _describe_unusable_devices(worst)
-    notes += [f"pool {pool.title} is {pool.problem}" for pool in site.pools if pool.problem]
+    notes += [
+        f"pool {device_pool.title} is {device_pool.problem}" for device_pool in site.device_pools if device_pool.problem
+    ]
     if worst.missing_devices == 0:
         notes.append(_describe_competition(supplies))
 

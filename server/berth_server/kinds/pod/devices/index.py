@@ -3,7 +3,7 @@
 The state calls `apply` for each change of such an object. Claims and classes are parsed at once. Pools and the site map
 of the Nodes cost more, so a change only marks them as outdated, and they are rebuilt when a Pod next needs them:
 
-    slices, taint rules, kept counters  ->  pools (`build_pools`)  ->  the devices that each Node reaches (`site_map`)
+    slices, taint rules, kept counters  ->  pools (`build_device_pools`)  ->  each Node's devices (`site_map`)
 
 The index also owns `usage`, the one table of the devices that are in use. Views differ in that, so each reader switches
 the table to its own view first. A change of the table makes the site map forget the cached searches of the device's
@@ -17,9 +17,9 @@ import msgspec
 
 from berth_server.kinds.pod.devices.claims import Claim, Class, claim_of, class_of
 from berth_server.kinds.pod.devices.device_parsing import rule_taints
-from berth_server.kinds.pod.devices.inventory import Counters, DeviceId, DevicePool, PoolId, newest_slices
+from berth_server.kinds.pod.devices.inventory import Counters, DeviceId, DevicePool, DevicePoolId, newest_slices
 from berth_server.kinds.pod.devices.objects import DeviceTaint, RuleSpec, SliceSpec
-from berth_server.kinds.pod.devices.pool_builder import build_pool
+from berth_server.kinds.pod.devices.pool_builder import build_device_pool
 from berth_server.kinds.pod.devices.site_map import SiteMap
 from berth_server.kinds.pod.devices.stored import (
     DeviceClass,
@@ -58,17 +58,17 @@ class DeviceIndex:
         """For the UID of a Pod or PodGroup, the claims that it controls or that are reserved for it."""
 
         # What the pools of devices are built from.
-        self._slices: dict[PoolId, dict[str, SliceSpec]] = {}
+        self._slices: dict[DevicePoolId, dict[str, SliceSpec]] = {}
         self._rules: dict[str, RuleSpec] = {}
-        self.kept_counters: dict[PoolId, dict[str, Counters]] = {}
+        self.kept_counters: dict[DevicePoolId, dict[str, Counters]] = {}
         """The counters of allocated devices that their slices no longer show, by pool and device name.
 
         Without them, the devices that overlap with such a device would look free. The module `kept_counters` stores
         them as related objects of the kind KEPT_COUNTERS.
         """
 
-        self._built_pools: dict[PoolId, DevicePool] = {}
-        """The pools that have been built since their last change."""
+        self._built_pools: dict[DevicePoolId, DevicePool] = {}
+        """The device pools that have been built since their last change."""
         self._facets_of_site_map: object = None
         """The `facets` of the Nodes at the time the site map was built, or None if a device pool has changed since.
 
@@ -88,31 +88,33 @@ class DeviceIndex:
     def site_map(self, view: View) -> SiteMap:
         """Return the devices that each of the view's Nodes reaches. An outdated site map is rebuilt first."""
         if self._facets_of_site_map is not view.pool.facets:
-            for _ in self.build_pools():
+            for _ in self.build_device_pools():
                 pass  # build them all now, without a pause
             self._site_map.rebuild(self._built_pools.values(), view)
             self._facets_of_site_map = view.pool.facets
         return self._site_map
 
-    def build_pools(self) -> Iterator[None]:
-        """Build the pools that have changed, and yield after each. The index may change at each yield."""
+    def build_device_pools(self) -> Iterator[None]:
+        """Build the device pools that have changed, and yield after each. The index may change at each yield."""
         if len(self._built_pools) == len(self._slices):
-            return  # every pool is built
+            return  # every device pool is built
         for pool_id in self._slices.keys() - self._built_pools.keys():
-            # During an earlier yield, the pool may have been removed, or built by another caller.
+            # During an earlier yield, the device pool may have been removed, or built by another caller.
             if pool_id not in self._slices or pool_id in self._built_pools:
                 continue
             kept_counters = self.kept_counters.get(pool_id, {})
-            self._built_pools[pool_id] = build_pool(pool_id, self._slices[pool_id], self._rules.values(), kept_counters)
+            self._built_pools[pool_id] = build_device_pool(
+                pool_id, self._slices[pool_id], self._rules.values(), kept_counters
+            )
             yield
 
     def claims_owned_or_used_by(self, uid: str) -> list[Claim]:
         """Return the claims that the object with this UID controls or is a consumer of, ordered by name."""
         return [self.claims[key] for key in sorted(self._claim_keys_by_uid.get(uid, ()))]
 
-    def slices(self, pool: PoolId) -> Mapping[str, SliceSpec]:
-        """Return the slices of all generations of a pool, by name."""
-        return self._slices.get(pool, {})
+    def slices(self, device_pool: DevicePoolId) -> Mapping[str, SliceSpec]:
+        """Return the slices of all generations of a device pool, by name."""
+        return self._slices.get(device_pool, {})
 
     def switch_usage_to_stored_allocations(self) -> None:
         """Make the shared `usage` count what the API server has stored, without reservations or what-ifs."""
@@ -120,9 +122,9 @@ class DeviceIndex:
 
     def taints(self, device: DeviceId) -> list[DeviceTaint]:
         """Return the taints of a device, also if its pool is incomplete or no longer has it."""
-        driver, pool, name = device
+        driver, device_pool, name = device
         taints: list[DeviceTaint] = []
-        for slice_spec in newest_slices(self.slices((driver, pool))):
+        for slice_spec in newest_slices(self.slices((driver, device_pool))):
             for spec in slice_spec.devices or ():
                 if spec.name == name:
                     taints += spec.taints or ()
@@ -221,8 +223,8 @@ class DeviceIndex:
             del self._slices[pool_id]
         self._outdate_pools([pool_id])
 
-    def _outdate_pools(self, pool_ids: Iterable[PoolId]) -> None:
-        """Have these pools, and the site map, rebuilt when they are next needed."""
+    def _outdate_pools(self, pool_ids: Iterable[DevicePoolId]) -> None:
+        """Have these device pools, and the site map, rebuilt when they are next needed."""
         self._facets_of_site_map = None
         for pool_id in pool_ids:
             self._built_pools.pop(pool_id, None)

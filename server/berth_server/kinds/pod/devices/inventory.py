@@ -18,7 +18,7 @@ from berth_server.kinds.pod.devices.objects import DeviceSpec, DeviceTaint, Reac
 from berth_server.kinds.pod.devices.semver import Version
 from berth_server.objects.frozen import Frozen
 
-PoolId = tuple[str, str]
+DevicePoolId = tuple[str, str]
 """(driver, pool)."""
 DeviceId = tuple[str, str, str]
 """(driver, pool, device)."""
@@ -27,7 +27,7 @@ Counters = dict[tuple[str, str], Amount]
 Scalar = int | bool | str | Version
 AttributeValue = Scalar | tuple[Scalar, ...]
 INCOMPLETE: Final = "being updated"
-"""The problem of a pool whose newest generation does not have the number of slices that it announces."""
+"""The problem of a device pool whose newest generation does not have the number of slices that it announces."""
 SKIPS_OPERATIONS: Final = "DRAOptionalNodeOperations"
 """The feature that a Node must declare for the devices of a slice with `skipNodeOperations`."""
 
@@ -68,7 +68,7 @@ class Capacity(Frozen):
 class Extent(NamedTuple):
     """Upper bounds on the size of a device, from which `cel_cost` estimates the work of a selector."""
 
-    domains: int = 1
+    attribute_domains: int = 1
     """The number of different domains in the names of attributes and capacities."""
     names: int = 1
     """The number of attributes and capacities."""
@@ -135,13 +135,13 @@ class Device:
         return "/".join(self.id)
 
     @property
-    def pool_id(self) -> PoolId:
+    def pool_id(self) -> DevicePoolId:
         """The ID of the device's pool."""
-        driver, pool, _ = self.id
-        return driver, pool
+        driver, device_pool, _ = self.id
+        return driver, device_pool
 
 
-class PoolPart(NamedTuple):
+class DevicePoolPart(NamedTuple):
     """Devices that the same Nodes reach: a whole slice, or one device of a slice with `perDeviceNodeSelection`."""
 
     reach: Reach
@@ -150,15 +150,15 @@ class PoolPart(NamedTuple):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class DevicePool:
-    """The newest generation of a pool."""
+    """The newest generation of a device pool."""
 
-    id: PoolId
-    parts: tuple[PoolPart, ...]
+    id: DevicePoolId
+    parts: tuple[DevicePoolPart, ...]
     """The devices in search order. In a pool with a problem, the parts have no devices."""
     counters: Counters = field(default_factory=dict)
     """The total of each shared counter."""
     problem: str = ""
-    """INCOMPLETE, or why the pool is invalid, or empty."""
+    """INCOMPLETE, or why the device pool is invalid, or empty."""
     unsupported: bool = False
     """Whether one of its devices is unsupported."""
     extent: Extent = field(default_factory=Extent)
@@ -183,14 +183,14 @@ class DevicePool:
 class Site:
     """The devices that a Node can reach, in search order. Nodes that reach the same devices share a Site."""
 
-    pools: tuple[DevicePool, ...]
+    device_pools: tuple[DevicePool, ...]
     devices: tuple[Device, ...]
     skips_operations: bool = False
     """Whether the kubelet supports devices with `skipNodeOperations`. False if the Site has no such device."""
 
 
 def newest_slices(slices: Mapping[str, SliceSpec]) -> list[SliceSpec]:
-    """Return the slices of a pool's newest generation, ordered by name."""
+    """Return the slices of a device pool's newest generation, ordered by name."""
     generations = [spec.pool.generation for spec in slices.values()]
     newest = max(generations, default=0)
     return [spec for _, spec in sorted(slices.items()) if spec.pool.generation == newest]

@@ -15,7 +15,7 @@ from contextlib import suppress
 from berth_server.kinds.pod.devices.claims import claim_of
 from berth_server.kinds.pod.devices.device_parsing import counters_of
 from berth_server.kinds.pod.devices.index import DeviceIndex
-from berth_server.kinds.pod.devices.inventory import Counters, PoolId, larger_counters, newest_slices
+from berth_server.kinds.pod.devices.inventory import Counters, DevicePoolId, larger_counters, newest_slices
 from berth_server.kinds.pod.devices.objects import SliceSpec
 from berth_server.kinds.pod.devices.stored import ResourceClaim, ResourceSlice, slice_of
 from berth_server.kinds.pod.devices.stored_counters import kept_object
@@ -40,39 +40,39 @@ def remember_counters(state: ClusterState, before: Related | None, after: Relate
 def _update_after_slice_change(state: ClusterState, changed_slice: Related, *, existed_before: bool) -> None:
     """`changed_slice` is the slice as it was before the change, or the new slice if it did not exist before."""
     spec = slice_of(changed_slice)
-    pool = (spec.driver, spec.pool.name)
-    # The index shows the change already. Undo it in a copy, to get the pool's slices as they were.
-    earlier_slices = dict(_index(state).slices(pool))
+    device_pool = (spec.driver, spec.pool.name)
+    # The index shows the change already. Undo it in a copy, to get the device pool's slices as they were.
+    earlier_slices = dict(_index(state).slices(device_pool))
     earlier_slices.pop(changed_slice.name, None)
     if existed_before:
         earlier_slices[changed_slice.name] = spec
-    _update_pool(state, pool, earlier_slices)
+    _update_pool(state, device_pool, earlier_slices)
 
 
 def _update_after_claim_change(state: ClusterState, earlier_claim: Related) -> None:
     """Forget the devices of a claim that has been deallocated."""
     if not _index(state).kept_counters:
         return
-    pools = set()
+    device_pools = set()
     for device_id, _ in uses_of(claim_of(earlier_claim).allocation):
         driver, pool_name, _ = device_id
-        pools.add((driver, pool_name))
-    for pool in sorted(pools):
-        _update_pool(state, pool, earlier_slices={})
+        device_pools.add((driver, pool_name))
+    for device_pool in sorted(device_pools):
+        _update_pool(state, device_pool, earlier_slices={})
 
 
-def _update_pool(state: ClusterState, pool: PoolId, earlier_slices: Mapping[str, SliceSpec]) -> None:
+def _update_pool(state: ClusterState, device_pool: DevicePoolId, earlier_slices: Mapping[str, SliceSpec]) -> None:
     """Store what the pool's allocated devices consumed, if that is more than the driver publishes now."""
     index = _index(state)
-    kept = index.kept_counters.get(pool, {})
+    kept = index.kept_counters.get(device_pool, {})
     had_counters = any(device.consumes_counters for spec in earlier_slices.values() for device in spec.devices or ())
     if not kept and not had_counters:
         return
 
     index.switch_usage_to_stored_allocations()  # reservations do not count
-    allocated_names = {name for _driver, _pool, name in index.usage.uses.in_pool(pool)}
-    to_keep = _counters_to_keep(index, pool, allocated_names, earlier_slices)
-    related = kept_object(pool, to_keep)
+    allocated_names = {name for _driver, _device_pool, name in index.usage.uses.in_pool(device_pool)}
+    to_keep = _counters_to_keep(index, device_pool, allocated_names, earlier_slices)
+    related = kept_object(device_pool, to_keep)
     if not to_keep:
         state.remove_related(related.key)
     elif to_keep != kept:
@@ -80,12 +80,12 @@ def _update_pool(state: ClusterState, pool: PoolId, earlier_slices: Mapping[str,
 
 
 def _counters_to_keep(
-    index: DeviceIndex, pool: PoolId, allocated_names: set[str], earlier_slices: Mapping[str, SliceSpec]
+    index: DeviceIndex, device_pool: DevicePoolId, allocated_names: set[str], earlier_slices: Mapping[str, SliceSpec]
 ) -> dict[str, Counters]:
     """Return, by name, the allocated devices that are no longer published, or are published with fewer counters."""
-    kept = index.kept_counters.get(pool, {})
+    kept = index.kept_counters.get(device_pool, {})
     published_before = _published_counters(earlier_slices, allocated_names)
-    published_now = _published_counters(index.slices(pool), allocated_names)
+    published_now = _published_counters(index.slices(device_pool), allocated_names)
 
     to_keep = {}
     for name in sorted(allocated_names):

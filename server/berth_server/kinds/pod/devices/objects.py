@@ -101,7 +101,7 @@ class DeviceSpec(Reach, frozen=True):
 
 
 class PoolSpec(Fields, frozen=True):
-    """The pool that a slice belongs to."""
+    """The device pool that a slice belongs to."""
 
     name: str = ""
     generation: int = 0

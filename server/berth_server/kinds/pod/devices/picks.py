@@ -38,7 +38,7 @@ class PickStack:
         self._uses = uses
         self.picks: list[Pick] = []
         self._picks_by_device: dict[Device, list[Pick]] = {}
-        self.counters = CounterLedger(site.pools, uses)
+        self.counters = CounterLedger(site.device_pools, uses)
 
     def push(self, claim: int, option: Option, device: Device) -> None:
         """Pick a device for an option."""

@@ -1,7 +1,7 @@
 """Builds a driver's pool of devices from its ResourceSlices and the DeviceTaintRules.
 
-A driver publishes a pool, such as the GPUs of one Node, in one or more slices. `index` calls `build_pool` after a slice
-or a rule has changed. The result is parsed and validated, so the search in `allocator` need not parse anything.
+A driver publishes a pool, such as the GPUs of one Node, in one or more slices. `index` calls `build_device_pool` after
+a slice or a rule has changed. The result is parsed and validated, so the search in `allocator` need not parse anything.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -13,9 +13,9 @@ from berth_server.kinds.pod.devices.inventory import (
     Counters,
     DeviceId,
     DevicePool,
+    DevicePoolId,
+    DevicePoolPart,
     Extent,
-    PoolId,
-    PoolPart,
     Properties,
     entries_of,
     items_of,
@@ -35,8 +35,8 @@ class _UnparsedPart(Frozen):
     slice_spec: SliceSpec
 
 
-def build_pool(
-    pool_id: PoolId, slices: Mapping[str, SliceSpec], rules: Iterable[RuleSpec], kept: Mapping[str, Counters]
+def build_device_pool(
+    pool_id: DevicePoolId, slices: Mapping[str, SliceSpec], rules: Iterable[RuleSpec], kept: Mapping[str, Counters]
 ) -> DevicePool:
     """Build a pool from its slices, which are given by name. There must be at least one slice.
 
@@ -54,16 +54,16 @@ def build_pool(
         counter_sets += slice_spec.shared_counters or ()
     try:
         parsed_parts = tuple(_parse_part(part, rules, counter_sets) for part in parts)
-        pool = DevicePool(pool_id, parsed_parts, counters_of(counter_sets))
-        _validate(pool, counter_sets)
+        device_pool = DevicePool(pool_id, parsed_parts, counters_of(counter_sets))
+        _validate(device_pool, counter_sets)
     except ValueError as error:
         return _unusable_pool(pool_id, parts, f"invalid: {error}")
 
     return replace(
-        pool,
-        unsupported=any(device.unsupported for device in pool.devices()),
-        extent=_measure_extent(pool),
-        consumption=_consumption_by_device(pool, kept),
+        device_pool,
+        unsupported=any(device.unsupported for device in device_pool.devices()),
+        extent=_measure_extent(device_pool),
+        consumption=_consumption_by_device(device_pool, kept),
     )
 
 
@@ -78,23 +78,23 @@ def _split_by_reach(slices: Sequence[SliceSpec]) -> list[_UnparsedPart]:
     return parts
 
 
-def _unusable_pool(pool_id: PoolId, parts: Sequence[_UnparsedPart], problem: str) -> DevicePool:
+def _unusable_pool(pool_id: DevicePoolId, parts: Sequence[_UnparsedPart], problem: str) -> DevicePool:
     """Return a pool without devices. It still reaches its Nodes, so that the search there can report the problem."""
-    empty_parts = tuple(PoolPart(part.reach, devices=()) for part in parts)
+    empty_parts = tuple(DevicePoolPart(part.reach, devices=()) for part in parts)
     return DevicePool(pool_id, empty_parts, problem=problem)
 
 
-def _parse_part(part: _UnparsedPart, rules: Iterable[RuleSpec], counter_sets: list[CounterSet]) -> PoolPart:
+def _parse_part(part: _UnparsedPart, rules: Iterable[RuleSpec], counter_sets: list[CounterSet]) -> DevicePoolPart:
     devices = tuple(parse_device(spec, part.reach, part.slice_spec, rules, counter_sets) for spec in part.devices)
-    return PoolPart(part.reach, devices)
+    return DevicePoolPart(part.reach, devices)
 
 
-def _validate(pool: DevicePool, counter_sets: list[CounterSet]) -> None:
+def _validate(device_pool: DevicePool, counter_sets: list[CounterSet]) -> None:
     """Raise ValueError for a duplicate name, or for a device that consumes a counter that the pool lacks."""
-    _require_unique("device", [device.spec.name for device in pool.devices()])
+    _require_unique("device", [device.spec.name for device in device_pool.devices()])
     _require_unique("counter set", [counter_set.name for counter_set in counter_sets])
-    for device in pool.devices():
-        unknown_counters = device.counters.keys() - pool.counters.keys()
+    for device in device_pool.devices():
+        unknown_counters = device.counters.keys() - device_pool.counters.keys()
         if unknown_counters:
             counter_set, counter = next(iter(unknown_counters))
             raise ValueError(f"device {device.spec.name} consumes the unknown counter {counter_set}/{counter}")
@@ -107,34 +107,34 @@ def _require_unique(noun: str, names: list[str]) -> None:
     raise ValueError(f"two of its {noun}s are named {duplicate}")
 
 
-def _consumption_by_device(pool: DevicePool, kept: Mapping[str, Counters]) -> dict[DeviceId, Counters]:
+def _consumption_by_device(device_pool: DevicePool, kept: Mapping[str, Counters]) -> dict[DeviceId, Counters]:
     """Return, for each device, the larger of its published and its remembered counters."""
-    if not pool.counters:
+    if not device_pool.counters:
         return {}
-    consumption = {device.id: device.counters for device in pool.devices()}
+    consumption = {device.id: device.counters for device in device_pool.devices()}
     for name, remembered in kept.items():
-        device_id = (*pool.id, name)
+        device_id = (*device_pool.id, name)
         published = consumption.get(device_id, {})
         consumption[device_id] = larger_counters(remembered, published)
     return consumption
 
 
-def _measure_extent(pool: DevicePool) -> Extent:
+def _measure_extent(device_pool: DevicePool) -> Extent:
     """Return upper bounds on the size of the pool's devices, from which the work of a selector is estimated."""
-    devices = {device.properties for device in pool.devices()}
-    driver, _ = pool.id
-    domains = set()
+    devices = {device.properties for device in device_pool.devices()}
+    driver, _ = device_pool.id
+    attribute_domains = set()
     texts = [driver]
     for full_name, *_, value in entries_of(devices):
-        domain, _, _ = full_name.partition("/")
-        domains.add(domain)
+        attribute_domain, _, _ = full_name.partition("/")
+        attribute_domains.add(attribute_domain)
         texts.append(full_name)
         texts += [str(item) for item in items_of(value)]
 
     name_counts = [len(device.attributes) + len(device.capacity) for device in devices]
     list_item_counts = [_count_list_items(device) for device in devices]
     return Extent(
-        domains=len(domains),
+        attribute_domains=len(attribute_domains),
         names=max(name_counts, default=0),
         text=max(len(text.encode(errors="replace")) for text in texts),
         items=max(list_item_counts, default=0),

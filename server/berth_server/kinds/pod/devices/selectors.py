@@ -160,4 +160,4 @@ def _names_read(expression: str) -> frozenset[str] | None:
     all_uses = _ANY_USE.findall(expression)
     if len(plain_reads) != len(all_uses):
         return None
-    return frozenset(f"{domain}/{name}" for domain, name in plain_reads)
+    return frozenset(f"{attribute_domain}/{name}" for attribute_domain, name in plain_reads)

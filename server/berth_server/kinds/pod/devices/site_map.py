@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 
 from berth_server.kinds.pod.devices.claims import Requests
 from berth_server.kinds.pod.devices.cost_limit import SelectorCostLimit
-from berth_server.kinds.pod.devices.inventory import SKIPS_OPERATIONS, Device, DevicePool, PoolId, Site
+from berth_server.kinds.pod.devices.inventory import SKIPS_OPERATIONS, Device, DevicePool, DevicePoolId, Site
 from berth_server.kinds.pod.devices.objects import Reach
 from berth_server.kinds.pod.devices.site_results import NEW_SITE, SiteResults
 from berth_server.kinds.pod.model.node import facts_of
@@ -47,16 +47,16 @@ class SiteMap:
         """For each Node's row, the number of its Site, which is an index into `sites`."""
         self.cost_limit = SelectorCostLimit(())
         self._number_by_key: dict[_SiteKey, int] = {}
-        self._numbers_by_pool: dict[PoolId, list[int]] = {}
-        """The numbers of the Sites that reach each pool."""
+        self._numbers_by_pool: dict[DevicePoolId, list[int]] = {}
+        """The numbers of the Sites that reach each device pool."""
         self._results: dict[RequestSet, SiteResults] = {}
         """Ordered from the least recently used request set to the most recently used one."""
 
-    def rebuild(self, pools: Collection[DevicePool], view: View) -> None:
+    def rebuild(self, device_pools: Collection[DevicePool], view: View) -> None:
         """Compute the Site of each of the view's Nodes. A Site that has not changed keeps its cached results."""
         number_by_key: dict[_SiteKey, int] = {}
         number_of_row = []
-        for key in _site_keys_of_nodes(pools, view):
+        for key in _site_keys_of_nodes(device_pools, view):
             number = number_by_key.setdefault(key, len(number_by_key))  # a new key gets the next number
             number_of_row.append(number)
 
@@ -72,7 +72,7 @@ class SiteMap:
         self._number_by_key = number_by_key
         self._numbers_by_pool = _site_numbers_by_pool(sites)
         self._results = {request_set: results.renumbered(old_numbers) for request_set, results in self._results.items()}
-        self.cost_limit = SelectorCostLimit(tuple(pools))
+        self.cost_limit = SelectorCostLimit(tuple(device_pools))
 
     def site(self, row: int) -> Site:
         """Return the devices of one Node."""
@@ -90,9 +90,9 @@ class SiteMap:
         self._results[request_set] = cached
         return cached
 
-    def outdate(self, pool: PoolId) -> None:
+    def outdate(self, device_pool: DevicePoolId) -> None:
         """Forget the results of the Sites that reach a pool, because one of its devices was allocated or freed."""
-        numbers = self._numbers_by_pool.get(pool)
+        numbers = self._numbers_by_pool.get(device_pool)
         if not numbers:
             return
         for results in self._results.values():
@@ -126,18 +126,18 @@ def nodes_that_can_skip_operations(view: View) -> NDArray[np.bool_]:
     )
 
 
-def _site_keys_of_nodes(pools: Collection[DevicePool], view: View) -> Iterable[_SiteKey]:
+def _site_keys_of_nodes(device_pools: Collection[DevicePool], view: View) -> Iterable[_SiteKey]:
     """Return the key of each Node's Site, in the order of the rows."""
     node_count = len(view.columns)
     parts_of_row: list[list[_PartRef]] = [[] for _ in range(node_count)]
     skips_operations = [False] * node_count
-    for pool in pools:
-        for part_index, part in enumerate(pool.parts):
+    for device_pool in device_pools:
+        for part_index, part in enumerate(device_pool.parts):
             # A device with `skipNodeOperations` needs a kubelet that supports that, so Nodes with and without that
             # support need different Sites. All devices of a part have the same value, which comes from their slice.
             needs_support = part.devices and part.devices[0].skipped_operations
             for row in _rows_that_reach(part.reach, view):
-                parts_of_row[row].append((pool, part_index))
+                parts_of_row[row].append((device_pool, part_index))
                 if needs_support:
                     skips_operations[row] = bool(nodes_that_can_skip_operations(view)[row])
     return zip(map(tuple, parts_of_row), skips_operations, strict=True)
@@ -158,23 +158,23 @@ def _build_site(key: _SiteKey) -> Site:
     """Build a Site, with its devices in kube-scheduler's order: by pool, and pools with binding conditions last."""
     parts, skips_operations = key
     devices_by_pool: dict[DevicePool, list[Device]] = {}
-    for pool, part_index in parts:
-        devices_by_pool.setdefault(pool, []).extend(pool.parts[part_index].devices)
+    for device_pool, part_index in parts:
+        devices_by_pool.setdefault(device_pool, []).extend(device_pool.parts[part_index].devices)
 
-    def search_order(pool: DevicePool) -> tuple[bool, PoolId]:
-        has_binding_conditions = any(device.spec.binding_conditions for device in devices_by_pool[pool])
-        return has_binding_conditions, pool.id
+    def search_order(device_pool: DevicePool) -> tuple[bool, DevicePoolId]:
+        has_binding_conditions = any(device.spec.binding_conditions for device in devices_by_pool[device_pool])
+        return has_binding_conditions, device_pool.id
 
-    pools = sorted(devices_by_pool, key=search_order)
+    device_pools = sorted(devices_by_pool, key=search_order)
     devices: list[Device] = []
-    for pool in pools:
-        devices += devices_by_pool[pool]
-    return Site(tuple(pools), tuple(devices), skips_operations)
+    for device_pool in device_pools:
+        devices += devices_by_pool[device_pool]
+    return Site(tuple(device_pools), tuple(devices), skips_operations)
 
 
-def _site_numbers_by_pool(sites: Iterable[Site]) -> dict[PoolId, list[int]]:
-    numbers: dict[PoolId, list[int]] = {}
+def _site_numbers_by_pool(sites: Iterable[Site]) -> dict[DevicePoolId, list[int]]:
+    numbers: dict[DevicePoolId, list[int]] = {}
     for number, site in enumerate(sites):
-        for pool in site.pools:
-            numbers.setdefault(pool.id, []).append(number)
+        for device_pool in site.device_pools:
+            numbers.setdefault(device_pool.id, []).append(number)
     return numbers

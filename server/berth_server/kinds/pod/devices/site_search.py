@@ -101,9 +101,11 @@ def run_search(search: DeviceSearch, claims: Sequence[Claim], site: Site) -> Dev
         return DeviceSolution(code=0, picks=picks, steps=search.spent_steps)
 
     # An invalid pool offers no devices, which may be the cause. A pool that is only being updated is not reported.
-    for pool in site.pools:
-        if pool.problem and pool.problem != INCOMPLETE:
-            return DeviceSolution(DeviceReason.BAD_POOL, message=f"resource pool {pool.title} is {pool.problem}")
+    for device_pool in site.device_pools:
+        if device_pool.problem and device_pool.problem != INCOMPLETE:
+            return DeviceSolution(
+                DeviceReason.BAD_POOL, message=f"resource pool {device_pool.title} is {device_pool.problem}"
+            )
     return DeviceSolution(DeviceReason.INSUFFICIENT, steps=search.spent_steps)
 
 

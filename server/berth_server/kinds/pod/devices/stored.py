@@ -233,7 +233,7 @@ def replica_slices(node: str, new_node: str, related: Iterable[Related]) -> Iter
         if spec.node_name != node:
             continue
 
-        # A pool that is named after its Node is named after the copy. Any other gets the copy as a prefix.
+        # A device pool that is named after its Node is named after the copy. Any other gets the copy as a prefix.
         pool_name = new_node if spec.pool.name == node else f"{new_node}/{spec.pool.name}"
         copied_spec = replace(spec, node_name=new_node, pool=replace(spec.pool, name=pool_name))
         yield related_without_resource(stored.kind, f"{new_node}/{stored.name}", copied_spec)

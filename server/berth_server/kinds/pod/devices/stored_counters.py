@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from berth_server.kinds.pod.devices.inventory import Counters, PoolId
+from berth_server.kinds.pod.devices.inventory import Counters, DevicePoolId
 from berth_server.kinds.pod.devices.objects import Fields
 from berth_server.kinds.pod.devices.stored import related_without_resource
 from berth_server.objects.related import Related
@@ -22,22 +22,22 @@ class StoredCounters(Fields, frozen=True):
     such as its memory, because the partitions that overlap it would otherwise look free.
     """
 
-    pool: PoolId
+    pool: DevicePoolId
     devices: dict[str, list[tuple[str, str, str]]]
     """What each device consumes, by its name: (counter set, counter, exact amount as text)."""
 
 
-def kept_object(pool: PoolId, kept: Mapping[str, Counters]) -> Related:
+def kept_object(device_pool: DevicePoolId, kept: Mapping[str, Counters]) -> Related:
     """Return the related object that stores what the allocated devices of a pool consume. `kept` is by device name."""
     devices: dict[str, list[tuple[str, str, str]]] = {}
     for device_name, counters in kept.items():
         devices[device_name] = []
         for (counter_set, counter), amount in sorted(counters.items()):
             devices[device_name].append((counter_set, counter, str(amount)))
-    return related_without_resource(KEPT_COUNTERS, "/".join(pool), StoredCounters(pool, devices))
+    return related_without_resource(KEPT_COUNTERS, "/".join(device_pool), StoredCounters(device_pool, devices))
 
 
-def kept_of(related: Related) -> tuple[PoolId, dict[str, Counters]]:
+def kept_of(related: Related) -> tuple[DevicePoolId, dict[str, Counters]]:
     """Reverse `kept_object`."""
     stored = msgspec.json.decode(related.value.json, type=StoredCounters)
     kept: dict[str, Counters] = {}

@@ -16,7 +16,7 @@ from typing import cast
 
 from berth_server.kinds.pod.devices.amounts import amount_of, qualify_with_driver
 from berth_server.kinds.pod.devices.claims import Claim, allocation_of
-from berth_server.kinds.pod.devices.inventory import DeviceId, PoolId
+from berth_server.kinds.pod.devices.inventory import DeviceId, DevicePoolId
 from berth_server.kinds.pod.devices.objects import AllocatedDevice, Allocation
 from berth_server.kinds.pod.devices.uses import Share, Uses, pool_of_device
 from berth_server.objects.assumptions import Assumption, ClaimKey
@@ -45,7 +45,7 @@ def devices_of(assumption: Assumption) -> AssumedDevices:
 class Usage:
     """The uses of devices as the view of the latest `switch_to` sees them."""
 
-    def __init__(self, claims: Mapping[ClaimKey, Claim], changed: Callable[[PoolId], None]) -> None:
+    def __init__(self, claims: Mapping[ClaimKey, Claim], changed: Callable[[DevicePoolId], None]) -> None:
         """`claims` is the index's own mapping, not a copy. `changed` is called for each pool whose uses change."""
         self.uses = Uses()
         self._claims = claims
@@ -100,8 +100,8 @@ class Usage:
         self._end_uses(key, old_uses)
         self._begin_uses(key, new_uses)
         changed_pools = {pool_of_device(device) for device, _share in (*old_uses, *new_uses)}
-        for pool in changed_pools:
-            self._on_pool_changed(pool)
+        for device_pool in changed_pools:
+            self._on_pool_changed(device_pool)
 
     def _current_uses(self, key: ClaimKey) -> list[_Use]:
         """Return the devices that a claim takes in the current view, by its stored allocation or by an assumption."""

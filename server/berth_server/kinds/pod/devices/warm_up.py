@@ -37,9 +37,9 @@ _FEW_DEVICES: Final = 64
 
 
 def index_devices(current_view: Callable[[], View]) -> Iterator[None]:
-    """Index the slices and claims, and build the pools. The cluster may change at each yield."""
+    """Index the slices and claims, and build the device pools. The cluster may change at each yield."""
     yield from current_view().build_index(DeviceIndex)
-    yield from current_view().index(DeviceIndex).build_pools()
+    yield from current_view().index(DeviceIndex).build_device_pools()
 
 
 def warm_up(item: Item, current_view: Callable[[], View]) -> Iterator[None]:

@@ -36,7 +36,7 @@ MODEL = f"device.attributes['{DRIVER}'].model"
 LOOPS = "lists.range(95).all(a, lists.range(95).all(b, quantity('1Gi').isGreaterThan(quantity('1Mi'))))"
 HEAVY = "lists.range(300).all(a, quantity('1Gi').isGreaterThan(quantity('1Mi')))"
 """Within the limit for one device."""
-LARGEST = Extent(domains=4, names=32, text=64)
+LARGEST = Extent(attribute_domains=4, names=32, text=64)
 
 
 def grown(start, step, times):
