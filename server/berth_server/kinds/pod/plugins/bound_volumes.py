@@ -13,9 +13,9 @@ from berth_server.kinds.pod.model.disks import BETA_REGION, BETA_ZONE, REGION, Z
 from berth_server.kinds.pod.model.node_selectors import names_its_nodes
 from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.plugins.nodes import Mask
+from berth_server.kinds.pod.volumes.affinities import rows_matching_affinity
 from berth_server.kinds.pod.volumes.facts import NodeDrivers, VolumeFacts, claim_of, volume_of
 from berth_server.kinds.pod.volumes.limits import by_csi_node
-from berth_server.kinds.pod.volumes.sites import rows_reaching_site
 from berth_server.kinds.pod.volumes.templates import existing_claims
 from berth_server.objects.item import Item
 from berth_server.state.view import View
@@ -51,12 +51,12 @@ def nodes_matching_affinity(view: View, volume: VolumeFacts) -> Mask:
     An in-tree volume has a second, translated affinity, which applies on the Nodes that have migrated its plugin to
     CSI.
     """
-    matches = rows_reaching_site(view, volume.nodes)
+    matches = rows_matching_affinity(view, volume.nodes)
     if not volume.plugin or volume.migrated_nodes == volume.nodes:
         return matches
 
     is_migrated = by_csi_node(view, _has_migrated, volume.plugin, default=0)  # a Node without a CSINode has not
-    matches_translated = rows_reaching_site(view, volume.migrated_nodes)
+    matches_translated = rows_matching_affinity(view, volume.migrated_nodes)
     return np.where(is_migrated, matches_translated, matches)
 
 

@@ -9,7 +9,7 @@ The storage objects:
 - `facts`: the records that the state keeps of all storage objects.
 - `translation`: builds those records from decoded objects.
 - `index`: the free volumes and capacity reports of each StorageClass.
-- `sites`: the Nodes that can reach a volume.
+- `affinities`: the Nodes that can reach a volume.
 - `templates`: the claims that a Pod would get if it were created.
 - `claims`: the states of a claim that rule out every Node, and the caveats.
 

@@ -19,10 +19,10 @@ import numpy as np
 
 from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
+from berth_server.kinds.pod.volumes.affinities import affinity_row_pairs, cached
 from berth_server.kinds.pod.volumes.facts import CapacityReport, VolumeFacts
 from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity
-from berth_server.kinds.pod.volumes.sites import cached, site_row_pairs
 from berth_server.objects.clock import SECOND
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.quantity import MAX_UNITS
@@ -211,7 +211,7 @@ def _largest_volume(report: CapacityReport) -> int:
 def _reports_by_row(view: View, reports: Iterable[CapacityReport]) -> Rows:
     """Return `_Reports.of_row`: for each row, the numbers of the reports that select it."""
     # Entry i of these arrays says that report_numbers[i] selects the row rows[i].
-    report_numbers, rows = site_row_pairs(view, [report.nodes for report in reports])
+    report_numbers, rows = affinity_row_pairs(view, [report.nodes for report in reports])
     # A stable sort puts the reports of each row side by side, and keeps them in name order.
     order = np.argsort(rows, kind="stable")
     report_numbers = report_numbers[order]

@@ -1,11 +1,12 @@
 """Finds the existing PersistentVolume that an unbound claim would get, on every Node at once.
 
-The answer differs between Nodes, because a volume's node affinity, its *site*, may select only one zone or one Node.
+The answer differs between Nodes, because a volume's node affinity may select only one zone or one Node.
 A class's free volumes are sorted by size, so the smallest of several volumes is the one with the lowest position.
 
-Each site offers its smallest suitable volume to each row that reaches the site, and a row takes its smallest offer. For
-example, site "zone a" has the positions 1 and 4, and site "Node n" has position 2. On Node n in zone a, a Pod's first
-claim is offered 1 and 2, and takes 1. Its second claim is offered 4 and 2, and takes 2.
+The volumes are grouped by affinity. Each affinity offers its smallest suitable volume to each row that it selects, and
+a row takes its smallest offer. For example, affinity "zone a" has the positions 1 and 4, and affinity "Node n" has
+position 2. On Node n in zone a, a Pod's first claim is offered 1 and 2, and takes 1. Its second claim is offered 4 and
+2, and takes 2.
 
 A claim that is tied to one volume already skips this search: see `only_volume` and `pre_bound_volume`.
 """
@@ -17,9 +18,9 @@ import numpy as np
 
 from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.model.spec import ClaimUse
+from berth_server.kinds.pod.volumes.affinities import affinity_row_pairs, cached, rows_matching_affinity
 from berth_server.kinds.pod.volumes.facts import ClaimFacts, VolumeFacts
 from berth_server.kinds.pod.volumes.index import FreeVolumes, StorageIndex, meets_request
-from berth_server.kinds.pod.volumes.sites import cached, rows_reaching_site, site_row_pairs
 from berth_server.kinds.pod.volumes.waiting import WaitingClaim
 from berth_server.objects.frozen import Frozen
 from berth_server.state.pool import Int64s
@@ -63,7 +64,7 @@ def only_volume(view: View, name: str, volume: VolumeFacts | None) -> VolumeByRo
         is_reachable = np.zeros(len(view.columns), np.bool_)
         size = 0
     else:
-        is_reachable = rows_reaching_site(view, volume.nodes)
+        is_reachable = rows_matching_affinity(view, volume.nodes)
         size = volume.offer.size
     return VolumeByRow(names=[name], sizes=np.array([size], np.int64), positions=np.where(is_reachable, 0, _NO_VOLUME))
 
@@ -95,13 +96,14 @@ def smallest_free_volumes(
     """
     suitable_positions = _suitable_positions(free, claim, reserved_names)
 
-    # Entry i of these three arrays says that site offer_sites[i] offers the position offers[i] to row offer_rows[i].
-    offer_sites, offer_rows = cached(
-        view, ("volumes", claim.storage_class), free, lambda: site_row_pairs(view, free.sites)
+    # Entry i of these three arrays says that affinity offer_affinities[i] offers the position offers[i] to row
+    # offer_rows[i].
+    offer_affinities, offer_rows = cached(
+        view, ("volumes", claim.storage_class), free, lambda: affinity_row_pairs(view, free.affinities)
     )
-    offers = _smallest_of_each_site(free, suitable_positions)[offer_sites]
+    offers = _smallest_of_each_affinity(free, suitable_positions)[offer_affinities]
     if earlier:
-        next_position = _next_of_same_site(free, suitable_positions)
+        next_position = _next_of_same_affinity(free, suitable_positions)
         _advance_offers_past_taken(offers, offer_rows, earlier, next_position)
 
     smallest_offer_by_row = np.full(len(view.columns), _NO_VOLUME, np.intp)
@@ -117,17 +119,17 @@ def _suitable_positions(free: FreeVolumes, claim: ClaimFacts, reserved_names: It
     return np.flatnonzero(is_suitable)
 
 
-def _smallest_of_each_site(free: FreeVolumes, positions: Rows) -> Rows:
-    """Return for each site the lowest of `positions` that belongs to it, or _NO_VOLUME."""
-    smallest = np.full(len(free.sites), _NO_VOLUME, np.intp)
-    np.minimum.at(smallest, free.site_of[positions], positions)
+def _smallest_of_each_affinity(free: FreeVolumes, positions: Rows) -> Rows:
+    """Return for each affinity the lowest of `positions` that belongs to it, or _NO_VOLUME."""
+    smallest = np.full(len(free.affinities), _NO_VOLUME, np.intp)
+    np.minimum.at(smallest, free.affinity_of[positions], positions)
     return smallest
 
 
 def _advance_offers_past_taken(
     offers: Rows, offer_rows: Rows, earlier: Sequence[VolumeByRow], next_position: Rows
 ) -> None:
-    """Where an earlier claim has taken an offered volume on the offer's row, offer the site's next volume instead.
+    """Where an earlier claim has taken an offered volume on the offer's row, offer the affinity's next volume instead.
 
     This changes `offers` in place.
     """
@@ -139,16 +141,16 @@ def _advance_offers_past_taken(
         offers[is_taken] = next_position[offers[is_taken]]
 
 
-def _next_of_same_site(free: FreeVolumes, positions: Rows) -> Rows:
-    """Return an array that maps each of the ascending `positions` to the next of them that has the same site.
+def _next_of_same_affinity(free: FreeVolumes, positions: Rows) -> Rows:
+    """Return an array that maps each of the ascending `positions` to the next of them that has the same affinity.
 
-    The last position of a site, and every position that is not listed, maps to _NO_VOLUME.
+    The last position of an affinity, and every position that is not listed, maps to _NO_VOLUME.
     """
-    grouped_by_site = positions[np.argsort(free.site_of[positions], kind="stable")]
-    current = grouped_by_site[:-1]
-    following = grouped_by_site[1:]
-    is_same_site = free.site_of[current] == free.site_of[following]
+    grouped_by_affinity = positions[np.argsort(free.affinity_of[positions], kind="stable")]
+    current = grouped_by_affinity[:-1]
+    following = grouped_by_affinity[1:]
+    is_same_affinity = free.affinity_of[current] == free.affinity_of[following]
 
-    next_position = np.full(len(free.site_of), _NO_VOLUME, np.intp)
-    next_position[current[is_same_site]] = following[is_same_site]
+    next_position = np.full(len(free.affinity_of), _NO_VOLUME, np.intp)
+    next_position[current[is_same_affinity]] = following[is_same_affinity]
     return next_position

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from berth_server.objects.assumptions import ClaimKey
     from berth_server.objects.selectors import Selector
 
-Site = tuple[NodeTerm, ...] | None
+VolumeAffinity = tuple[NodeTerm, ...] | None
 """The Nodes that can reach a volume or a reported capacity, as node selector terms. None means all Nodes."""
 _MAX_CACHED_MASKS: Final = 64
 
@@ -48,15 +48,15 @@ class FreeVolumes:
         self._volumes = [volumes[name] for name in self.names]
         self.sizes = np.array([volume.offer.size for volume in self._volumes], np.int64)
 
-        site_numbers: dict[Site, int] = {}
-        site_of_each_volume = []
+        affinity_numbers: dict[VolumeAffinity, int] = {}
+        affinity_of_each_volume = []
         for volume in self._volumes:
-            site_number = site_numbers.setdefault(volume.nodes, len(site_numbers))
-            site_of_each_volume.append(site_number)
-        self.sites = list(site_numbers)
+            affinity_number = affinity_numbers.setdefault(volume.nodes, len(affinity_numbers))
+            affinity_of_each_volume.append(affinity_number)
+        self.affinities = list(affinity_numbers)
         """The distinct node affinities of the volumes."""
-        self.site_of = np.array(site_of_each_volume, np.intp)
-        """For each volume, the index of its node affinity in `sites`."""
+        self.affinity_of = np.array(affinity_of_each_volume, np.intp)
+        """For each volume, the index of its node affinity in `affinities`."""
 
         self._is_free = np.ones(len(self.names), np.bool_)
         self._cached_masks: dict[tuple[Storage, Selector], NDArray[np.bool_]] = {}

@@ -19,6 +19,7 @@ from typing import Final
 import numpy as np
 
 from berth_server.kinds.pod.model.node_masks import Mask
+from berth_server.kinds.pod.volumes.affinities import cached
 from berth_server.kinds.pod.volumes.csi_volumes import CsiVolume, attached_csi_volumes, csi_volumes_of
 from berth_server.kinds.pod.volumes.facts import (
     CSI_NODE,
@@ -27,7 +28,6 @@ from berth_server.kinds.pod.volumes.facts import (
     drivers_on,
 )
 from berth_server.kinds.pod.volumes.index import StorageIndex
-from berth_server.kinds.pod.volumes.sites import cached
 from berth_server.kinds.pod.volumes.volume_counts import VOLUME_EFFECTS, VolumeCounts
 from berth_server.objects.item import Item
 from berth_server.state.kept_places import KeptRow

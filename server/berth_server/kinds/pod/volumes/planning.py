@@ -26,6 +26,7 @@ import numpy as np
 from berth_server.kinds.pod.kept_places import Assumed, with_kept_claims
 from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING
+from berth_server.kinds.pod.volumes.affinities import rows_matching_affinity
 from berth_server.kinds.pod.volumes.choices import VolumeChoice
 from berth_server.kinds.pod.volumes.existing_volumes import (
     VolumeByRow,
@@ -39,7 +40,6 @@ from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity
 from berth_server.kinds.pod.volumes.provisioning import ClassProvisioning
 from berth_server.kinds.pod.volumes.rejections import VolumeRejections
 from berth_server.kinds.pod.volumes.scoring import storage_scores
-from berth_server.kinds.pod.volumes.sites import rows_reaching_site
 from berth_server.kinds.pod.volumes.waiting import WaitingClaim, waiting_claims
 from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
 from berth_server.objects.frozen import Frozen
@@ -186,7 +186,7 @@ class VolumePlan:
         allowed_topologies = claim.storage_class.nodes
         if allowed_topologies is None:
             return
-        is_allowed = rows_reaching_site(self._view, allowed_topologies)
+        is_allowed = rows_matching_affinity(self._view, allowed_topologies)
         text = f"the Node is outside the allowedTopologies for {claim.title}"
         self._rejections.reject_for_no_volume(rows & ~is_allowed, text)
 
