@@ -5,7 +5,7 @@ From the API server into the state:
 - `ingest`: lists and watches each resource. Start here.
 - `list_applier`, `object_applier`: apply the pages of a list, and each single object, to the state.
 - `updates`: tells the subscribers about each change.
-- `kind_view`: which objects of each resource are known, and how far its list and watch have got.
+- `resource_view`: which objects of each resource are known, and how far its list and watch have got.
 - `absence`: tells the plugins about the resources whose objects Berth cannot know.
 - `freshness`: asks the API server whether a quiet watch is up to date.
 - `related_objects`: stores related objects, and changes those that expire.
@@ -34,6 +34,6 @@ Tools:
 - `telemetry`: metrics, logs, traces and Events in one value.
 - `parts`: builds all of the above. The other packages get its `ContextParts`.
 
-Here a *kind* is any watched resource, such as Pod, Node or ResourceClaim. A kind is *absent* if Berth cannot know its
+A watched resource, such as Pod, Node or ResourceClaim, is *absent* if Berth cannot know its
 objects, for example because the cluster lacks the API, or Berth lacks the right to list it.
 """

@@ -33,7 +33,7 @@ from berth_server.objects.resources import BaseNode
 from berth_server.objects.workload import owner_of
 from berth_server.placement.context.gang_controllers import GangControllers
 from berth_server.placement.context.gang_members import GangMembers
-from berth_server.placement.context.kind_view import Named
+from berth_server.placement.context.resource_view import Named
 from berth_server.placement.context.run_groups import RunGroups
 from berth_server.placement.context.updates import UpdatePublisher
 from berth_server.state.cluster import ClusterState

@@ -13,7 +13,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
 from berth_server.objects.resources import BasePod
 from berth_server.objects.workload import direct_owner
-from berth_server.placement.context.kind_view import Named
+from berth_server.placement.context.resource_view import Named
 from berth_server.state.cluster import ClusterState
 
 

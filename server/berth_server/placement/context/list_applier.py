@@ -1,11 +1,12 @@
 """Applies a list of the API server to the state, page by page, for `Ingest`.
 
 A list replaces all objects of a resource, such as all Nodes. It does not say which objects were deleted since the watch
-broke. So the first page copies the names of all known objects to `KindView.unlisted`, each page crosses its objects off
-that copy, and the last page removes the objects that are left.
+broke. So the first page copies the names of all known objects to `ResourceView.unlisted`, each page crosses its objects
+off that copy, and the last page removes the objects that are left.
 
-`page.kind` is the name of the resource, and `view` is the `KindView` that records the progress of its list and watch.
-A resource that cannot be listed, because its API is missing or forbidden, gets a page with that reason in `absent`.
+`page.kind` is the name of the resource, and `view` is the `ResourceView` that records the progress of its list and
+watch. A resource that cannot be listed, because its API is missing or forbidden, gets a page with that reason in
+`absent`.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
@@ -18,8 +19,8 @@ from berth_server.framework.kinds import Kinds
 from berth_server.objects.item import Item
 from berth_server.objects.resources import Resource
 from berth_server.placement.context.declared_groups import DeclaredGroups
-from berth_server.placement.context.kind_view import KindView, key_of
 from berth_server.placement.context.object_applier import ObjectApplier
+from berth_server.placement.context.resource_view import ResourceView, key_of
 from berth_server.placement.context.updates import UpdatePublisher
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ class ListApplier:
     """For each page, call `open_page`. If that returns True, run `apply_page` to its end."""
 
     _kinds: Kinds
-    _views: Mapping[str, KindView]
+    _views: Mapping[str, ResourceView]
     _open_lists: set[str]
     """The required resources whose list has begun and not ended. Overcommits are not counted while there is one."""
     _objects: ObjectApplier
@@ -121,7 +122,7 @@ class ListApplier:
         self._objects.publish_absence(page.kind)
 
 
-def _count_page(view: KindView) -> None:
+def _count_page(view: ResourceView) -> None:
     """Count a page. While `most_pages` grows, `Ingest` knows that a slow first list is getting further."""
     view.pages += 1
     view.most_pages = max(view.most_pages, view.pages)

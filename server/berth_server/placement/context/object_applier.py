@@ -33,8 +33,8 @@ from berth_server.objects.resources import Identity, Resource
 from berth_server.observability.logging import Log
 from berth_server.placement.context.absence import mark_absence
 from berth_server.placement.context.declared_groups import DeclaredGroups
-from berth_server.placement.context.kind_view import KindView, Named, key_of
 from berth_server.placement.context.related_objects import RelatedObjects
+from berth_server.placement.context.resource_view import Named, ResourceView, key_of
 from berth_server.placement.context.updates import UpdatePublisher
 from berth_server.state.cluster import ClusterState
 
@@ -44,11 +44,11 @@ _NOT_STORED: Final = ("", 0)
 
 @dataclass(eq=False)
 class ObjectApplier:
-    """Keeps the state and `KindView.known`, which has the UID and version of each known object, in step."""
+    """Keeps the state and `ResourceView.known`, which has the UID and version of each known object, in step."""
 
     _state: ClusterState
     _kinds: Kinds
-    _views: Mapping[str, KindView]
+    _views: Mapping[str, ResourceView]
     _open_lists: Container[str]
     """The required resources whose list has begun and not ended."""
     _related: RelatedObjects

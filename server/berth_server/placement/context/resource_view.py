@@ -11,8 +11,8 @@ Named = tuple[str, str]
 """(namespace, name) of an object."""
 
 
-class KindView(Mutable):
-    """The progress of the list and watch of one kind."""
+class ResourceView(Mutable):
+    """The progress of the list and watch of one resource."""
 
     # What has been applied.
     version: int = 0
@@ -40,19 +40,19 @@ class KindView(Mutable):
     nameless: int = 0
     """The number of objects with unreadable metadata, counted from the start of the last list."""
 
-    # Whether, and how, the kind can be listed.
+    # Whether, and how, the resource can be listed.
     listed_absent: Absence | None = None
-    """Why the last list found the kind absent. None if it could be listed."""
+    """Why the last list found the resource absent. None if it could be listed."""
     absent_lists: int = 0
-    """How many lists have found the kind absent."""
+    """How many lists have found the resource absent."""
     overdue: int = 0
     """How many lists or catch-ups are still running that the server has stopped waiting for."""
     older: OlderApi | None = None
-    """How the cluster serves the kind, if it is too old to serve it as Berth declares it."""
+    """How the cluster serves the resource, if it is too old to serve it as Berth declares it."""
 
     @property
     def absent(self) -> Absence | None:
-        """Why the objects of this kind are not known, or None if they are."""
+        """Why the objects of this resource are not known, or None if they are."""
         return Absence.UNAVAILABLE if self.overdue else self.listed_absent
 
     def has_version_of(self, found: Resource | Undecodable) -> bool:
@@ -77,5 +77,5 @@ class KindView(Mutable):
 
 
 def key_of(metadata: Identity) -> Named:
-    """Return the key of an object in a KindView."""
+    """Return the key of an object in a ResourceView."""
     return metadata.namespace, metadata.name
