@@ -38,7 +38,7 @@ class TopologyGang:
 
 
 @dataclass(frozen=True, slots=True)
-class _GangPlan:
+class _GangSplit:
     """How a Pod set with a topology is divided into gangs."""
 
     topology_key: str
@@ -74,17 +74,17 @@ class SubstituteJobs:
 
     def add_pod_set(self, position: int, pod_set: PodSet) -> None:
         """Add the Jobs of a Pod set, which is at `position` in `pod_sets`. Raises InputError if they are too many."""
-        plan = self._plan_gangs(pod_set)
-        if plan is None:
+        split = self._split_into_gangs(pod_set)
+        if split is None:
             self._add_jobs_without_topology(position, pod_set)
             return
 
-        if plan.is_exclusive:
+        if split.is_exclusive:
             self.has_exclusive_topology = True
-        for gang_number in range(plan.gang_count):
-            self._add_jobs_of_gang(position, pod_set, plan, gang_number)
+        for gang_number in range(split.gang_count):
+            self._add_jobs_of_gang(position, pod_set, split, gang_number)
 
-    def _plan_gangs(self, pod_set: PodSet) -> _GangPlan | None:
+    def _split_into_gangs(self, pod_set: PodSet) -> _GangSplit | None:
         """Return how to divide a Pod set into gangs, or None if it asks for no topology."""
         exclusive_key = self._exclusive_topology_key(pod_set)
         topology_key = exclusive_key or text(pod_set.template, "metadata", "annotations", KUEUE_REQUIRED_TOPOLOGY)
@@ -104,7 +104,7 @@ class SubstituteJobs:
         else:  # a gang for each copy
             gang_count = self._copies
             pods_per_gang = pod_set.pod_count
-        return _GangPlan(topology_key, is_exclusive, gang_count, pods_per_gang, shared_name)
+        return _GangSplit(topology_key, is_exclusive, gang_count, pods_per_gang, shared_name)
 
     def _exclusive_topology_key(self, pod_set: PodSet) -> str:
         """Return the topology key of which each replica wants a domain to itself, or ""."""
@@ -123,23 +123,23 @@ class SubstituteJobs:
             self._limit.count_manifest(template, job.manifest)
             self.without_topology.append(job)
 
-    def _add_jobs_of_gang(self, position: int, pod_set: PodSet, plan: _GangPlan, gang_number: int) -> None:
+    def _add_jobs_of_gang(self, position: int, pod_set: PodSet, split: _GangSplit, gang_number: int) -> None:
         job_name = f"{self._name_of_pod_set(position, pod_set)}-{gang_number}"
-        gang_name = f"{self._name}-{plan.shared_name}-{gang_number}" if plan.shared_name else job_name
+        gang_name = f"{self._name}-{split.shared_name}-{gang_number}" if split.shared_name else job_name
         template = self._scope_of_template(pod_set)
         if gang_name not in self.gangs:
             self._limit.count_gang(template)
 
-        first_pod = gang_number * plan.pods_per_gang
-        specs = self._labeller.job_specs(position, range(first_pod, first_pod + plan.pods_per_gang))
+        first_pod = gang_number * split.pods_per_gang
+        specs = self._labeller.job_specs(position, range(first_pod, first_pod + split.pods_per_gang))
         exclusive_rule = self._kind.exclusive
-        if exclusive_rule and plan.is_exclusive:
-            specs = (_with_exclusive_domain(spec, exclusive_rule, gang_name, plan.topology_key) for spec in specs)
+        if exclusive_rule and split.is_exclusive:
+            specs = (_with_exclusive_domain(spec, exclusive_rule, gang_name, split.topology_key) for spec in specs)
 
         for job in self._build_jobs(job_name, pod_set, specs):
             # The Job will also contain the name of its gang, so that name counts toward the size of the request.
             self._limit.count_manifest(template, [job.manifest, gang_name])
-            gang = self.gangs.setdefault(gang_name, TopologyGang(plan.topology_key))
+            gang = self.gangs.setdefault(gang_name, TopologyGang(split.topology_key))
             gang.jobs.append(job)
 
     def _build_jobs(self, name: str, pod_set: PodSet, specs: Iterable[JSON]) -> Iterator[Entry]:

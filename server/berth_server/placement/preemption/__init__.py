@@ -1,8 +1,8 @@
 """Preemption: evicts items of lower priority so that a waiting item or group fits.
 
 The *preemptor* is the pending item or tree of groups. A *unit* is a set of victims that can only be evicted together:
-one item, or a group of disruption mode `all`. A *plan* (`Preemption`) has the victims and the preemptor's placement.
-docs/design/preemption.md gives the reasons.
+one item, or a group of disruption mode `all`. A preemption's plan (`Preemption`) has the victims and the preemptor's
+placement. docs/design/preemption.md gives the reasons.
 
 Planning, which changes nothing:
 

@@ -22,7 +22,7 @@ from typing import Final
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.standing.forecast import OutdatedError
 from berth_server.placement.standing.gathering import gather_places
-from berth_server.placement.standing.planner import Plan, StandingPlanner
+from berth_server.placement.standing.planner import StandingPlan, StandingPlanner
 from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import StandingRecords
 from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
@@ -109,7 +109,7 @@ class StandingCreator:
         return await self._try_to_reserve_by_plan(recipient, plan, planner, is_soft=is_soft)
 
     async def _try_to_reserve_by_plan(
-        self, recipient: Recipient, found_plan: Plan | None, planner: StandingPlanner, *, is_soft: bool
+        self, recipient: Recipient, found_plan: StandingPlan | None, planner: StandingPlanner, *, is_soft: bool
     ) -> bool:
         """Make the reservation if the recipient still waits. Return whether the recipient qualifies.
 
@@ -121,7 +121,7 @@ class StandingCreator:
         if found_plan is None and not gathered:
             return False
 
-        plan = found_plan or Plan()
+        plan = found_plan or StandingPlan()
         outlook = await planner.outlook_of(plan)
         # The cluster may have changed during the pauses above.
         is_current = plan.has_all_candidates(self._reader.state) and self._recipients.still_waits(recipient)

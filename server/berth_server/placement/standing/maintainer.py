@@ -15,7 +15,7 @@ from dataclasses import replace
 
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.standing.gathering import gather_places
-from berth_server.placement.standing.planner import Plan, StandingPlanner
+from berth_server.placement.standing.planner import StandingPlan, StandingPlanner
 from berth_server.placement.standing.progress import REVIEW_SECONDS, StandingProgress
 from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import StandingRecords, build_standing
@@ -135,7 +135,7 @@ class StandingMaintainer:
 
         self._records.reset_backoff_for_new_node(old, gathered)
         # The record is stored at once, so that the state never differs from the plan.
-        progress.plan = plan or Plan()
+        progress.plan = plan or StandingPlan()
         new = build_standing(recipient, progress.plan, gathered, created_at=old.created_at, is_soft=progress.is_soft)
         if is_moving:
             self._note_move(progress)
@@ -154,7 +154,11 @@ class StandingMaintainer:
         return await self._recipients.of_entry(ranked_entry, planner.pause)
 
     async def _should_move(
-        self, recipient: Recipient, current_plan: Plan | None, alternative: Plan | None, planner: StandingPlanner
+        self,
+        recipient: Recipient,
+        current_plan: StandingPlan | None,
+        alternative: StandingPlan | None,
+        planner: StandingPlanner,
     ) -> bool:
         """Whether to replace the current plan, which is None if it has failed, by the alternative."""
         if alternative is None:

@@ -50,7 +50,7 @@ _AFTER_ALL_ENDS: Final = inf
 _Placements = Sequence[tuple[Region, Placed]]
 
 
-class Plan(Frozen):
+class StandingPlan(Frozen):
     """Where a recipient is to go, once running items have ended."""
 
     placed: _Placements = ()
@@ -134,7 +134,7 @@ class StandingPlanner:
 
     async def soonest_plan(
         self, recipient: Recipient, closed: frozenset[str], *, is_soft: bool, by_use: bool = False
-    ) -> Plan | None:
+    ) -> StandingPlan | None:
         """Return the placement that the forecast allows first, or None if the recipient never fits outside `closed`.
 
         With `by_use`, return the one for which the least capacity has to be freed. Raises OutdatedError.
@@ -152,7 +152,7 @@ class StandingPlanner:
         search = _PlanSearch(self._reader, self.pause, forecast, recipient, closed, blockers={})
         placements = await search.earliest_placements()
         if placements:
-            return Plan(placements)
+            return StandingPlan(placements)
 
         # If not, does it fit once the blockers are gone, too?
         blockers = await forecast.blockers(is_blocker, self.pause)
@@ -160,7 +160,7 @@ class StandingPlanner:
             return None
         search = _PlanSearch(self._reader, self.pause, forecast, recipient, closed, blockers)
         placements = await search.earliest_placements()
-        return Plan(placements, is_blocker) if placements else None
+        return StandingPlan(placements, is_blocker) if placements else None
 
     def _forecast_for(self, *, is_soft: bool) -> Forecast:
         return self._forecast if is_soft else self._forecast.with_lasting_services()
@@ -180,7 +180,7 @@ class StandingPlanner:
 
     # --- judging a plan ---------------------------------------------------------------------------------------------
 
-    async def revalidate(self, plan: Plan, recipient: Recipient, *, is_soft: bool) -> Plan | None:
+    async def revalidate(self, plan: StandingPlan, recipient: Recipient, *, is_soft: bool) -> StandingPlan | None:
         """Check an existing plan: its members must pass the filters on their candidates once the running items end.
 
         Return the plan with `is_blocker` brought up to date, or None if it fails, or if a member has changed or gone.
@@ -192,15 +192,15 @@ class StandingPlanner:
         forecast = self._forecast_for(is_soft=is_soft)
         try:
             if await self._fits_in_the_end(plan, forecast, blockers={}):
-                return Plan(plan.placed)
+                return StandingPlan(plan.placed)
             blockers = await forecast.blockers(is_blocker, self.pause)
             if await self._fits_in_the_end(plan, forecast, blockers):
-                return Plan(plan.placed, is_blocker)
+                return StandingPlan(plan.placed, is_blocker)
         except PluginError:
             return None
         return None
 
-    async def _fits_in_the_end(self, plan: Plan, forecast: Forecast, blockers: Blockers) -> bool:
+    async def _fits_in_the_end(self, plan: StandingPlan, forecast: Forecast, blockers: Blockers) -> bool:
         """Whether the members, placed in order, pass the filters once all running items end. Raises PluginError."""
         trial = await forecast.at(_AFTER_ALL_ENDS, blockers, self.pause)
         context = _OpenCandidates(self._reader, trial, self.pause)
@@ -210,14 +210,14 @@ class StandingPlanner:
                 return False
         return True
 
-    async def outlook_of(self, plan: Plan) -> Outlook:
+    async def outlook_of(self, plan: StandingPlan) -> Outlook:
         """Return how near the start of a plan is. Raises OutdatedError."""
         if not plan.placed:
             return NO_OUTLOOK
         kept = plan.requests_by_candidate()
         return await estimate_outlook(self._state, kept, self._reader.clock.wall(), plan.is_blocker, self.pause)
 
-    async def is_better(self, new_plan: Plan, old_plan: Plan) -> bool:
+    async def is_better(self, new_plan: StandingPlan, old_plan: StandingPlan) -> bool:
         """Whether the new plan starts earlier or, if the old one has no expected start, has less capacity in use."""
         new = await self.outlook_of(new_plan)
         old = await self.outlook_of(old_plan)
@@ -270,7 +270,7 @@ class _PlanSearch(Frozen):
         return [(leaf.region, member) for leaf in placed_leaves(outcome) for member in leaf.placed]
 
 
-def _has_changed_member(plan: Plan, recipient: Recipient) -> bool:
+def _has_changed_member(plan: StandingPlan, recipient: Recipient) -> bool:
     """Whether a member of the plan is no longer pending, or has another spec by now."""
     current_specs = {item.uid: item.spec for item in recipient.members}
     for member in plan.members:

@@ -16,7 +16,7 @@ from typing import Final
 from berth_server.objects.frozen import Mutable
 from berth_server.placement.standing.outlook import Outlook
 from berth_server.placement.standing.patience import Patience
-from berth_server.placement.standing.planner import Plan
+from berth_server.placement.standing.planner import StandingPlan
 from berth_server.state.kept_places import Standing
 
 REVIEW_SECONDS: Final = 30.0
@@ -26,7 +26,7 @@ REVIEW_SECONDS: Final = 30.0
 class StandingProgress(Mutable):
     """What Berth knows about one reservation, besides its record in the state. Times are monotonic seconds."""
 
-    plan: Plan
+    plan: StandingPlan
     priority: int
     is_soft: bool
     review_at: float

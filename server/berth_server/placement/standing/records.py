@@ -19,7 +19,7 @@ from berth_server.groups.model.seats import seat_of
 from berth_server.objects.clock import SECOND
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.standing.outlook import NO_OUTLOOK, Outlook
-from berth_server.placement.standing.planner import Plan
+from berth_server.placement.standing.planner import StandingPlan
 from berth_server.placement.standing.progress import REVIEW_SECONDS, StandingProgress
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
@@ -45,7 +45,7 @@ class StandingRecords:
     # --- beginning --------------------------------------------------------------------------------------------------
 
     def begin(
-        self, recipient: Recipient, plan: Plan, gathered: Sequence[Placed], outlook: Outlook, *, is_soft: bool
+        self, recipient: Recipient, plan: StandingPlan, gathered: Sequence[Placed], outlook: Outlook, *, is_soft: bool
     ) -> None:
         """Store a new reservation, and end those that it pushes beyond `maxReservations`."""
         self.forget_ended()  # first, or an ended reservation of this recipient would be overwritten and never counted
@@ -71,7 +71,7 @@ class StandingRecords:
 
     def begin_without_plan(self, recipient: Recipient, gathered: Sequence[Placed]) -> None:
         """Store a soft reservation that has only the places where members of the gang fit right now."""
-        self.begin(recipient, Plan(), gathered, NO_OUTLOOK, is_soft=True)
+        self.begin(recipient, StandingPlan(), gathered, NO_OUTLOOK, is_soft=True)
         # A plan needs a forecast, which would delay the next item. So have the next check make the plan.
         self._progress_by_recipient[recipient.entry.uid].review_at = -inf
 
@@ -146,7 +146,7 @@ class StandingRecords:
             self._rules.patience.renew(started_on, progress.priority)
             self.note_capacity_released("ended")
 
-    def _candidates_of_placed_members(self, plan: Plan) -> Iterator[str]:
+    def _candidates_of_placed_members(self, plan: StandingPlan) -> Iterator[str]:
         """Yield the UIDs of the candidates on which the plan's members are now assigned or reserved."""
         for member in plan.members:
             item = self._state.items.get(member.item.uid)
@@ -163,7 +163,7 @@ class StandingRecords:
 
 
 def build_standing(
-    recipient: Recipient, plan: Plan, gathered: Sequence[Placed], *, created_at: int, is_soft: bool
+    recipient: Recipient, plan: StandingPlan, gathered: Sequence[Placed], *, created_at: int, is_soft: bool
 ) -> Standing:
     """Return the record that the state stores, as yet without an expected start."""
     return Standing(

@@ -18,7 +18,7 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.groups.blocked_member import blocking_refusals
-from berth_server.placement.standing.planner import Plan
+from berth_server.placement.standing.planner import StandingPlan
 from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import build_standing
 from berth_server.placement.standing.rules import StandingRules
@@ -50,7 +50,7 @@ class WaitingGangs:
         arrival = min(pod.arrival for pod in pods)
         old = self._state.kept_places.waiting_gangs.get(recipient.entry.uid)
         new_after = old.new_after if old else min([arrival, *view.facet("before starts", _times_before_starts)])
-        standing = build_standing(recipient, Plan(), (), created_at=arrival, is_soft=True)
+        standing = build_standing(recipient, StandingPlan(), (), created_at=arrival, is_soft=True)
         examples = tuple((equal[0].uid, len(equal)) for equal in classify(pods, by_labels=False))
         self._store(WaitingGang(standing, examples, new_after))
 
