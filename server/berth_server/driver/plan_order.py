@@ -13,7 +13,7 @@ class PlanOrder:
     """A fair readers-writer lock: plans start in the order in which they were requested."""
 
     def __init__(self) -> None:
-        self._line = asyncio.Lock()
+        self._lock = asyncio.Lock()
         """Every plan waits here first. An asyncio lock serves its waiters in the order of their arrival."""
         self._overlapping_plans = 0
         self._no_overlapping_plans = asyncio.Event()
@@ -23,14 +23,14 @@ class PlanOrder:
     @asynccontextmanager
     async def exclusive_lock(self) -> AsyncIterator[None]:
         """Wait until all earlier plans have ended, and keep later plans waiting until this one ends."""
-        async with self._line:
+        async with self._lock:
             await self._no_overlapping_plans.wait()
             yield
 
     @asynccontextmanager
     async def shared_lock(self) -> AsyncIterator[None]:
         """Wait until all earlier exclusive plans have ended. Other overlapping plans may run at the same time."""
-        async with self._line:
+        async with self._lock:
             self._overlapping_plans += 1
             self._no_overlapping_plans.clear()
         try:

@@ -152,7 +152,7 @@ class ClassProbe:
         """Start a probe with a cleared class's first member, unless a probe is running. Return whether one began."""
         if entry_class.probing_uid != NOBODY:
             return False
-        first_in_line = entry_class.line.head()
+        first_in_line = entry_class.waiting.head()
         if first_in_line is None:
             return False
         _order, uid = first_in_line
@@ -192,7 +192,7 @@ class ClassProbe:
     def has_successor(self, record: EntryRecord) -> bool:
         """Whether another entry of the same class is activated as soon as this one is reserved."""
         entry_class = self._waiting_class(record)
-        return entry_class is not None and bool(entry_class.line)
+        return entry_class is not None and bool(entry_class.waiting)
 
     def record_success(self, record: EntryRecord, now: float) -> None:
         """Record that the entry was reserved, and try the next member of its class, which may fit too."""

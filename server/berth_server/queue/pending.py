@@ -508,7 +508,7 @@ def _members_short_of_capacity(entry_class: EntryClass, whole_class_if_first: Co
     waits_for_an_item_to_end = any(hint.kind in _CHANGES_WHEN_AN_ITEM_ENDS for hint in entry_class.hints)
     if not waits_for_an_item_to_end:
         return ()
-    first_in_line = entry_class.line.head()
+    first_in_line = entry_class.waiting.head()
     if first_in_line is None:
         return ()
     _order, first_uid = first_in_line

@@ -26,10 +26,10 @@ _KEPT_FOR_HIGHER_LEVELS: Final = BURST_WORK / 2
 class Precedence:
     """The woken entries of each pool that have not been planned yet, and the allowance. Times are monotonic seconds."""
 
-    __slots__ = ("_lines", "_woken", "allowance")
+    __slots__ = ("_heaps", "_woken", "allowance")
 
     def __init__(self) -> None:
-        self._lines: dict[PoolKey, LazyHeap[str, tuple[int, int, str]]] = {}
+        self._heaps: dict[PoolKey, LazyHeap[str, tuple[int, int, str]]] = {}
         """For each pool, the UIDs of its woken entries in queue order. A tree can be in several pools."""
         self._woken: dict[str, QueueEntry] = {}
         self.allowance = Allowance()
@@ -39,7 +39,7 @@ class Precedence:
         self.discard(entry.uid)
         self._woken[entry.uid] = entry
         for pool in entry.all_pools:
-            self._lines.setdefault(pool, LazyHeap()).push(entry.uid, entry.order)
+            self._heaps.setdefault(pool, LazyHeap()).push(entry.uid, entry.order)
 
     def discard(self, uid: str) -> None:
         """Remove an entry if it is present."""
@@ -47,10 +47,10 @@ class Precedence:
             return
         entry = self._woken.pop(uid)
         for pool in set(entry.all_pools):
-            line = self._lines[pool]
-            line.discard(uid)
-            if not line:
-                del self._lines[pool]
+            heap = self._heaps[pool]
+            heap.discard(uid)
+            if not heap:
+                del self._heaps[pool]
 
     def uids(self) -> list[str]:
         """Return the UIDs of the woken entries."""
@@ -77,8 +77,8 @@ class Precedence:
             return None
         heads = []
         for pool in entry.all_pools:
-            line = self._lines.get(pool)
-            head = None if line is None else line.head()
+            heap = self._heaps.get(pool)
+            head = None if heap is None else heap.head()
             if head is not None:
                 heads.append(head)
         if not heads:

@@ -221,7 +221,7 @@ class SubQueues:
         timed = chain(self._backoff, self._full_backoff, self._retry_delay)
         counts = Counter(self.records[uid].wait.reason for uid in timed)
         for entry_class in self.waiting.classes():
-            counts[entry_class.wait.reason] += len(entry_class.line)
+            counts[entry_class.wait.reason] += len(entry_class.waiting)
         return counts
 
     def active_uids(self) -> Iterator[str]:

@@ -56,7 +56,7 @@ class EntryClass(Mutable, eq=False):
     """The members that joined while the class was clear, and have not had a status update yet."""
     probing_uid: str = NOBODY
     """The UID of the member that is being tried, or NOBODY. It is out of the unschedulable pool meanwhile."""
-    line: LazyHeap[str, tuple[int, int, str]] = msgspec.field(default_factory=LazyHeap)
+    waiting: LazyHeap[str, tuple[int, int, str]] = msgspec.field(default_factory=LazyHeap)
     """The members, in queue order."""
     backoffs: LazyHeap[str, float] = msgspec.field(default_factory=LazyHeap)
     """The members, by the end of their backoff in monotonic seconds."""
@@ -70,7 +70,7 @@ class EntryClass(Mutable, eq=False):
     @property
     def members(self) -> Iterator[str]:
         """The members' UIDs, unordered."""
-        return iter(self.line)
+        return iter(self.waiting)
 
 
 class UnschedulablePool:
@@ -101,7 +101,7 @@ class UnschedulablePool:
         entry_class = self._classes.get(class_id)
         if entry_class is None:
             entry_class = self._create_class(entry, class_id)
-        entry_class.line.push(entry.uid, entry.order)
+        entry_class.waiting.push(entry.uid, entry.order)
         entry_class.backoffs.push(entry.uid, backoff_until)
         self._class_of[entry.uid] = entry_class
         return entry_class
@@ -116,9 +116,9 @@ class UnschedulablePool:
     def discard(self, uid: str) -> None:
         """Remove an entry, which must be present."""
         entry_class = self._class_of.pop(uid)
-        entry_class.line.discard(uid)
+        entry_class.waiting.discard(uid)
         entry_class.backoffs.discard(uid)
-        if not entry_class.line:
+        if not entry_class.waiting:
             self._remove_class(entry_class)
 
     def _remove_class(self, entry_class: EntryClass) -> None:

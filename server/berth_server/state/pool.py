@@ -349,11 +349,11 @@ def _resources_of(candidates: Sequence[Candidate]) -> list[str]:
 def _amount_matrix(rows: Sequence[Mapping[str, int]], resources: Sequence[str], missing: int) -> Int64s:
     """Return the amounts as int64[R, N], at most MAX_UNITS. A row that lacks a resource gets `missing`."""
     matrix = np.empty((len(resources), len(rows)), np.int64)
-    for line, resource in zip(matrix, resources, strict=True):
+    for of_resource, resource in zip(matrix, resources, strict=True):
         amounts = [row.get(resource, missing) for row in rows]
         if max(amounts) > MAX_UNITS:
             amounts = [min(amount, MAX_UNITS) for amount in amounts]
-        line[:] = amounts
+        of_resource[:] = amounts
     return matrix
 
 

@@ -6,7 +6,7 @@ Each history ends with one of them, on a Node of its own, beside whatever the hi
 from collections import Counter
 from typing import Final
 
-from berth_server.placement.binding.brake_lines import PROBE_SECONDS
+from berth_server.placement.binding.brake_backlogs import PROBE_SECONDS
 from berth_server.placement.binding.health import MOST_FAILURES
 from berth_server.placement.binding.retries import KEEP_SECONDS
 from berth_server.placement.binding.scope_records import MOST_STALLED_OF_WORKLOAD

@@ -58,7 +58,7 @@ def test_an_event_finds_a_class_once_however_many_wait_in_it() -> None:
     classes = {id(wait(room, entry(f"u{number:02}"), HINTS["Full"], alike=True)) for number in range(50)}
     (known,) = room.woken_by(RELEASED)
     assert classes == {id(known)}
-    assert len(known.line) == 50
+    assert len(known.waiting) == 50
 
 
 def test_a_class_waits_for_what_its_last_verdict_says() -> None:

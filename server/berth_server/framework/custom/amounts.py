@@ -27,19 +27,19 @@ class AmountReader:
         """Return the amounts of `rows` as int64[amounts, rows]."""
         columns = view.columns
         amounts = np.zeros((self.count, row_count), np.int64)
-        for line, resource in enumerate(self._capacity_resources):
+        for position, resource in enumerate(self._capacity_resources):
             index = columns.resources.get(resource)
             if index is not None:
-                amounts[line] = np.maximum(columns.capacity[index][rows], 0)
+                amounts[position] = np.maximum(columns.capacity[index][rows], 0)
 
-        for line, resource in enumerate(self._used_resources, start=len(self._capacity_resources)):
+        for position, resource in enumerate(self._used_resources, start=len(self._capacity_resources)):
             index = columns.resources.get(resource)
             if index is None:
                 continue
-            amounts[line] = view.used[index][rows]
+            amounts[position] = view.used[index][rows]
             if self._counts_nominees and view.nominated is not None:
-                most_without_overflow = MAX_UNITS - amounts[line]
-                amounts[line] += np.minimum(view.nominated[index][rows], most_without_overflow)
+                most_without_overflow = MAX_UNITS - amounts[position]
+                amounts[position] += np.minimum(view.nominated[index][rows], most_without_overflow)
         return amounts
 
     def of_row(self, view: View, row: int) -> tuple[int, ...]:

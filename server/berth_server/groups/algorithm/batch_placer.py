@@ -6,11 +6,11 @@ array can hold the resource usage of all racks, and one plugin call can evaluate
 
 - A row's sort key says how good the row is for the next member of a shape. The smallest key is best. A key has one or
   more parts, which compare like a tuple, so the keys of many rows are an array [parts, rows].
-- The *grid* has one *line* for each domain, and in it one *cell* for each row. Short lines are padded with NO_ROW.
-  Cells are numbered through the whole grid, so `cell // width` is a cell's line.
+- The *grid* is an array [domains, width], with one *cell* for each row of a domain. Small domains are padded with
+  NO_ROW. Cells are numbered through the whole grid, so `cell // width` is a cell's domain.
 
-For a single member, each line takes its cell with the smallest key. Many members of one shape are placed by one sort.
-Each cell makes an *offer* for its first member, another for its second, and so on, and the best offers of a line win.
+For a single member, each domain takes its cell with the smallest key. Many members of one shape are placed by one sort.
+Each cell makes an *offer* for its first member, another for its second, and so on, and the best offers of a domain win.
 If Node a offers the keys 10 and 30, and Node b offers 20 and 40, then three members go to a, b and a.
 """
 
@@ -48,28 +48,28 @@ class _Offers(NamedTuple):
 
 
 class _Race:
-    """The best `winner_count` keys that each line has been offered so far, by which hopeless offers are dropped early.
+    """The best `winner_count` keys that each domain has been offered so far, to drop hopeless offers early.
 
     Only the first part of a key is kept. Offers that tie in it all stay in the race, and the final sort decides.
     """
 
-    def __init__(self, line_count: int, width: int, winner_count: int) -> None:
+    def __init__(self, domain_count: int, width: int, winner_count: int) -> None:
         self._width = width
         self._winner_count = winner_count
-        # Each line has its best keys on the left, and receives new offers on the right. The initial value lets every
+        # Each domain has its best keys on the left, and receives new offers on the right. The initial value lets every
         # feasible offer into the race, and no other.
-        self._sort_keys = np.full((line_count, winner_count + width), INFEASIBLE - 1, np.int64)
+        self._sort_keys = np.full((domain_count, winner_count + width), INFEASIBLE - 1, np.int64)
 
     def enter(self, offers: _Offers) -> None:
         """Add at most one offer for each cell."""
-        lines, columns = np.divmod(offers.cells, self._width)
-        self._sort_keys[lines, self._winner_count + columns] = offers.sort_keys[0]
-        self._sort_keys.partition(self._winner_count - 1, axis=1)  # moves the best keys of each line to the left
+        domains, columns = np.divmod(offers.cells, self._width)
+        self._sort_keys[domains, self._winner_count + columns] = offers.sort_keys[0]
+        self._sort_keys.partition(self._winner_count - 1, axis=1)  # moves the best keys of each domain to the left
 
     def contenders(self, offers: _Offers) -> _Offers:
-        """Return the offers that are at least as good as the worst key that still wins in their line."""
-        lines = offers.cells // self._width
-        worst_winning_keys = self._sort_keys[lines, self._winner_count - 1]
+        """Return the offers that are at least as good as the worst key that still wins in their domain."""
+        domains = offers.cells // self._width
+        worst_winning_keys = self._sort_keys[domains, self._winner_count - 1]
         return offers.where(offers.sort_keys[0] <= worst_winning_keys)
 
 
@@ -79,13 +79,13 @@ class BatchPlacer:
     def __init__(self, context: PlacementContext, domains: Sequence[Rows]) -> None:
         """`domains` holds the rows of each domain, ascending."""
         self._context = context
-        self._line_count = len(domains)
+        self._domain_count = len(domains)
         self._width = max(1, *map(len, domains))
-        grid = np.full((self._line_count, self._width), NO_ROW, np.intp)
-        for line, rows in zip(grid, domains, strict=True):
-            line[: len(rows)] = rows
+        grid = np.full((self._domain_count, self._width), NO_ROW, np.intp)
+        for cells, rows in zip(grid, domains, strict=True):
+            cells[: len(rows)] = rows
         self._row_of_cell = grid.ravel()
-        self._first_cell_of_line = np.arange(self._line_count) * self._width
+        self._first_cell_of_domain = np.arange(self._domain_count) * self._width
 
         self._change_log: list[Rows] = []
         """For each placement so far, the cells that received members."""
@@ -94,7 +94,7 @@ class BatchPlacer:
 
     def batches(self, shapes: Sequence[int]) -> Iterator[slice]:
         """Split a list of members, given as shape indexes, into batches of consecutive members of one shape."""
-        largest_batch = max(_MAX_MERGED // self._line_count, 1)
+        largest_batch = max(_MAX_MERGED // self._domain_count, 1)
         start = 0
         for _, members_of_shape in groupby(shapes):
             member_count = len(list(members_of_shape))
@@ -119,25 +119,25 @@ class BatchPlacer:
     def _place_one(self, shape: Shape) -> Rows:
         """Place one member in each domain, on the cell with the smallest key."""
         sort_keys = self._current_keys(shape)
-        best_cells = self._best_cell_of_each_line(sort_keys)
+        best_cells = self._best_cell_of_each_domain(sort_keys)
         best_rows = self._row_of_cell[best_cells]
         fits = sort_keys[0].take(best_cells) != INFEASIBLE
 
         shape.put_members(best_rows[fits])
         self._change_log.append(best_cells[fits])
 
-        row_of_line = np.where(fits, best_rows, NO_ROW)
-        return row_of_line[:, np.newaxis]
+        row_of_domain = np.where(fits, best_rows, NO_ROW)
+        return row_of_domain[:, np.newaxis]
 
-    def _best_cell_of_each_line(self, sort_keys: Int64s) -> Rows:
+    def _best_cell_of_each_domain(self, sort_keys: Int64s) -> Rows:
         grid = sort_keys[0].reshape(-1, self._width)
-        best_cells: Rows = grid.argmin(axis=1) + self._first_cell_of_line
+        best_cells: Rows = grid.argmin(axis=1) + self._first_cell_of_domain
         # Each later part of the key breaks the ties that the earlier ones left. INFEASIBLE is larger than any key.
         for part in sort_keys[1:]:
-            best_of_line = grid.take(best_cells)[:, np.newaxis]
-            is_tied_for_best = grid == best_of_line
+            best_of_domain = grid.take(best_cells)[:, np.newaxis]
+            is_tied_for_best = grid == best_of_domain
             grid = np.where(is_tied_for_best, part.reshape(grid.shape), INFEASIBLE)
-            best_cells = grid.argmin(axis=1) + self._first_cell_of_line
+            best_cells = grid.argmin(axis=1) + self._first_cell_of_domain
         return best_cells
 
     # --- many members -----------------------------------------------------------------------------------------------
@@ -145,27 +145,27 @@ class BatchPlacer:
     async def _place_many(self, shape: Shape, count: int) -> Rows:
         """Sort each domain's offers, and give the best `count` offers to the members in order."""
         offers = await self._collect_offers(shape, count)
-        cells = self._cells_by_line_and_key(offers)
-        lines = cells // self._width
-        ranks = self._ranks_within_lines(lines)
+        cells = self._cells_by_domain_and_key(offers)
+        domains = cells // self._width
+        ranks = self._ranks_within_domains(domains)
 
-        # The offer with the rank 0 gets the first member of its line, and so on.
+        # The offer with the rank 0 gets the first member of its domain, and so on.
         wins = ranks < count
         winning_cells = cells[wins]
-        chosen_rows = np.full((self._line_count, count), NO_ROW, np.intp)
-        chosen_rows[lines[wins], ranks[wins]] = self._row_of_cell[winning_cells]
+        chosen_rows = np.full((self._domain_count, count), NO_ROW, np.intp)
+        chosen_rows[domains[wins], ranks[wins]] = self._row_of_cell[winning_cells]
 
         self._add_members(shape, winning_cells)
         return chosen_rows
 
     async def _collect_offers(self, shape: Shape, count: int) -> _Offers:
-        """Return the offers that may be among the best `count` of their line.
+        """Return the offers that may be among the best `count` of their domain.
 
         Each round collects one offer from every cell that is still in the race. A cell leaves the race when its offer
         cannot win, because its later offers are no better.
         """
         saved_usage = [(array, array.copy()) for array in shape.arrays_with_members]
-        race = _Race(self._line_count, self._width, count)
+        race = _Race(self._domain_count, self._width, count)
         offers = _Offers(np.arange(len(self._row_of_cell)), self._current_keys(shape))
         rounds = []
         for _ in range(count):
@@ -188,17 +188,17 @@ class BatchPlacer:
         all_keys = np.concatenate([of_round.sort_keys for of_round in rounds], axis=1)
         return race.contenders(_Offers(all_cells, all_keys))
 
-    def _cells_by_line_and_key(self, offers: _Offers) -> Rows:
-        """Return the cells of the offers, sorted by line, then by key, and then by cell."""
-        lines = offers.cells // self._width
-        least_significant_first = (offers.cells, *offers.sort_keys[::-1], lines)
+    def _cells_by_domain_and_key(self, offers: _Offers) -> Rows:
+        """Return the cells of the offers, sorted by domain, then by key, and then by cell."""
+        domains = offers.cells // self._width
+        least_significant_first = (offers.cells, *offers.sort_keys[::-1], domains)
         return offers.cells[np.lexsort(least_significant_first)]
 
-    def _ranks_within_lines(self, sorted_lines: Rows) -> Rows:
-        """Number the entries of each line from 0. For example, the lines [0, 0, 0, 2, 2] give [0, 1, 2, 0, 1]."""
-        entries_per_line = np.bincount(sorted_lines, minlength=self._line_count)
-        first_entry_of_line = entries_per_line.cumsum() - entries_per_line
-        ranks: Rows = np.arange(len(sorted_lines)) - first_entry_of_line[sorted_lines]
+    def _ranks_within_domains(self, sorted_domains: Rows) -> Rows:
+        """Number the entries of each domain from 0. For example, the domains [0, 0, 0, 2, 2] give [0, 1, 2, 0, 1]."""
+        entries_per_domain = np.bincount(sorted_domains, minlength=self._domain_count)
+        first_entry_of_domain = entries_per_domain.cumsum() - entries_per_domain
+        ranks: Rows = np.arange(len(sorted_domains)) - first_entry_of_domain[sorted_domains]
         return ranks
 
     def _add_members(self, shape: Shape, cell_of_member: Rows) -> None:
@@ -234,14 +234,14 @@ class BatchPlacer:
         return sort_keys
 
     def _require_equal_scaled_scores(self, shape: Shape, feasible_cells: Rows) -> None:
-        """Raise IncomparableError if a score that is scaled relative to other rows differs within a line.
+        """Raise IncomparableError if a score that is scaled relative to other rows differs within a domain.
 
-        Keys omit such scores. That is right only if they are equal for all feasible rows of a line.
+        Keys omit such scores. That is right only if they are equal for all feasible rows of a domain.
         """
         for raw_scores in shape.sort_keys.omitted_scores(self._row_of_cell[feasible_cells]):
-            is_next_in_same_line = np.diff(feasible_cells // self._width) == 0
+            is_next_in_same_domain = np.diff(feasible_cells // self._width) == 0
             difference_to_next = np.diff(raw_scores)
-            if difference_to_next[is_next_in_same_line].any():
+            if difference_to_next[is_next_in_same_domain].any():
                 raise IncomparableError
 
 

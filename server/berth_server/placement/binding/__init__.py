@@ -26,7 +26,7 @@ After a failed bind:
 - `health`: the brake, which pauses a workload whose binds keep failing or hanging.
 - `item_failures`: the record of one item's failed binds.
 - `scope_records`: counts such binds by workload, by namespace and by kind.
-- `brake_lines`: keeps the paused entries, and activates them again.
+- `brake_backlogs`: keeps the paused entries, and activates them again.
 - `failures`: classifies the errors, and has the messages for them.
 
 A bind has *stalled* if it takes long, or if its outcome is unknown. A bind is *refused* if the API server answers with

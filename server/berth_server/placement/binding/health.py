@@ -21,7 +21,7 @@ counts in all three scopes, and each has a limit on stalls. For refusals, each s
 - The kind pauses nothing. But once it has reached the same limits, a single refusal with the same cause engages the
   brake of any further tenant. That helps if Berth has lost a right in the whole cluster.
 
-`item_failures` has the record of one item, `scope_records` those of the scopes, and `brake_lines` the entries that
+`item_failures` has the record of one item, `scope_records` those of the scopes, and `brake_backlogs` the entries that
 wait.
 """
 
@@ -30,7 +30,7 @@ from typing import Final
 
 from berth_server.objects.item import Item
 from berth_server.objects.workload import Workload, workload_of
-from berth_server.placement.binding.brake_lines import PROBE_SECONDS, BrakeLines
+from berth_server.placement.binding.brake_backlogs import PROBE_SECONDS, BrakeBacklogs
 from berth_server.placement.binding.failures import (
     BindFailure,
     describe_brakes,
@@ -65,10 +65,10 @@ class BindHealth:
         self._failures: dict[str, ItemFailures] = {}
         """By the UID of the item."""
         self._records = ScopeRecords(on_brake_released=self._resume_entries)
-        self._lines = BrakeLines(self._records, queue, reader.clock, timers)
+        self._backlogs = BrakeBacklogs(self._records, queue, reader.clock, timers)
 
     def _resume_entries(self) -> None:
-        self._lines.schedule_round(delay=0.0)
+        self._backlogs.schedule_round(delay=0.0)
 
     # --- recording outcomes ---------------------------------------------------------------------------------------
 
@@ -83,7 +83,7 @@ class BindHealth:
         if self._was_failing(item, workload):
             cause = self._records.get(workload.tenant).cause
             if cause is not None:
-                self._lines.note_fixed_cause(cause)
+                self._backlogs.note_fixed_cause(cause)
             for scope in scopes_of(workload):
                 self._records.clear_refusals(scope)
         else:
@@ -125,7 +125,7 @@ class BindHealth:
         failures.refused_in_workload = workload
         failures.status = cause.status
         failures.is_final = cause.is_final
-        self._lines.end_probe(workload)
+        self._backlogs.end_probe(workload)
 
         tenant_record = self._records.add_refusal(workload.tenant, item.uid)
         kind_record = self._records.add_refusal(item.kind, item.uid)
@@ -203,16 +203,16 @@ class BindHealth:
         workload = workload_of(item)
         if self._may_be_tried(uid, item, workload):
             return None
-        self._lines.add(workload, uid, was_refused=self._was_refused(item.uid))
-        # `BrakeLines` activates the entry when the pause ends. This deadline only serves to refresh its status message,
-        # so it follows NOTE_PAUSE_SECONDS, the least time between two messages of an item.
+        self._backlogs.add(workload, uid, was_refused=self._was_refused(item.uid))
+        # `BrakeBacklogs` activates the entry when the pause ends. This deadline only serves to refresh its status
+        # message, so it follows NOTE_PAUSE_SECONDS, the least time between two messages of an item.
         until = self._clock.monotonic() + NOTE_PAUSE_SECONDS
         return Wait(WaitReason.BRAKE, f"scheduling is paused: {self.reason_for(item)}", until)
 
     def _may_be_tried(self, entry_uid: str, item: Item, workload: Workload) -> bool:
         if self._records.has_too_many_stalls(workload):
             return False
-        return self._lines.is_probe(workload, entry_uid) or self.brake_cause_for(item) is None
+        return self._backlogs.is_probe(workload, entry_uid) or self.brake_cause_for(item) is None
 
     def failures(self, uid: str) -> ItemFailures:
         """Return the recent failures of an item."""

@@ -47,13 +47,13 @@ class StandingCreator:
 
     async def create(self, entries: Iterable[QueueEntry], planner: StandingPlanner, *, is_soft: bool) -> None:
         """Make reservations for the first entries, in queue order, that could ever fit. Make at most one hard one."""
-        line = self._line_up(entries, is_soft=is_soft)
+        ranked = self._rank_entries(entries, is_soft=is_soft)
         # A hopeless entry returns only after all others have had their try. Otherwise the first entries would use up
         # every try.
-        checks_for_whole_line = len(line) // TRIES_A_CHECK
-        hopeless_seconds = HOPELESS_SECONDS + PERIOD_SECONDS * checks_for_whole_line
+        checks_for_all = len(ranked) // TRIES_A_CHECK
+        hopeless_seconds = HOPELESS_SECONDS + PERIOD_SECONDS * checks_for_all
 
-        for entry in line[:TRIES_A_CHECK]:
+        for entry in ranked[:TRIES_A_CHECK]:
             if not self._rules.is_within_limit(entry, is_soft=is_soft):
                 return
             recipient = await self._recipients.of_entry(entry, planner.pause)
@@ -70,11 +70,11 @@ class StandingCreator:
             elif not is_soft and self._reader.state.kept_places.is_recipient(recipient.members[0].uid):
                 return  # the hard reservation was made
 
-    def _line_up(self, entries: Iterable[QueueEntry], *, is_soft: bool) -> list[QueueEntry]:
+    def _rank_entries(self, entries: Iterable[QueueEntry], *, is_soft: bool) -> list[QueueEntry]:
         """Return the entries that are worth a try, in the order in which to try them."""
         worth_a_try = (entry for entry in entries if self._rules.is_worth_a_try(entry, is_soft=is_soft))
-        line = [self._rules.entry_in_line(entry, is_soft=is_soft) for entry in worth_a_try]
-        return sorted(line, key=lambda entry: entry.order)
+        ranked = [self._rules.ranked_entry(entry, is_soft=is_soft) for entry in worth_a_try]
+        return sorted(ranked, key=lambda entry: entry.order)
 
     async def _try_to_reserve(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
         """Plan a reservation, and make it if the recipient still waits. Return whether the recipient qualifies."""

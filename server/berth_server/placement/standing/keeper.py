@@ -121,7 +121,7 @@ class StandingKeeper:
         await self._waiting_gangs.note(recipient, pause)
 
         # A gang whose soft reservation was given up counts as if it had arrived only then.
-        entry = self._rules.entry_in_line(queued_entry, is_soft=True)
+        entry = self._rules.ranked_entry(queued_entry, is_soft=True)
         has_reservation = self._kept_places.standing(entry.uid) is not None
         if not has_reservation and not self._rules.is_within_limit(entry, is_soft=True, has_gathered=True):
             return

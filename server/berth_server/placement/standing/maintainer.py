@@ -150,7 +150,7 @@ class StandingMaintainer:
         if entry is None:
             return None
         # A recipient whose earlier reservation was given up ranks as if it had arrived at that time.
-        ranked_entry = self._rules.entry_in_line(entry, is_soft=is_soft)
+        ranked_entry = self._rules.ranked_entry(entry, is_soft=is_soft)
         return await self._recipients.of_entry(ranked_entry, planner.pause)
 
     async def _should_move(

@@ -90,7 +90,7 @@ class StandingRules:
         oldest_arrival = min(item.arrival for item in recipient.members)
         return max(oldest_arrival - self.latest_due_arrival(), 0) / SECOND
 
-    def entry_in_line(self, entry: QueueEntry, *, is_soft: bool) -> QueueEntry:
+    def ranked_entry(self, entry: QueueEntry, *, is_soft: bool) -> QueueEntry:
         """Return the entry as if it had arrived when its last reservation was given up, if one was.
 
         Otherwise an old recipient that never fits would get its candidates every time, and starve those that could fit.

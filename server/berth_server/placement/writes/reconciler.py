@@ -4,7 +4,7 @@ The sender names a key and gives a function, `desired`, that returns the write w
 function is called again before every try, so a retry never writes what has become outdated. For example, the write of
 "no Node fits" fails, and the Pod is bound during the backoff. `desired` then returns None, and the key is done.
 
-A key lines up in its lane until it is due, and has at most one write in flight. The reconciler has no task of its own:
+A key waits in its lane until it is due, and has at most one write in flight. The reconciler has no task of its own:
 `Timers` calls `pass_time`, which starts the writes that are due.
 
 A try starts as a task, which may first have to wait for a slot of its lane. Three calls can meet such a try:
@@ -86,7 +86,7 @@ class _KeyRecord(Mutable):
 class Reconciler(Timed):
     """Retries the write of each key until it succeeds, is no longer needed, or the key is forgotten.
 
-    A key waits in one line or is in flight, never both. Of the keys that are due, the most urgent lane goes first.
+    A key waits in one heap or is in flight, never both. Of the keys that are due, the most urgent lane goes first.
     """
 
     def __init__(self, dispatcher: Dispatcher, clock: Clock, log: Log, schedule_wakeup: ScheduleWakeup) -> None:
@@ -95,7 +95,7 @@ class Reconciler(Timed):
         self._log = log
         self._schedule_wakeup = schedule_wakeup
         self._work: dict[Key, _KeyRecord] = {}
-        self._lines: dict[Lane, LazyHeap[Key, tuple[float, int]]] = {lane: LazyHeap() for lane in Lane}
+        self._heaps: dict[Lane, LazyHeap[Key, tuple[float, int]]] = {lane: LazyHeap() for lane in Lane}
         """For each lane: its waiting keys, ordered by (due time, serial number)."""
         self._serials = count()
         self._status_rate = StatusRate()
@@ -127,7 +127,7 @@ class Reconciler(Timed):
 
         work.desired = desired
         work.due = _NOT_SCHEDULED
-        self._leave_line(key)
+        self._leave_heap(key)
         work.sending = self._start(key, work, Lane.EVICT)
         return await work.sending
 
@@ -169,7 +169,7 @@ class Reconciler(Timed):
     def next_due(self) -> float:
         if not self._work:
             return inf
-        return min(self._next_start_in(lane) for lane in self._lines)
+        return min(self._next_start_in(lane) for lane in self._heaps)
 
     @override
     def pass_time(self, now: float) -> None:
@@ -185,14 +185,14 @@ class Reconciler(Timed):
     def _most_urgent_ready_lane(self) -> Lane | None:
         """Return the most urgent lane that may start a write now, or None."""
         now = self._clock.monotonic()
-        for lane in self._lines:
+        for lane in self._heaps:
             if self._next_start_in(lane) <= now:
                 return lane
         return None
 
     def _next_start_in(self, lane: Lane) -> float:
         """Return when the first key of a lane may be written, given the rate limit. Infinity if no key waits."""
-        head = self._lines[lane].head()
+        head = self._heaps[lane].head()
         if head is None:
             return inf
         (due, _serial), _key = head
@@ -202,8 +202,8 @@ class Reconciler(Timed):
         return start
 
     def _try_first_key(self, lane: Lane) -> None:
-        """Take the first key out of a line, and start its write if that is still needed."""
-        key = self._lines[lane].pop()
+        """Take the first key out of a heap, and start its write if that is still needed."""
+        key = self._heaps[lane].pop()
         assert key is not None
         work = self._work[key]
         work.due = _NOT_SCHEDULED
@@ -215,10 +215,10 @@ class Reconciler(Timed):
         work.sending = self._start(key, work, lane)
 
     def _requeue_or_drop(self, key: Key, work: _KeyRecord) -> None:
-        """Put a key into its line, unless its write is in flight. Forget the key if no further try is due."""
+        """Put a key into its heap, unless its write is in flight. Forget the key if no further try is due."""
         if self._work.get(key) is not work:
             return  # `confirm` has replaced this record
-        self._leave_line(key)
+        self._leave_heap(key)
         if work.sending is not None:
             return
         if not work.is_scheduled:
@@ -227,12 +227,12 @@ class Reconciler(Timed):
 
         lane = work.lane_of_next_try
         earliest_try = max(work.due, work.backoff_until)
-        self._lines[lane].push(key, (earliest_try, next(self._serials)))
+        self._heaps[lane].push(key, (earliest_try, next(self._serials)))
         self._schedule_wakeup(self._next_start_in(lane))
 
-    def _leave_line(self, key: Key) -> None:
-        for line in self._lines.values():
-            line.discard(key)
+    def _leave_heap(self, key: Key) -> None:
+        for heap in self._heaps.values():
+            heap.discard(key)
 
     def _start(self, key: Key, work: _KeyRecord, lane: Lane) -> asyncio.Task[bool]:
         work.awaits_slot = lane.is_for_status
@@ -243,7 +243,7 @@ class Reconciler(Timed):
         return task
 
     async def _send(self, key: Key, work: _KeyRecord, lane: Lane) -> bool:
-        """Make one try, and line the key up again if it needs another. Return False if the write has failed."""
+        """Make one try, and schedule the key again if it needs another. Return False if the write has failed."""
         title = ""  # of the written object, for the log
 
         def starting(ref: ObjectRef) -> None:

@@ -9,7 +9,7 @@ import pytest
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.ports import STALL_SECONDS, OutcomeUnknownError, RefusedError
 from berth_server.kube.client.api_errors import write_failure
-from berth_server.placement.binding.brake_lines import PROBE_SECONDS
+from berth_server.placement.binding.brake_backlogs import PROBE_SECONDS
 from berth_server.placement.queueing.completeness import RELEASE_SECONDS
 from testkit.builders import run, runtime_pod
 from testkit.groups.group_objects import member_pod, pod_group, stage
@@ -167,7 +167,7 @@ async def test_a_brake_ends_with_its_items():
         await run_for(harness, 1)
         health = harness.service.binding.health
         assert node_of(harness, "healthy")
-        assert (health.has_no_troubled_binds, health._failures, health._lines._by_workload) == (True, {}, {})
+        assert (health.has_no_troubled_binds, health._failures, health._backlogs._by_workload) == (True, {}, {})
 
 
 @pytest.mark.parametrize("pods", [1, 30])

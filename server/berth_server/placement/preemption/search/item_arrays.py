@@ -83,10 +83,10 @@ class ItemArrays:
         is_selected = (self._unit_levels > level) & (self._priorities <= max_priority)
         positions, rows = np.nonzero(is_selected)
         totals = np.zeros((len(resources), self._row_count))
-        for line, resource in enumerate(resources):
+        for resource_index, resource in enumerate(resources):
             running_sums = self._running_sums[resource]
             requests = running_sums[positions + 1, rows] - running_sums[positions, rows]
-            totals[line] = np.bincount(rows, weights=requests, minlength=self._row_count)
+            totals[resource_index] = np.bincount(rows, weights=requests, minlength=self._row_count)
         return totals
 
     def top_level(self) -> int:
@@ -159,11 +159,11 @@ class ItemArrays:
 
     def _write_requests(self, row: int, items: list[Item]) -> None:
         requests_by_position = [dict(item.requests) for item in items]
-        lines = slice(1, len(items) + 1)
+        positions = slice(1, len(items) + 1)
         for resource, running_sums in self._running_sums.items():
             amounts = np.array([requests.get(resource, 0) for requests in requests_by_position], np.float64)
-            running_sums[lines, row] = amounts.cumsum()
-            self._running_largest[resource][lines, row] = np.maximum.accumulate(amounts)
+            running_sums[positions, row] = amounts.cumsum()
+            self._running_largest[resource][positions, row] = np.maximum.accumulate(amounts)
 
     def copy_from(self, old: Self, new_row_of: Mapping[int, int]) -> None:
         """Take over the arrays of a pool whose rows were numbered differently. Rows not in `new_row_of` are dropped."""

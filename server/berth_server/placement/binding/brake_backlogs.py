@@ -3,8 +3,8 @@
 `health` pauses a workload for one of two reasons. Too many binds have stalled. Or binds keep being refused, and have
 engaged the brake of the workload's tenant.
 
-Each paused workload has its entries lined up. While any line has entries, a timer goes through the lines again and
-again. Each round treats a line in the first of these ways that applies:
+Each paused workload has a backlog of entries. While any backlog has entries, a timer goes through the backlogs again
+and again. Each round treats a backlog in the first of these ways that applies:
 
 1. Too many binds are still stalled: no entry is activated.
 2. The tenant's brake is not engaged: the pause is over, and the entries are activated.
@@ -45,7 +45,7 @@ _NEXT_ROUND: Final = ""
 """The key of the only deadline that this module sets."""
 
 
-class _Line(Mutable):
+class _Backlog(Mutable):
     """The UIDs of one workload's entries that are held back. The dicts serve as ordered sets, oldest first."""
 
     untried: dict[str, None] = msgspec.field(default_factory=dict)
@@ -64,14 +64,14 @@ class _Line(Mutable):
         self.refused.pop(uid, None)
 
 
-class BrakeLines:
-    """The lines of all workloads. While there is a line or a probe, a round is scheduled."""
+class BrakeBacklogs:
+    """The backlogs of all workloads. While there is a backlog or a probe, a round is scheduled."""
 
     def __init__(self, records: ScopeRecords, queue: PendingQueue, clock: Clock, timers: Timers) -> None:
         self._records = records
         self._queue = queue
         self._clock = clock
-        self._by_workload: dict[Workload, _Line] = {}
+        self._by_workload: dict[Workload, _Backlog] = {}
         """In the order in which the workloads get probes."""
         self._probes: dict[Workload, str] = {}
         """Workload -> the UID of the entry that may pass as its probe, until that entry's attempt has ended."""
@@ -82,13 +82,13 @@ class BrakeLines:
         self._round_timer: Deadlines[str] = timers.deadlines(lambda _: self._run_round())
 
     def add(self, workload: Workload, uid: str, *, was_refused: bool) -> None:
-        """Put an entry into the line of its workload."""
-        line = self._by_workload.setdefault(workload, _Line())
-        line.waits_for_stalls = self._records.has_too_many_stalls(workload)
+        """Put an entry into the backlog of its workload."""
+        backlog = self._by_workload.setdefault(workload, _Backlog())
+        backlog.waits_for_stalls = self._records.has_too_many_stalls(workload)
         if was_refused:
-            line.refused[uid] = None
+            backlog.refused[uid] = None
         else:
-            line.untried[uid] = None
+            backlog.untried[uid] = None
         self.schedule_round(_ROUND_SECONDS)
 
     def is_probe(self, workload: Workload, uid: str) -> bool:
@@ -114,13 +114,13 @@ class BrakeLines:
         self._end_unused_probes()
 
         entries_left = _ENTRIES_A_ROUND
-        for workload, line in list(self._by_workload.items()):
-            released_count = self._release_entries(workload, line, entries_left)
+        for workload, backlog in list(self._by_workload.items()):
+            released_count = self._release_entries(workload, backlog, entries_left)
             entries_left -= released_count
-            if line.is_empty:
+            if backlog.is_empty:
                 del self._by_workload[workload]
             elif released_count > 0:
-                # Move the line to the end, so that the other workloads come first in the next round.
+                # Move the backlog to the end, so that the other workloads come first in the next round.
                 self._by_workload[workload] = self._by_workload.pop(workload)
 
         self._fixed_cause = None
@@ -136,32 +136,32 @@ class BrakeLines:
                 del self._probes[workload]
                 self._records.get(workload.tenant).next_probe_at = -inf
 
-    def _release_entries(self, workload: Workload, line: _Line, entries_left: int) -> int:
-        """Take the entries that may be tried out of a line, and activate them. Return how many have left the line."""
+    def _release_entries(self, workload: Workload, backlog: _Backlog, entries_left: int) -> int:
+        """Take the entries that may be tried out of a backlog, and activate them. Return their number."""
         if self._records.has_too_many_stalls(workload):
             return 0
 
         now = self._clock.monotonic()
-        uids = self._choose_entries(workload, line, entries_left, now)
+        uids = self._choose_entries(workload, backlog, entries_left, now)
         for uid in uids:
-            line.remove(uid)
+            backlog.remove(uid)
             if self._queue.waits_for(uid, WaitReason.BRAKE):
                 self._queue.activate(uid, now)
         return len(uids)
 
-    def _choose_entries(self, workload: Workload, line: _Line, entries_left: int, now: float) -> list[str]:
-        """Return the entries that leave the line now. If that is a probe, it counts as begun."""
+    def _choose_entries(self, workload: Workload, backlog: _Backlog, entries_left: int, now: float) -> list[str]:
+        """Return the entries that leave the backlog now. If that is a probe, it counts as begun."""
         tenant = self._records.get(workload.tenant)
         if tenant.cause is None:  # the brake is not engaged
-            return _within_limit(chain(line.refused, line.untried), line, entries_left)
-        if line.untried and not self._records.get(workload).refused:
+            return _within_limit(chain(backlog.refused, backlog.untried), backlog, entries_left)
+        if backlog.untried and not self._records.get(workload).refused:
             # The tenant's brake is engaged, but this workload has had no refusal since its last success.
-            return _within_limit(line.untried, line, entries_left)
+            return _within_limit(backlog.untried, backlog, entries_left)
         if not self._is_probe_due(tenant, now):
             return []
 
-        self._drop_entries_that_left_the_queue(line)
-        probe = self._choose_probe(line)
+        self._drop_entries_that_left_the_queue(backlog)
+        probe = self._choose_probe(backlog)
         if probe is None:
             return []
         self._begin_probe(workload, probe, tenant, now)
@@ -180,20 +180,20 @@ class BrakeLines:
             return True  # the same cause has just ended for another tenant, so the limit for all tenants is lifted
         return now >= self._shared_next_probe_at
 
-    def _drop_entries_that_left_the_queue(self, line: _Line) -> None:
-        line.untried = {uid: None for uid in line.untried if uid in self._queue}
-        line.refused = {uid: None for uid in line.refused if uid in self._queue}
+    def _drop_entries_that_left_the_queue(self, backlog: _Backlog) -> None:
+        backlog.untried = {uid: None for uid in backlog.untried if uid in self._queue}
+        backlog.refused = {uid: None for uid in backlog.refused if uid in self._queue}
 
-    def _choose_probe(self, line: _Line) -> str | None:
+    def _choose_probe(self, backlog: _Backlog) -> str | None:
         """Return the entry that is most likely to be bound: the newest untried one, or else the oldest refused one."""
-        for uid in chain(reversed(line.untried), line.refused):
+        for uid in chain(reversed(backlog.untried), backlog.refused):
             if self._queue.waits_for(uid, WaitReason.BRAKE):
                 return uid
         return None
 
 
-def _within_limit(uids: Iterable[str], line: _Line, entries_left: int) -> list[str]:
+def _within_limit(uids: Iterable[str], backlog: _Backlog, entries_left: int) -> list[str]:
     """Return all UIDs. After stalls, return only as many as this round may still activate."""
-    if not line.waits_for_stalls:
+    if not backlog.waits_for_stalls:
         return list(uids)
     return list(islice(uids, max(entries_left, 0)))
