@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from berth_server.app.check_leases import KRUNTIMES_LEASE
 from berth_server.app.components import build_kinds, build_metrics, engines_of, groups_of
-from berth_server.app.kube_scheduler import rival_lease
+from berth_server.app.kube_scheduler import find_kube_scheduler_lease
 from berth_server.app.needs import needed_rights
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config
@@ -221,7 +221,7 @@ def test_the_commands_of_the_documentation_render(chart: Chart, tmp_path: Path) 
 def test_the_lease_of_kube_scheduler_is_readable_if_it_is_watched(chart, values, file, tmp_path):
     rendered = chart.render(values | {"schedulerConfig": yaml.safe_dump(file) if file else ""})
     settings, config = understood(rendered, tmp_path)
-    lease = rival_lease(settings, config, settings.lease_namespace)
+    lease = find_kube_scheduler_lease(settings, config, settings.lease_namespace)
     rules = [rule for rule in rendered.named("ClusterRole", "berth")["rules"] if rule["resources"] == ["leases"]]
     assert [rule["resourceNames"] for rule in rules] == [[KRUNTIMES_LEASE], *([[lease[1]]] if lease else [])]
     assert len(config.profiles) == (2 if file else 1)

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 from berth.cli.doctor.findings import Finding, State
 from berth_server.app.kruntimes_scheduler import EXPIRY_SECONDS, KRUNTIMES_LEASE, shared_namespace
-from berth_server.app.kube_scheduler import RACE, RivalLease, rival_lease
+from berth_server.app.kube_scheduler import RACE, KubeSchedulerLease, find_kube_scheduler_lease
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.kube.checkup import Checkup
@@ -34,7 +34,7 @@ class LeaseChecks:
             async for finding in self._check_kruntimes_schedulers(settings):
                 yield finding
 
-        kube_scheduler_lease = rival_lease(settings, config, self._own_namespace)
+        kube_scheduler_lease = find_kube_scheduler_lease(settings, config, self._own_namespace)
         if kube_scheduler_lease is not None:
             yield await self._check_kube_scheduler(kube_scheduler_lease)
 
@@ -67,7 +67,7 @@ class LeaseChecks:
                 flags = f"--lease-name {KRUNTIMES_LEASE} --lease-namespace {namespace}"
                 yield Finding("lease", State.FAILED, message, f"Stop that scheduler, or share its Lease: {flags}.")
 
-    async def _check_kube_scheduler(self, lease: RivalLease) -> Finding:
+    async def _check_kube_scheduler(self, lease: KubeSchedulerLease) -> Finding:
         lease_by_namespace = await self._checkup.leases(lease.name, lease.namespace)
         if lease_by_namespace is None:
             remedy = f"To see whether kube-scheduler runs, allow Berth to get the Lease {lease.title}."

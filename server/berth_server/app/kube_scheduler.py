@@ -26,7 +26,7 @@ ReadLease = Callable[[float], Awaitable[LeaseRecord | None]]
 """Takes a timeout in seconds. Returns the Lease, or None if it does not exist."""
 
 
-class RivalLease(NamedTuple):
+class KubeSchedulerLease(NamedTuple):
     """Names the Lease of a kube-scheduler that would compete with Berth."""
 
     namespace: str
@@ -43,7 +43,7 @@ class RivalLease(NamedTuple):
         return f"Stop kube-scheduler, or share its Lease: --lease-name {self.name} --lease-namespace {self.namespace}."
 
 
-def rival_lease(settings: Settings, config: Config, own_namespace: str) -> RivalLease | None:
+def find_kube_scheduler_lease(settings: Settings, config: Config, own_namespace: str) -> KubeSchedulerLease | None:
     """Return kube-scheduler's Lease, or None if kube-scheduler cannot compete with Berth."""
     schedules_pods = settings.role == "scheduler" and config.pods.mode == "schedule"
     if not schedules_pods or KUBE_SCHEDULER_NAME not in config.pods.scheduler_names:
@@ -53,7 +53,7 @@ def rival_lease(settings: Settings, config: Config, own_namespace: str) -> Rival
     is_own_lease = namespace == own_namespace and name == settings.lease_name
     if settings.leader_elect and is_own_lease:
         return None
-    return RivalLease(namespace, name)
+    return KubeSchedulerLease(namespace, name)
 
 
 def preemption_warnings(settings: Settings, config: Config) -> list[str]:
@@ -68,7 +68,7 @@ def preemption_warnings(settings: Settings, config: Config) -> list[str]:
     return [f"{settings.scheduler_config} has DefaultPreemption, but Berth evicts only with preemption.enabled: true"]
 
 
-async def watch_rival(read_lease: ReadLease, lease: RivalLease, clock: Clock, log: Log) -> None:
+async def watch_kube_scheduler(read_lease: ReadLease, lease: KubeSchedulerLease, clock: Clock, log: Log) -> None:
     """Log an error for every check that finds the Lease renewed. It runs until it is cancelled.
 
     Each check compares the Lease's renewTime with the previous one, so it needs no clock that agrees with

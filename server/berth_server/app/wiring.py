@@ -20,7 +20,7 @@ from berth_server.app.decision_log import log_decisions
 from berth_server.app.dump_records import RECORDS
 from berth_server.app.errors import StartError
 from berth_server.app.kruntimes_scheduler import KruntimesSchedulerWatch
-from berth_server.app.kube_scheduler import preemption_warnings, rival_lease, watch_rival
+from berth_server.app.kube_scheduler import find_kube_scheduler_lease, preemption_warnings, watch_kube_scheduler
 from berth_server.app.plugins import filter_warnings, observe_plugins
 from berth_server.app.upkeep import upkeep
 from berth_server.auth.access import AccessControl, Authenticator, Authorizer
@@ -213,9 +213,9 @@ def _background_tasks(
         **cluster.background,
     }
     if cluster.connection is not None:
-        rival_watch = _kube_scheduler_watch(settings, config, cluster.connection, service.clock, log)
-        if rival_watch is not None:
-            tasks["kube-scheduler's Lease"] = rival_watch
+        lease_watch = _kube_scheduler_watch(settings, config, cluster.connection, service.clock, log)
+        if lease_watch is not None:
+            tasks["kube-scheduler's Lease"] = lease_watch
     if settings.log_decisions:
         tasks["decision log"] = lambda: log_decisions(service, log)
     return tasks
@@ -229,10 +229,10 @@ def _kube_scheduler_watch(
     from berth_server.kube.election.lease import LeaseClient  # noqa: PLC0415
 
     own_namespace = lease_namespace(settings, Source(settings.kubeconfig, settings.context))
-    lease = rival_lease(settings, config, own_namespace)
+    lease = find_kube_scheduler_lease(settings, config, own_namespace)
     if lease is None:
         return None
-    return lambda: watch_rival(LeaseClient(connection, lease.namespace, lease.name).read, lease, clock, log)
+    return lambda: watch_kube_scheduler(LeaseClient(connection, lease.namespace, lease.name).read, lease, clock, log)
 
 
 def _build_inspector(service: PlacementService, config: Config, cluster: ClusterAccess, revision: str) -> Inspector:

@@ -8,10 +8,10 @@ import pytest
 from berth_server.app.kube_scheduler import (
     CHECK_SECONDS,
     RACE,
-    RivalLease,
+    KubeSchedulerLease,
+    find_kube_scheduler_lease,
     preemption_warnings,
-    rival_lease,
-    watch_rival,
+    watch_kube_scheduler,
 )
 from berth_server.config.settings import Settings
 from berth_server.kube.client.api_errors import UnavailableError
@@ -21,7 +21,7 @@ from testkit.fakes.log import NullLog
 from testkit.property.scheduler_configs import config_of
 
 SCHEDULE = "kinds: {pod: {mode: schedule}}\n"
-LEASE = RivalLease("kube-system", "kube-scheduler")
+LEASE = KubeSchedulerLease("kube-system", "kube-scheduler")
 UNKNOWN = "cannot tell whether kube-scheduler still runs"
 
 
@@ -45,7 +45,7 @@ UNKNOWN = "cannot tell whether kube-scheduler still runs"
     ],
 )
 def test_which_lease_is_watched(settings, config, want):
-    assert rival_lease(settings, config, "kube-system") == want
+    assert find_kube_scheduler_lease(settings, config, "kube-system") == want
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ async def test_a_renewal_is_logged(readings, want):
             raise UnavailableError("down")
         return renewed and LeaseRecord("cp1", renewed=renewed)
 
-    watching = asyncio.create_task(watch_rival(read, LEASE, clock, log))
+    watching = asyncio.create_task(watch_kube_scheduler(read, LEASE, clock, log))
     await clock.run_for(2.5 * CHECK_SECONDS)
     watching.cancel()
     assert [event for event, _ in log.lines] == want

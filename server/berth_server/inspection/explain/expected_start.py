@@ -2,13 +2,13 @@
 
 The estimate is a range. It begins when the running items, each ending at its maximum run time, have freed enough
 capacity on one candidate. From then on, the item waits only while other waiting items fill every candidate with enough
-capacity. These rivals' total run time is finite, and the range ends when it is used up. This upper bound holds in
-whatever order the rivals start, so the queue need not be simulated.
+capacity. These competitors' total run time is finite, and the range ends when it is used up. This upper bound holds in
+whatever order the competitors start, so the queue need not be simulated.
 
-The fewer rivals run at once, the longer their total run time lasts. So the end of the range assumes that only as many
-run as it takes to keep the item out. For example, an item of 1 cpu waits for the only candidate, whose 2 cpu are freed
-in 60 s. Four rivals of 1 cpu and 30 s each wait too. Two of them must run at once to keep the item out, which uses up
-their 120 s within 60 s. The range is then from 60 s to 120 s.
+The fewer competitors run at once, the longer their total run time lasts. So the end of the range assumes that only as
+many run as it takes to keep the item out. For example, an item of 1 cpu waits for the only candidate, whose 2 cpu are
+freed in 60 s. Four competitors of 1 cpu and 30 s each wait too. Two of them must run at once to keep the item out,
+which uses up their 120 s within 60 s. The range is then from 60 s to 120 s.
 """
 
 from collections.abc import Iterator
@@ -38,8 +38,8 @@ class _CapacityOpening(NamedTuple):
     """A time at which a candidate has freed enough for the item."""
 
     seconds_from_now: float
-    more_rivals: int
-    """How many more rivals than before must run on that candidate from then on, to keep the item out."""
+    more_competitors: int
+    """How many more competitors than before must run on that candidate from then on, to keep the item out."""
 
 
 class _WaitRange(NamedTuple):
@@ -62,11 +62,11 @@ async def expected_start(reader: Reader, cycle: Cycle, now: int, *, queued: bool
 
     # The cycle's view is valid only until the next await, so these two copy what they need from it.
     candidates = _FreeCapacity(cycle, rows, now)
-    rivals = _RivalTally(reader, cycle, candidates.largest_capacity, queued=queued)
+    competitors = _CompetitorTally(reader, cycle, candidates.largest_capacity, queued=queued)
     pause = ShortSteps(reader.clock)
-    await _add_other_items(reader, cycle.item, candidates, rivals, pause)
+    await _add_other_items(reader, cycle.item, candidates, competitors, pause)
 
-    wait_range = await _range_of_wait(candidates.openings(rivals), rivals.total_seconds, pause)
+    wait_range = await _range_of_wait(candidates.openings(competitors), competitors.total_seconds, pause)
     if wait_range is None:
         return None
     earliest, latest = wait_range
@@ -103,7 +103,7 @@ def _rows_short_of_capacity_only(cycle: Cycle) -> Rows:
     return np.flatnonzero(np.isin(only_code_of_row, capacity_codes))
 
 
-class _RivalTally:
+class _CompetitorTally:
     """Sums up the waiting items that may take capacity before the item does."""
 
     def __init__(self, reader: Reader, cycle: Cycle, largest_capacity: _Amounts, *, queued: bool) -> None:
@@ -117,13 +117,13 @@ class _RivalTally:
         self._order_in_queue = queue_entry.order if queued else queue_entry.last_of_level().order
 
         self.total_seconds = 0.0
-        """The sum of the rivals' maximum run times. It is infinite if a rival declares none."""
+        """The sum of the competitors' maximum run times. It is infinite if a competitor declares none."""
         self._largest_requests = [0] * len(self._needs)
-        """For each resource, the most that any rival requests."""
+        """For each resource, the most that any competitor requests."""
         self._has_affinity_terms = False
-        """Whether a rival has such terms. One such rival may keep the item off a candidate, however much is free."""
+        """Whether a competitor has such terms. One of them may keep the item off a candidate, however much is free."""
 
-    def add_if_rival(self, other: Item) -> None:
+    def add_if_competitor(self, other: Item) -> None:
         """Count a waiting item, unless it cannot take the capacity first."""
         if self._always_starts_later(other):
             return
@@ -142,9 +142,9 @@ class _RivalTally:
         return is_later and all(plugin.class_key(other) == key for plugin, key in self._class_keys)
 
     def fewest_to_fill(self, free: _Amounts) -> int:
-        """Return the fewest rivals that can leave too little of `free` for the item.
+        """Return the fewest competitors that can leave too little of `free` for the item.
 
-        With 4 cpu free, an item of 1 cpu and rivals of up to 2 cpu, that takes 2 rivals.
+        With 4 cpu free, an item of 1 cpu and competitors of up to 2 cpu, that takes 2 competitors.
         """
         if self._has_affinity_terms:
             return 1
@@ -183,24 +183,24 @@ class _FreeCapacity:
         ends = self._ends.setdefault(candidate_uid, [])
         ends.append((declared_end(other, self._now), _amounts_of(other, like=self._item)))
 
-    def openings(self, rivals: _RivalTally) -> Iterator[_CapacityOpening]:
+    def openings(self, competitors: _CompetitorTally) -> Iterator[_CapacityOpening]:
         """Yield an opening for each end of an occupant after which the item would fit on that candidate."""
         needs = _amounts_of(self._item, like=self._item)
         for uid, ends in self._ends.items():
             free = self._free_now[uid]
-            rivals_so_far = 0
+            competitors_so_far = 0
             for seconds_from_now, freed in sorted(ends):
                 free = [before + more for before, more in zip(free, freed, strict=True)]
                 if _covers(free, needs):
-                    rivals_to_fill = rivals.fewest_to_fill(free)
-                    yield _CapacityOpening(seconds_from_now, more_rivals=rivals_to_fill - rivals_so_far)
-                    rivals_so_far = rivals_to_fill
+                    competitors_to_fill = competitors.fewest_to_fill(free)
+                    yield _CapacityOpening(seconds_from_now, more_competitors=competitors_to_fill - competitors_so_far)
+                    competitors_so_far = competitors_to_fill
 
 
 async def _add_other_items(
-    reader: Reader, item: Item, candidates: _FreeCapacity, rivals: _RivalTally, pause: ShortSteps
+    reader: Reader, item: Item, candidates: _FreeCapacity, competitors: _CompetitorTally, pause: ShortSteps
 ) -> None:
-    """Add each other item of the pool as an occupant of its candidates, or as a rival if it waits."""
+    """Add each other item of the pool as an occupant of its candidates, or as a competitor if it waits."""
     async for other in pause.each(list(reader.state.items.values())):
         if other.pool != item.pool or other.uid == item.uid:
             continue
@@ -209,15 +209,15 @@ async def _add_other_items(
             candidates.add_occupant(other, uid)
         # An item that is not `settled` can be scheduled, and so waits for a place too.
         if not occupied_uids and reader.kind(other).eligibility.settled(other) is None:
-            rivals.add_if_rival(other)
+            competitors.add_if_competitor(other)
 
 
 async def _range_of_wait(
-    openings: Iterator[_CapacityOpening], run_time_of_rivals: float, pause: ShortSteps
+    openings: Iterator[_CapacityOpening], run_time_of_competitors: float, pause: ShortSteps
 ) -> _WaitRange | None:
-    """Return the first opening, and the time at which the rivals' run time is used up. None if nothing opens.
+    """Return the first opening, and the time at which the competitors' run time is used up. None if nothing opens.
 
-    If one rival runs from 10 s on and a second from 20 s on, a total run time of 30 s is used up at 30 s.
+    If one competitor runs from 10 s on and a second from 20 s on, a total run time of 30 s is used up at 30 s.
     """
     heap: list[_CapacityOpening] = []
     async for opening in pause.each(openings):
@@ -227,18 +227,18 @@ async def _range_of_wait(
 
     earliest = heap[0].seconds_from_now
     time = earliest
-    run_time_left = run_time_of_rivals
-    running_rivals = 0
+    run_time_left = run_time_of_competitors
+    running_competitors = 0
     while heap:
         opening = heappop(heap)
-        used_until_opening = (opening.seconds_from_now - time) * running_rivals
+        used_until_opening = (opening.seconds_from_now - time) * running_competitors
         if used_until_opening > run_time_left:
             break
         run_time_left -= used_until_opening
         time = opening.seconds_from_now
-        running_rivals += opening.more_rivals
+        running_competitors += opening.more_competitors
         await pause()
-    return _WaitRange(earliest, latest=time + run_time_left / running_rivals)
+    return _WaitRange(earliest, latest=time + run_time_left / running_competitors)
 
 
 def _amounts_of(item: Item, *, like: Item) -> _Amounts:
