@@ -18,13 +18,13 @@ One gang name can be used many times, as by each Job of a CronJob. These files s
 - `wave`: the members of a gang run that must start at once, and how much finished work counts for the minimum.
 - `find_waves`: finds the wave of each gang run in a PodGroup.
 - `succeeded`: remembers succeeded members after their deletion.
-- `absent`: counts the members that nobody will create, as after a scale-down.
+- `forgone`: counts the members that nobody will create, as after a scale-down.
 - `leftovers`: finds the members that an earlier gang run has left behind.
 - `draft_run`: like `declared`, for manifests that have not been applied yet.
 
 A *run* is a set of controllers whose Pods must start together, such as a launcher Job and its workers' Job. A *start*
 is one execution of a workload, such as one Job of a CronJob, or a JobSet with all its Jobs. A run's *founder* is its
 first start. A *part* is one start, described as if it were a run by itself. A *live* member has not ended and is not
-being deleted. A member is *absent* if nobody will create it, as after a scale-down. A gang's *source* says how its Pods
-declare it: with Berth's label, or with the PodGroup of a certain project.
+being deleted. A member is *forgone* if nobody will create it, as after a scale-down. A gang's *source* says how its
+Pods declare it: with Berth's label, or with the PodGroup of a certain project.
 """

@@ -157,7 +157,7 @@ def _build_leaf(state: ClusterState, group: Group, roster: Roster) -> tuple[Leaf
     if required:
         pending.sort(key=lambda item: item.uid not in required)  # the required members go first
 
-    minimum = group.minimum - wave.absent  # nobody will create the absent members
+    minimum = group.minimum - wave.forgone  # nobody will create the forgone members
     # Succeeded members only make up for missing ones. A later wave that is complete is still placed all or nothing.
     missing_members = max(minimum - len(members.seats) - len(pending), 0)
     succeeded = min(wave.excused, missing_members)
@@ -199,7 +199,7 @@ def _select_required_members(
         # The placed members of other runs are among the leaf's seats, because they fix the domain. But they must not
         # make up the minimum of this run, so require enough of its own members.
         optional = [item.uid for item in pending if item.uid not in required]
-        still_lacking = max(group.minimum - wave.absent - len(scheduled) - len(required), 0)
+        still_lacking = max(group.minimum - wave.forgone - len(scheduled) - len(required), 0)
         required.update(optional[:still_lacking])
     return frozenset(required)
 

@@ -20,7 +20,7 @@ from dataclasses import replace
 from operator import attrgetter
 from typing import NamedTuple
 
-from berth_server.groups.model.absent import count_absent
+from berth_server.groups.model.forgone import count_forgone
 from berth_server.groups.model.gang_run import GangRun, Membership
 from berth_server.groups.model.leftovers import gone_owners, uids_of_finished_runs
 from berth_server.groups.model.runs import jobs_naming, runs_of
@@ -209,15 +209,15 @@ def _wave_of_run(
 ) -> Wave:
     """Return the wave of one run whose Pods have controllers."""
     wave = count_wave(group, jobs, pods.live, pods.succeeded(), owns_record=owns_record)
-    absent = count_absent(state, group, jobs, pods.live, pods.ended)
-    if not absent:
+    forgone = count_forgone(state, group, jobs, pods.live, pods.ended)
+    if not forgone:
         return wave
 
     # Usually the minimum does without a member only because that member has finished its work. This run has lost
     # members for good, so each task (such as "worker") is excused all that it lacks.
     excused_by_task = wave.excused_by_task | lacking_members_by_task(group, pods.live)  # the larger count of each task
-    absent_beyond_excused = max(absent - wave.excused, 0)  # a member that is done must not count as absent too
-    return replace(wave, excused_by_task=excused_by_task, absent=absent_beyond_excused)
+    forgone_beyond_excused = max(forgone - wave.excused, 0)  # a member that is done must not count as forgone too
+    return replace(wave, excused_by_task=excused_by_task, forgone=forgone_beyond_excused)
 
 
 class _WaveSortKey(NamedTuple):

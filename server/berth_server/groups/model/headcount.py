@@ -32,7 +32,7 @@ class Headcount(Frozen):
     """The members of the whole subtree that are assigned, and neither finished nor leaving."""
     waiting: int
     """The members of the whole subtree that are not assigned, reserved, finished or leaving."""
-    absent: int = 0
+    forgone: int = 0
     """The part of the minimum that nobody will create, as after a scale-down. A gang that has started does without."""
 
     @property
@@ -43,7 +43,7 @@ class Headcount(Frozen):
     @property
     def size(self) -> int:
         """For a PodGroup, the number of members that count toward its minimum or may do so later."""
-        return self.scheduled + self.reserved + self.waiting + self.absent
+        return self.scheduled + self.reserved + self.waiting + self.forgone
 
     @property
     def has_minimum(self) -> bool:
@@ -58,7 +58,7 @@ class Headcount(Frozen):
     @property
     def may_bind(self) -> bool:
         """Like `has_minimum_soon`, but a gang that was scaled below its minimum needs only its remaining members."""
-        return self.scheduled + self.reserved + self.absent >= self.minimum
+        return self.scheduled + self.reserved + self.forgone >= self.minimum
 
 
 def headcount(state: ClusterState, group: Group) -> Headcount:
@@ -88,7 +88,7 @@ def _count_members(state: ClusterState, group: Group) -> Headcount:
         reserved=len(seated) - assigned,
         active=assigned,
         waiting=len(wave.live) - len(seated),
-        absent=wave.absent,
+        forgone=wave.forgone,
     )
 
 
@@ -113,7 +113,7 @@ def _count_children(group: Group, children: list[Headcount]) -> Headcount:
     """Return the Headcount of a composite from those of its children."""
     complete = [child for child in children if child.has_minimum]
     complete_soon = [child for child in children if child.has_minimum_soon]
-    # A child that reaches its minimum only with its absent members counts as absent itself.
+    # A child that reaches its minimum only with its forgone members counts as forgone itself.
     shrunk = [child for child in children if child.may_bind and not child.has_minimum_soon]
     return Headcount(
         minimum=group.minimum,
@@ -121,5 +121,5 @@ def _count_children(group: Group, children: list[Headcount]) -> Headcount:
         reserved=len(complete_soon) - len(complete),
         active=sum(child.active for child in children),
         waiting=sum(child.waiting for child in children),
-        absent=len(shrunk),
+        forgone=len(shrunk),
     )

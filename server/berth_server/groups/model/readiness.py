@@ -1,14 +1,14 @@
 """Checks whether a tree of groups has enough members to be evaluated, and words what it waits for.
 
 For example, a PodGroup with the minimum 4 has 3 Pods so far. Its message says "has 3 of 4 members", and adds a fix if
-the fourth Pod may never come. A gang that has started does without its absent members.
+the fourth Pod may never come. A gang that has started does without its forgone members.
 """
 
 from collections.abc import Callable
 from typing import Final, NamedTuple, Protocol
 
-from berth_server.groups.model.absent import has_non_job_controller
 from berth_server.groups.model.declared import field_of_minimum
+from berth_server.groups.model.forgone import has_non_job_controller
 from berth_server.groups.model.wave import Wave, lacking_members_by_task
 from berth_server.objects.declarations import TASK
 from berth_server.objects.group import POD_GROUP, Group
@@ -24,10 +24,10 @@ class Count(Protocol):
 
     @property
     def size(self) -> int:
-        """The number of members that count, including the absent ones."""
+        """The number of members that count, including the forgone ones."""
 
     @property
-    def absent(self) -> int:
+    def forgone(self) -> int:
         """The number of members that nobody will create, and that a run that has started does without."""
 
 
@@ -38,7 +38,7 @@ class UpperBound(NamedTuple):
     """
 
     size: int
-    absent: int = 0
+    forgone: int = 0
 
 
 def describe_missing_members(state: ClusterState, root: Group, count_members: Callable[[Group], Count]) -> str:
@@ -48,10 +48,10 @@ def describe_missing_members(state: ClusterState, root: Group, count_members: Ca
         return ""
 
     what = "members" if root.kind == POD_GROUP else "child groups with enough members"
-    present = count.size - count.absent
+    present = count.size - count.forgone
     message = f"{root.title} has {present} of {root.minimum} {what}"
-    if count.absent:
-        message += f", and needs {root.minimum - count.absent} because it has started"
+    if count.forgone:
+        message += f", and needs {root.minimum - count.forgone} because it has started"
 
     if root.hint:  # why the members may never come, with the fix
         return f"{message}; {root.hint}"

@@ -13,7 +13,7 @@ This module counts the wave of one gang run. `find_waves` says which members bel
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from berth_server.groups.model.absent import has_non_job_controller
+from berth_server.groups.model.forgone import has_non_job_controller
 from berth_server.groups.model.runs import jobs_naming
 from berth_server.groups.model.succeeded import count_succeeded, record_of
 from berth_server.objects.frozen import Frozen
@@ -36,13 +36,13 @@ class Wave(Frozen):
     """How many members have finished their work, including deleted members."""
     excused: int = 0
     """How many of the done members count toward the minimum."""
-    absent: int = 0
+    forgone: int = 0
     """How many further members of the minimum nobody will create. The run has started, and does without them."""
 
     @property
     def size(self) -> int:
         """How much of the minimum is accounted for."""
-        return len(self.live) + self.excused + self.absent
+        return len(self.live) + self.excused + self.forgone
 
     def may_grow(self, minimum: int) -> bool:
         """Return True if the waiting members could start now, but their controller may still be creating more.
@@ -54,7 +54,7 @@ class Wave(Frozen):
         if not waiting or self.size < minimum:
             return False
         if len(self.live) < minimum:
-            return True  # the wave has its minimum only with excused or absent members
+            return True  # the wave has its minimum only with excused or forgone members
         return self._may_be_half_created(waiting, minimum)
 
     def _may_be_half_created(self, waiting: Sequence[Item], minimum: int) -> bool:

@@ -11,9 +11,9 @@ together. There are two such cases:
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from berth_server.groups.model.absent import has_non_job_controller
 from berth_server.groups.model.assembly import IncompleteReason, IncompleteTree, members_below, root_of
 from berth_server.groups.model.faults import fault_of
+from berth_server.groups.model.forgone import has_non_job_controller
 from berth_server.groups.model.headcount import next_wave
 from berth_server.groups.model.readiness import Count, UpperBound, describe_missing_members
 from berth_server.groups.model.wave import most_done
@@ -116,13 +116,13 @@ class TreeCompleteness:
         # This needs no pass over the members. Those that have succeeded may count even after their deletion.
         existing_or_done = self._state.groups.size(leaf) + most_done(self._state, leaf)
         if existing_or_done < leaf.minimum and self._may_have_absent_members(leaf):
-            return next_wave(self._state, leaf)  # the slow, exact count, which includes the absent members
+            return next_wave(self._state, leaf)  # the slow, exact count, which includes the forgone members
         return UpperBound(existing_or_done)
 
     def _may_have_absent_members(self, leaf: Group) -> bool:
         """Whether the gang may have started, and then been scaled down by an operator.
 
-        The members that nobody will create then count toward the minimum although they are absent. For example, a gang
+        The members that nobody will create then count toward the minimum as if they were there. For example, a gang
         of 4 that was scaled down to 2 loses a Pod. Its replacement must not wait for two more.
         """
         waiting_uids = self._waiting.uids_in(leaf)

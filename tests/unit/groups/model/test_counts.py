@@ -83,7 +83,7 @@ JOB = related_job(job_progress("Job/j", 4, done=3, owed=3))
             id="a task lacks a member",
         ),
         pytest.param(
-            gang_group(), [*running("a", RAY), *pods("b", RAY)], Headcount(4, 1, 0, 1, 1, absent=2), id="scaled down"
+            gang_group(), [*running("a", RAY), *pods("b", RAY)], Headcount(4, 1, 0, 1, 1, forgone=2), id="scaled down"
         ),
     ],
 )
@@ -95,12 +95,12 @@ def test_a_composite_counts_its_children():
     root = Group("c", "CompositePodGroup", "ns", "c", 1, 3, gang=True)
     children = [replace(gang_group(2), uid=name, name=name, parent="c") for name in "xyz"]
     members = [*running("ab", group="x"), *running("c", RAY, group="y"), *pods("de", group="z")]
-    assert headcount(world(root, *children, *members), root) == Headcount(3, 1, 0, active=3, waiting=2, absent=1)
+    assert headcount(world(root, *children, *members), root) == Headcount(3, 1, 0, active=3, waiting=2, forgone=1)
 
 
 @pytest.mark.parametrize(("minimum", "want"), [(3, "111"), (4, "011"), (5, "011"), (6, "001"), (9, "001"), (10, "000")])
 def test_what_a_headcount_allows(minimum, want):
-    count = Headcount(minimum, scheduled=3, reserved=2, active=1, waiting=8, absent=4)
+    count = Headcount(minimum, scheduled=3, reserved=2, active=1, waiting=8, forgone=4)
     assert (count.has_minimum, count.has_minimum_soon, count.may_bind) == tuple(digit == "1" for digit in want)
     assert (count.succeeded, count.size) == (2, 17)
 

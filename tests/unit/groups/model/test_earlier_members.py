@@ -1,12 +1,12 @@
-"""What members that have ended or started say about the next wave: leftovers, successes and absent members."""
+"""What members that have ended or started say about the next wave: leftovers, successes and forgone members."""
 
 import json
 from dataclasses import replace
 
 import pytest
 
-from berth_server.groups.model.absent import count_absent
 from berth_server.groups.model.find_waves import waves_of
+from berth_server.groups.model.forgone import count_forgone
 from berth_server.groups.model.leftovers import gone_owners, uids_of_finished_runs
 from berth_server.groups.model.succeeded import MAX_NAMES_LENGTH, condition_for, count_succeeded, record_of
 from berth_server.groups.model.wave import most_done
@@ -153,12 +153,12 @@ def test_a_success_counts_once_unless_its_name_is_used_again(message, succeeded,
     assert count_succeeded(recorded(message), set(succeeded), set(unfinished)) == want
 
 
-# --- absent members ---------------------------------------------------------------------------------------------------
+# --- forgone members --------------------------------------------------------------------------------------------------
 
 RAY = "Ray/r"
 SET = "StatefulSet/s"
 NEW = gang_pod("new", RAY, at=9)
-ABSENT = {
+FORGONE = {
     "a scaled-down run loses its head": ([running("a", RAY), NEW], 2),
     "it has never started": ([gang_pod("a", RAY), NEW], 0),
     "its Pod is being evicted": ([running("a", RAY, eviction_mark="x"), NEW], 0),
@@ -181,13 +181,13 @@ ABSENT = {
 }
 
 
-@pytest.mark.parametrize(("things", "want"), ABSENT.values(), ids=ABSENT)
+@pytest.mark.parametrize(("things", "want"), FORGONE.values(), ids=FORGONE)
 def test_a_run_that_has_started_does_without_the_members_that_nobody_will_create(things, want):
     jobs = [thing for thing in things if hasattr(thing, "owed")]
     pods = [thing for thing in things if hasattr(thing, "stage")]
     state = state_of(*(thing for thing in things if thing not in jobs))
     ended = [pod for pod in pods if pod.stage is Stage.TERMINAL]
-    assert count_absent(state, gang_group(), jobs, [pod for pod in pods if pod not in ended], ended) == want
+    assert count_forgone(state, gang_group(), jobs, [pod for pod in pods if pod not in ended], ended) == want
 
 
 # --- waves ------------------------------------------------------------------------------------------------------------

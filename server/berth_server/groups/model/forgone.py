@@ -1,8 +1,8 @@
-"""Counts the absent members of a gang: the part of its minimum that nobody will create. Pure.
+"""Counts the forgone members of a gang: the part of its minimum that nobody will create. Pure.
 
 A gang run that has started must not wait for these. For example, a RayCluster with `min-count: "4"` is scaled down to a
 head and one worker, and then loses its head. The new head is the second of two Pods, and there will be no third. The
-worker shows that the run had started, so two members are absent, and the head needs a minimum of two.
+worker shows that the run had started, so two members are forgone, and the head needs a minimum of two.
 
 How many Pods Berth expects depends on their controller:
 
@@ -13,7 +13,7 @@ How many Pods Berth expects depends on their controller:
 | another controller of Kubernetes | the Pods that it wants, such as its `replicas` |
 | any other ("custom") | the Pods that exist. The queue waits until they stop arriving: see `Wave.may_grow` |
 
-While a Pod of a Job waits, nobody is absent: that Pod needs the whole minimum, and `wave.py` has the rules for it.
+While a Pod of a Job waits, nobody is forgone: that Pod needs the whole minimum, and `wave.py` has the rules for it.
 
 The cases are in tests/unit/placement/context/test_operator_runs.py.
 """
@@ -36,7 +36,7 @@ def has_non_job_controller(item: Item) -> bool:
     return not direct_owner(item.owners).startswith(f"{JOB}/")
 
 
-def count_absent(
+def count_forgone(
     state: ClusterState, group: Group, jobs: Sequence[JobProgress], live: Sequence[Item], ended: Sequence[Item]
 ) -> int:
     """Return how many members of a run's minimum will not come. That is 0 unless the run has started.
@@ -46,7 +46,7 @@ def count_absent(
     if len(live) >= group.minimum:
         return 0
     if not any(map(has_non_job_controller, live)):
-        return 0  # only a controller other than a Job can leave members absent
+        return 0  # only a controller other than a Job can leave members forgone
     waiting = [item for item in live if not item.assigned]
     if not all(map(has_non_job_controller, waiting)):
         return 0  # a waiting Pod of a Job, or one without a controller, needs the whole minimum
@@ -131,7 +131,7 @@ def _count_expected(state: ClusterState, group: Group, jobs: Sequence[JobProgres
     for job in jobs:
         expected_by_controller[job.owner.title] = max(expected_by_controller[job.owner.title], job.owed)
 
-    # The Roster leaves members with scheduling gates out of `live`, as they cannot be placed. But they are not absent.
+    # The Roster leaves members with scheduling gates out of `live`, as they cannot be placed. But they are not forgone.
     gated_uids = {item.uid for item in all_members if item.gates and not item.terminating}
     live_uids = {item.uid for item in live}
     return max(expected_by_controller.total(), len(gated_uids | live_uids))
