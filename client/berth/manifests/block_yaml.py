@@ -4,15 +4,15 @@
 `key: value` or `- value` on one line goes to the full parser, `yaml_value`, so both readers give equal results. If the
 layout is unusual in any way, this reader gives up, and the caller uses `yaml_value` for the whole text.
 
-Each mapping and sequence has a *level*, which grows with its nesting. The column alone would not do, because kubectl
-puts the dashes of a sequence in the same column as the key that has the sequence. So a mapping's level is twice the
-column of its keys, and a sequence's level is twice the column of its dashes plus one:
+Each mapping and sequence has a depth, which grows with its nesting. The column alone would not do, because kubectl
+puts the dashes of a sequence in the same column as the key that has the sequence. So a mapping's depth is twice the
+column of its keys, and a sequence's depth is twice the column of its dashes plus one:
 
-    spec:              a key of the mapping at level 0
-      containers:      a key of the mapping at level 4
-      - name: web      an entry of the sequence at level 5, which opens a mapping at level 8
-        image: nginx   a key of the mapping at level 8
-      nodeName: a      a key at level 4 again, which closes the levels 8 and 5
+    spec:              a key of the mapping at depth 0
+      containers:      a key of the mapping at depth 4
+      - name: web      an entry of the sequence at depth 5, which opens a mapping at depth 8
+        image: nginx   a key of the mapping at depth 8
+      nodeName: a      a key at depth 4 again, which closes the depths 8 and 5
 """
 
 from typing import Any, Final
@@ -23,8 +23,8 @@ from berth.manifests.yaml_values import AliasBudget, yaml_value
 
 _END: Final = "end"
 """Stands after the last line. It is not indented, so it continues no value."""
-_ABOVE_ALL_LEVELS: Final = -1
-"""The level around the whole document. Even a line in the first column is deeper."""
+_ABOVE_ALL_DEPTHS: Final = -1
+"""The depth around the whole document. Even a line in the first column is deeper."""
 
 
 def block_value(text: str, aliases: AliasBudget | None = None) -> Any:
@@ -43,8 +43,8 @@ def _build_document(lines: list[str], aliases: AliasBudget | None, *, ends_with_
     """
     root: dict[Any, Any] = {}  # the whole document becomes the value of root[None]
     container: Any = root  # the open mapping or sequence
-    level = _ABOVE_ALL_LEVELS  # the level of `container`
-    outer_containers: list[tuple[int, Any]] = []  # the (level, container) of those around it
+    depth = _ABOVE_ALL_DEPTHS  # the depth of `container`
+    outer_containers: list[tuple[int, Any]] = []  # the (depth, container) of those around it
     key_without_value: tuple[Any, Any] | None = root, None  # a (mapping, key) whose value may begin on the next line
 
     line_count = len(lines)
@@ -55,28 +55,28 @@ def _build_document(lines: list[str], aliases: AliasBudget | None, *, ends_with_
         next_line += 1
         column, has_dash, key, value = parse_line(lines[this_line])
         # `column` is two past the dash, so this is twice the dash's column plus one.
-        line_level = 2 * column - 3 if has_dash else 2 * column
+        line_depth = 2 * column - 3 if has_dash else 2 * column
 
         # 1. Open a container as the value of the key on the line before.
-        if key_without_value is not None and line_level > level:
-            outer_containers.append((level, container))
+        if key_without_value is not None and line_depth > depth:
+            outer_containers.append((depth, container))
             container = [] if has_dash else {}
-            level = line_level
+            depth = line_depth
             parent, parent_key = key_without_value
             parent[parent_key] = container
         key_without_value = None
 
         # 2. Close the containers that are deeper than this line.
-        if line_level != level:
-            level, container = _close_containers(line_level, level, outer_containers)
+        if line_depth != depth:
+            depth, container = _close_containers(line_depth, depth, outer_containers)
 
         # 3. Open a mapping for `- key: ...`.
         if has_dash and key is not None:
-            outer_containers.append((level, container))
+            outer_containers.append((depth, container))
             entry: dict[Any, Any] = {}
             container.append(entry)
             container = entry
-            level = 2 * column
+            depth = 2 * column
 
         # 4. Find the line's value, and store it.
         if value is NO_VALUE_ON_LINE:
@@ -86,7 +86,7 @@ def _build_document(lines: list[str], aliases: AliasBudget | None, *, ends_with_
             value = value()
         else:
             # A value may go on in the next line if that line is empty, or is indented beyond this line's key or dash.
-            deeper_column = level // 2 + 1
+            deeper_column = depth // 2 + 1
             start_of_next_line = lines[next_line][:deeper_column]
             may_continue = start_of_next_line in (" " * deeper_column, "")
             if value is NEEDS_FULL_PARSER or may_continue:
@@ -105,17 +105,17 @@ def _build_document(lines: list[str], aliases: AliasBudget | None, *, ends_with_
     return root[None]
 
 
-def _close_containers(wanted_level: int, level: int, outer_containers: list[tuple[int, Any]]) -> tuple[int, Any]:
-    """Close the containers that are deeper than `wanted_level`. Return the level and container that is then open.
+def _close_containers(wanted_depth: int, depth: int, outer_containers: list[tuple[int, Any]]) -> tuple[int, Any]:
+    """Close the containers that are deeper than `wanted_depth`. Return the depth and container that is then open.
 
-    `level` is that of the container which is open now. The containers around it are popped from `outer_containers`.
+    `depth` is that of the container which is open now. The containers around it are popped from `outer_containers`.
     """
     container = None
-    while wanted_level < level:
-        level, container = outer_containers.pop()
-    if wanted_level != level:
+    while wanted_depth < depth:
+        depth, container = outer_containers.pop()
+    if wanted_depth != depth:
         raise UnusualError
-    return level, container
+    return depth, container
 
 
 def _end_of_value(lines: list[str], first_line: int, deeper_column: int) -> int:

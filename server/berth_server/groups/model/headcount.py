@@ -4,12 +4,12 @@ For example, a PodGroup with the minimum 4 has two running Pods, one reserved an
 `reserved` is 1 and `waiting` is 1.
 
 A member that has succeeded counts as scheduled, unless it would stand in for a Pod that a Job will still run while
-some member is unassigned. A member that has failed does not count, and neither does one that is *leaving*: terminating,
-cancelled, or on a candidate that is gone.
+some member is unassigned. A member that has failed does not count, and neither does one that is dropping out:
+terminating, cancelled, or on a candidate that is gone.
 """
 
 from berth_server.groups.model.find_waves import waves_of
-from berth_server.groups.model.seats import is_leaving
+from berth_server.groups.model.seats import is_dropping_out
 from berth_server.groups.model.wave import Wave, lacking_members_by_task
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
@@ -29,9 +29,9 @@ class Headcount(Frozen):
     reserved: int
     """The amount by which `scheduled` will grow once all reservations are bound."""
     active: int
-    """The members of the whole subtree that are assigned, and neither finished nor leaving."""
+    """The members of the whole subtree that are assigned, and neither finished nor dropping out."""
     waiting: int
-    """The members of the whole subtree that are not assigned, reserved, finished or leaving."""
+    """The members of the whole subtree that are not assigned, reserved, finished or dropping out."""
     forgone: int = 0
     """The part of the minimum that nobody will create, as after a scale-down. A gang that has started does without."""
 
@@ -70,7 +70,7 @@ def headcount(state: ClusterState, group: Group) -> Headcount:
 
 
 def _count_members(state: ClusterState, group: Group) -> Headcount:
-    wave = next_wave(state, group)  # `wave.live` has the members that are neither finished nor leaving
+    wave = next_wave(state, group)  # `wave.live` has the members that are neither finished nor dropping out
     seated = [item for item in wave.live if item.uses_capacity or item.uid in state.reserved]
     assigned = sum(1 for item in seated if item.uses_capacity)
     succeeded = _count_succeeded(wave, assigned)
@@ -103,7 +103,7 @@ def _count_succeeded(wave: Wave, assigned: int) -> int:
 def next_wave(state: ClusterState, group: Group) -> Wave:
     """Return the wave of a PodGroup. If several gang runs overlap in it, return that of the run that is tried first."""
     members = [state.items[uid] for uid in state.groups.linked(group)]
-    live = [item for item in members if item.stage is not Stage.TERMINAL and not is_leaving(state, item)]
+    live = [item for item in members if item.stage is not Stage.TERMINAL and not is_dropping_out(state, item)]
     ended = [item for item in members if item.stage is Stage.TERMINAL]
     first_wave, *_later = waves_of(state, group, live, ended)
     return first_wave

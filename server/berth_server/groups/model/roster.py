@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from berth_server.groups.model.find_waves import waves_of
-from berth_server.groups.model.seats import is_leaving, seat_of
+from berth_server.groups.model.seats import is_dropping_out, seat_of
 from berth_server.groups.model.wave import Wave
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.group import Group
@@ -65,7 +65,7 @@ class Roster:
             seat = seat_of(self._state, item)
             if item.stage is Stage.TERMINAL:
                 members.ended.append(item)
-            elif is_leaving(self._state, item):
+            elif is_dropping_out(self._state, item):
                 self.aside.append(item)
             elif seat is not None:
                 members.live.append(item)

@@ -16,21 +16,21 @@ def seat_of(state: ClusterState, item: Item) -> str | None:
     return state.reserved_on(item.uid)
 
 
-def is_leaving(state: ClusterState, item: Item) -> bool:
+def is_dropping_out(state: ClusterState, item: Item) -> bool:
     """Whether a member is terminating or cancelled, or its candidate is gone.
 
     Such a member keeps its capacity, but neither counts toward the minimum nor ties its group to a topology domain.
     """
-    return _is_leaving(state, item, seat_of(state, item))
+    return _is_dropping_out(state, item, seat_of(state, item))
 
 
 def counted_seat(state: ClusterState, item: Item) -> str | None:
-    """Like `seat_of`, but return None for a member that is leaving."""
+    """Like `seat_of`, but return None for a member that is dropping out."""
     seat = seat_of(state, item)
-    return None if _is_leaving(state, item, seat) else seat
+    return None if _is_dropping_out(state, item, seat) else seat
 
 
-def _is_leaving(state: ClusterState, item: Item, seat: str | None) -> bool:
+def _is_dropping_out(state: ClusterState, item: Item, seat: str | None) -> bool:
     if item.terminating or item.cancelled:
         return True
     return seat is not None and seat not in state.candidates

@@ -3,8 +3,8 @@
 One list of the namespace usually answers every question about it, so its first page is kept. Only if that list has
 several pages is each object looked up, as `kubectl describe` does.
 
-A *subject* is an object whose Events belong in the answer. A page's `truncated_api` is None if no further page follows,
-and otherwise the resource that was listed.
+A `ReportSubject` is an object whose Events belong in the answer. A page's `truncated_api` is None if no further page
+follows, and otherwise the resource that was listed.
 """
 
 import asyncio

@@ -4,7 +4,7 @@ A fork is a private copy of the cluster state. For a step such as "10 replicas o
 another. If the eighth fits nowhere, the result has 7 placed, and the diagnosis of the eighth. A DaemonSet instead gets
 one copy on each Node that it selects. `forecast/` uses the other public methods for the Pods of its rehearsals.
 
-The *subject* is the item that a step names. What is placed for it is one of these:
+What is placed for the item that a step names (`subject`) is one of these:
 
 - Copies, if the step asks for a number of them. They are additional items, without a UID.
 - The subject itself, if the fork has it.

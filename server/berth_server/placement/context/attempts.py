@@ -4,7 +4,7 @@ An attempt starts when a driver pops a queue entry (a Pod, a Run or a tree of gr
 calls Done or when its lease (its time limit) expires. Done carries no result, because the server has already recorded
 the result. A call that arrives after the lease has expired fails with ATTEMPT_OVER and changes nothing.
 
-The attempt on a tree has a child attempt, a *part*, for each reserved member, because each member has its own bind.
+The attempt on a tree has a child attempt for each reserved member, because each member has its own bind.
 
 The life of an attempt, by the methods of `Attempts`:
 
@@ -58,7 +58,7 @@ class Attempt(Mutable):
     is_group: bool = False
     lease: float = 0.0
     """The length of the lease. Each renewal grants this many seconds again."""
-    parts: "dict[str, Attempt]" = msgspec.field(default_factory=dict)
+    children: "dict[str, Attempt]" = msgspec.field(default_factory=dict)
     """For a group tree: a child attempt for each reserved member, by UID, with the result of that member's bind."""
     is_retained: bool = False
     """Whether a bind continues in the background. Until it ends, the attempt has no lease and Done is deferred."""
@@ -75,7 +75,7 @@ class Attempts:
         self._queue = queue
         self._clock = clock
         self._attempts: dict[str, Attempt] = {}
-        self._parts: dict[str, Attempt] = {}
+        self._children: dict[str, Attempt] = {}
         """The child attempts, one for each reserved member of a tree. The id is `parent's id/member's UID`."""
         self._on_lease_expired = on_lease_expired
         self._leases: Deadlines[str] = timers.deadlines(self._expire)
@@ -91,7 +91,7 @@ class Attempts:
         self._leases.set(attempt.id, attempt.lease_until)
         return attempt
 
-    def start_part(self, parent: Attempt, uid: str) -> Attempt:
+    def start_child(self, parent: Attempt, uid: str) -> Attempt:
         """Start the child attempt of a member that is being reserved. It ends with its parent."""
         attempt = Attempt(
             f"{parent.id}/{uid}",
@@ -102,8 +102,8 @@ class Attempts:
             result=_RESERVED,
             trace=parent.trace,
         )
-        parent.parts[uid] = attempt
-        self._parts[attempt.id] = attempt
+        parent.children[uid] = attempt
+        self._children[attempt.id] = attempt
         return attempt
 
     def end(self, attempt_id: str) -> Attempt:
@@ -112,8 +112,8 @@ class Attempts:
         if attempt is None:
             raise _attempt_over_error(attempt_id)
         self._leases.cancel(attempt_id)
-        for part in attempt.parts.values():
-            del self._parts[part.id]
+        for child in attempt.children.values():
+            del self._children[child.id]
         return attempt
 
     # --- lookups ---------------------------------------------------------------------------------------------------
@@ -132,7 +132,7 @@ class Attempts:
 
     def find(self, attempt_id: str) -> Attempt | None:
         """Return the attempt or child attempt with this id, or None if it is not in flight."""
-        return self._attempts.get(attempt_id) or self._parts.get(attempt_id)
+        return self._attempts.get(attempt_id) or self._children.get(attempt_id)
 
     def __iter__(self) -> Iterator[Attempt]:
         return iter(self._attempts.values())

@@ -218,11 +218,11 @@ class GroupCommitter:
         attempt = self._attempts.of(attempt_id)
         assignments = []
         for _, member in members:
-            part_id = "" if attempt is None else self._attempts.start_part(attempt, member.item.uid).id
+            child_id = "" if attempt is None else self._attempts.start_child(attempt, member.item.uid).id
             item = self._reader.state.items[member.item.uid]
             candidate = self._reader.state.candidates[member.candidate]
             # `assumed` has the volumes and devices that the evaluation chose for the member.
-            assignments.append(MemberAssignment(item, candidate, part_id, member.assumed))
+            assignments.append(MemberAssignment(item, candidate, child_id, member.assumed))
         return assignments
 
 

@@ -21,7 +21,7 @@ from berth_server.api.group_results import (
 from berth_server.api.results import Diagnosis
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import NOBODY, Outcome, OutcomeCode, Tried
-from berth_server.groups.model.seats import counted_seat, is_leaving
+from berth_server.groups.model.seats import counted_seat, is_dropping_out
 from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
 from berth_server.objects.candidate import CandidateRef, PoolKey
 from berth_server.objects.item import Item
@@ -197,7 +197,7 @@ class GroupDescriber:
         return [_describe_member(item, message=self._explain_set_aside(item)) for item in members]
 
     def _explain_set_aside(self, item: Item) -> str:
-        if item.uses_capacity and is_leaving(self._state_of_tree, item):
+        if item.uses_capacity and is_dropping_out(self._state_of_tree, item):
             consequence = "so it does not count toward the minimum."
             if item.terminating or item.cancelled:
                 return f"{item.title} is terminating, {consequence}"

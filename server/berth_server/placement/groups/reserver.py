@@ -80,7 +80,7 @@ class GroupReserver:
     def _refuse_renewal(self, error: PlacementError, attempt: Attempt | None) -> GroupCycleResult:
         """Return the result for a hold that is somebody else's, or is being bound."""
         # The attempt of a tree gets one part for each member that it reserves.
-        has_attempt_reserved = attempt is not None and bool(attempt.parts)
+        has_attempt_reserved = attempt is not None and bool(attempt.children)
         if has_attempt_reserved:
             return CycleResult(Done.NOTHING, error)  # the attempt is binding its own hold, and keeps its result
         until = self._context.reader.clock.monotonic() + RESERVED_RETRY_SECONDS

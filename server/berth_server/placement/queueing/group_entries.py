@@ -13,7 +13,7 @@ A tree can also change without any event of its own members or groups:
 
 - A member's retry delay ends, or one of the short waits of `completeness` does. A timer then marks the PodGroup.
 - A candidate is added or removed. A placed member counts only while its candidate exists, so `flush` checks for each
-  waiting tree whether the same members are leaving as at its last update (see `groups.model.headcount`).
+  waiting tree whether the same members are dropping out as at its last update (see `groups.model.headcount`).
 """
 
 from collections.abc import Collection, Sequence
@@ -76,7 +76,7 @@ class GroupEntries:
         """For each PodGroup's UID, the UID of its tree's entry as of the last flush."""
         self._incomplete_entries: dict[str, QueueEntry] = {}
         """The entries of trees that lack members. They are cached to avoid recomputing them for each new member."""
-        self._last_leaving_members: dict[str, frozenset[str]] = {}
+        self._last_members_dropping_out: dict[str, frozenset[str]] = {}
         """For each entry, the UIDs of the members that were terminating, cancelled or without their candidate."""
         self._flushed_entries: set[str] = set()
         """The UIDs of the entries that a flush has updated since the last `take_changed_trees`."""
@@ -314,8 +314,8 @@ class GroupEntries:
         """Mark the trees in which a member has lost or regained its candidate."""
         one_leaf_per_entry = {top_of(self._state, leaf).uid: leaf for leaf in self._waiting.pod_groups()}
         for uid, leaf in one_leaf_per_entry.items():
-            leaving_now = self._waiting.leaving_members(self._state.groups.by_uid(uid))
-            if leaving_now != self._last_leaving_members.get(uid, frozenset()):
+            dropping_out_now = self._waiting.members_dropping_out(self._state.groups.by_uid(uid))
+            if dropping_out_now != self._last_members_dropping_out.get(uid, frozenset()):
                 self._mark_changed(leaf)
 
     def _take_changed_entries(self) -> list[str]:
@@ -352,7 +352,7 @@ class GroupEntries:
             self._remove_unless_in_flight(uid, now)
             return
 
-        self._remember_leaving_members(top)
+        self._remember_members_dropping_out(top)
         if incomplete is None:
             self._queue_complete_tree(uid, now)
         else:
@@ -362,7 +362,7 @@ class GroupEntries:
         """Drop what the last `_update_entry` has left, so that each update starts afresh."""
         self._incomplete_entries.pop(uid, None)
         self._reports.cancel(uid)
-        self._last_leaving_members.pop(uid, None)
+        self._last_members_dropping_out.pop(uid, None)
 
     def _queue_complete_tree(self, uid: str, now: float) -> None:
         entry = self.entry(uid)
@@ -391,7 +391,7 @@ class GroupEntries:
         if self._queue.state_of(uid) is not EntryState.IN_FLIGHT:
             self._queue.remove(uid, now)
 
-    def _remember_leaving_members(self, top: Group) -> None:
-        leaving = self._waiting.leaving_members(top)
-        if leaving:
-            self._last_leaving_members[top.uid] = leaving
+    def _remember_members_dropping_out(self, top: Group) -> None:
+        dropping_out = self._waiting.members_dropping_out(top)
+        if dropping_out:
+            self._last_members_dropping_out[top.uid] = dropping_out

@@ -136,7 +136,7 @@ class Requeuer:
 
     def _wait_after_binds(self, attempt: Attempt) -> Wait:
         """Return the wait of a tree that still has members to place after its binds: that of the worst bind."""
-        members = attempt.parts.values()
+        members = attempt.children.values()
         for reason in FAILED_BINDS:  # the worst first
             # If the outcome is a Wait, `code` is its reason.
             failed = [member for member in members if member.result.code is reason]
@@ -157,7 +157,7 @@ class Requeuer:
     def _abort_unbound(self, attempt: Attempt) -> Wait:
         """Release what a driver has reserved and not bound. Return the entry's wait."""
         self._release_unsent(attempt)
-        return Wait(WaitReason.ERROR, "reserved, but not bound before the attempt was done", size=len(attempt.parts))
+        return Wait(WaitReason.ERROR, "reserved, but not bound before the attempt was done", size=len(attempt.children))
 
     def _is_pending_again(self, uid: str) -> bool:
         """Whether an item that the attempt has bound already needs a place again."""
@@ -197,7 +197,7 @@ class Requeuer:
 
     def _release_unsent(self, attempt: Attempt) -> None:
         """Drop the attempt's reservations for which no write has been sent."""
-        item_attempts = attempt.parts.values() if attempt.is_group else [attempt]
+        item_attempts = attempt.children.values() if attempt.is_group else [attempt]
         unsent = []
         for item_attempt in item_attempts:
             reservation = self._reservations.of_item(item_attempt.uid)
@@ -254,7 +254,7 @@ def _has_bind_result_for_each_member(tree_attempt: Attempt) -> bool:
 
     The tree's own outcome stays RESERVED. Each member has a child attempt, whose outcome is RESERVED until then.
     """
-    return all(member.result.outcome is not Done.RESERVED for member in tree_attempt.parts.values())
+    return all(member.result.outcome is not Done.RESERVED for member in tree_attempt.children.values())
 
 
 def _status_reason(wait: Wait, *, is_group: bool) -> str | None:

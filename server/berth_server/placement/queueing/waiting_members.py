@@ -5,7 +5,7 @@ The index uses the name that the members give, because a member can arrive befor
 
 from collections.abc import Collection, Iterator
 
-from berth_server.groups.model.seats import is_leaving
+from berth_server.groups.model.seats import is_dropping_out
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.queueing.tree_walks import leaves_below
@@ -52,15 +52,15 @@ class WaitingMembers:
             if leaf is not None:
                 yield leaf
 
-    def leaving_members(self, top: Group) -> frozenset[str]:
+    def members_dropping_out(self, top: Group) -> frozenset[str]:
         """Return the UIDs of a tree's members that are terminating or cancelled, or whose candidate is gone."""
         state = self._state
-        leaving: list[str] = []
+        dropping_out: list[str] = []
         for leaf in leaves_below(state, top):
             # Skip the pass over a PodGroup whose members all wait.
             if state.groups.size(leaf) > len(self.uids_in(leaf)):
-                leaving += [uid for uid in state.groups.linked(leaf) if is_leaving(state, state.items[uid])]
-        return frozenset(leaving)
+                dropping_out += [uid for uid in state.groups.linked(leaf) if is_dropping_out(state, state.items[uid])]
+        return frozenset(dropping_out)
 
 
 def _group_name_of(member: Item) -> PodGroupName:

@@ -1,11 +1,11 @@
 """Orders the calls of one stream: calls for the same item run one at a time, in stream order.
 
-A call's *subjects* are the identifiers of its item, and calls that share a subject are ordered. Both the UID and the
-name of an item are subjects. An attempt ID resolves to its item if the attempt was popped on this stream. A reservation
-ID resolves to its item if the service knows the reservation.
+Calls that share an identifier of their item are ordered. Both the UID and the
+name of an item are identifiers. An attempt ID resolves to its item if the attempt was popped on this stream. A
+reservation ID resolves to its item if the service knows the reservation.
 
 For example, a client sends a Bind and the Done of the same attempt without waiting between them. Both calls have the
-attempt ID as a subject, so the Done waits for the Bind. A Bind of another item runs at the same time.
+attempt ID as an identifier, so the Done waits for the Bind. A Bind of another item runs at the same time.
 """
 
 import asyncio
@@ -24,9 +24,9 @@ from berth_server.rpc.codec.queue import MAX_LEASE
 from berth_server.rpc.stream.call import Call
 
 QUEUE_ORDER: Final = "queue order"
-"""A subject shared by all plans with an attempt ID, so that they run in the order in which the client popped them."""
+"""Shared by all plans with an attempt ID, so that they run in the order in which the client popped them."""
 _UNKNOWN: Final = ""
-"""Stands for an identifier that a call does not give, as an unset string does in protobuf. It is no subject."""
+"""Stands for an identifier that a call does not give, as an unset string does in protobuf. It is ignored."""
 
 
 class _Attempt(Frozen):
@@ -44,26 +44,26 @@ class CallOrdering:
     def __init__(self, service: Service) -> None:
         self._service = service
         self._newest_task: dict[str, asyncio.Task[None]] = {}
-        """For each subject, the task of the newest call that has not finished."""
+        """For each identifier, the task of the newest call that has not finished."""
         self._attempts: dict[str, _Attempt] = {}
         """The attempts that were popped on this stream and are not done, by ID, oldest first."""
 
     # --- which task waits for which -------------------------------------------------------------------------------
 
-    def tasks_to_wait_for(self, subjects: Iterable[str]) -> set[asyncio.Task[None]]:
-        """Return the tasks that must finish before a new call with these subjects may run."""
-        return {self._newest_task[subject] for subject in subjects if subject in self._newest_task}
+    def tasks_to_wait_for(self, identifiers: Iterable[str]) -> set[asyncio.Task[None]]:
+        """Return the tasks that must finish before a new call with these identifiers may run."""
+        return {self._newest_task[identifier] for identifier in identifiers if identifier in self._newest_task}
 
-    def add_task(self, subjects: Sequence[str], task: asyncio.Task[None]) -> None:
-        """Make later calls with any of these subjects wait until `task` has finished."""
-        for subject in subjects:
-            self._newest_task[subject] = task
-        task.add_done_callback(partial(self._remove_task, subjects))
+    def add_task(self, identifiers: Sequence[str], task: asyncio.Task[None]) -> None:
+        """Make later calls with any of these identifiers wait until `task` has finished."""
+        for identifier in identifiers:
+            self._newest_task[identifier] = task
+        task.add_done_callback(partial(self._remove_task, identifiers))
 
-    def _remove_task(self, subjects: Iterable[str], task: asyncio.Task[None]) -> None:
-        for subject in subjects:
-            if self._newest_task.get(subject) is task:
-                del self._newest_task[subject]
+    def _remove_task(self, identifiers: Iterable[str], task: asyncio.Task[None]) -> None:
+        for identifier in identifiers:
+            if self._newest_task.get(identifier) is task:
+                del self._newest_task[identifier]
 
     # --- the attempts of this stream ------------------------------------------------------------------------------
 
@@ -89,9 +89,9 @@ class CallOrdering:
         """Return the attempts that were popped on this stream and are not done; their leases may have ended."""
         return list(self._attempts)
 
-    # --- the subjects of a call -----------------------------------------------------------------------------------
+    # --- the identifiers of a call -----------------------------------------------------------------------------------
 
-    def subjects_of(self, calls: Iterable[Call]) -> list[str]:
+    def identifiers_of(self, calls: Iterable[Call]) -> list[str]:
         """Return every identifier that another call could use for the items of `calls`."""
         identifiers: list[str] = []
         for call in calls:

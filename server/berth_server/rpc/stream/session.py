@@ -156,13 +156,13 @@ class StreamSession:
 
         `call_ordering` recognizes a call's item by its identifiers, such as the UID and the attempt ID.
         """
-        subjects = self._ordering.subjects_of(calls)
-        earlier_tasks = self._ordering.tasks_to_wait_for(subjects)
+        identifiers = self._ordering.identifiers_of(calls)
+        earlier_tasks = self._ordering.tasks_to_wait_for(identifiers)
 
         task = asyncio.create_task(self._execute_in_order(calls, earlier_tasks))
         self._tasks.add(task)
         self._backlog.add(len(calls))
-        self._ordering.add_task(subjects, task)
+        self._ordering.add_task(identifiers, task)
 
     # --- executing ------------------------------------------------------------------------------------------------
 

@@ -41,7 +41,7 @@ _FALSE_ALARM: Final = re.compile(
 _CREATES_TIME: Final = re.compile(r"\b(duration|timestamp)\s*\(")
 _RETURNS_ITEMS: Final = re.compile(r"\b(sum|min|max|transformMap|transformMapEntry)\s*\(")
 
-# A *step* is the unit in which `cel_cost` estimates work, and takes about 0.1 microseconds.
+# `cel_cost` estimates work in steps of about 0.1 microseconds.
 _START_STEPS: Final = 200
 """The steps that it takes to pass any device to the library."""
 _ENTRY_STEPS: Final = 10
