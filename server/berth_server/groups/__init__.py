@@ -6,4 +6,6 @@
 
 Nothing here does I/O or changes the cluster state. Placements are made in a Trial, a tentative overlay on that state.
 `placement.groups` calls this package, and reserves the result.
+
+A *leaf* is a PodGroup, and a *composite* is a CompositePodGroup.
 """

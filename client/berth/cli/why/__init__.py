@@ -11,6 +11,6 @@
 - `cause_text`: words one cause of that.
 - `all_clear`: words the case that nothing is Pending.
 
-A *cause* is a reason that several items share, such as "no Node has disktype=ssd". Its *example* is the full
-explanation of its oldest item.
+Several items can share a cause, such as "no Node has disktype=ssd". The *example* of a cause is the full explanation of
+its oldest item.
 """

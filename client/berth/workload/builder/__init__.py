@@ -23,7 +23,7 @@
 It follows Kubernetes' Go library k8s.io/component-helpers/scheduling/schedulingv1/workloadbuilder (v0.38). The guide
 for controller authors lists where and why it differs.
 
-Here an *item* is one part of a workload, such as its workers, and a *block* is one scheduling setting of an item.
+A `WorkloadItem` is one part of a workload, such as its workers, and a *block* is one scheduling setting of that part.
 
 The input:
 

@@ -24,6 +24,6 @@ Shortcuts for large gangs, which give the same result:
 
 After a decision, `recheck` checks that it still holds in the current cluster.
 
-A *leaf* is a PodGroup, and a *composite* is a CompositePodGroup. A *shape* is a set of members that no plugin can
-distinguish. A *region* is the set of candidates with given topology labels, such as (("zone", "b"), ("rack", "b1")).
+A *shape* is a set of members that no plugin can distinguish. A *region* is the set of candidates with given topology
+labels, such as (("zone", "b"), ("rack", "b1")).
 """

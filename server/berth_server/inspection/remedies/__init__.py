@@ -15,6 +15,4 @@ In reading order:
 - `rollout_finder`: finds that state for a Pod.
 - `rehearsals`: plays a proposal under that controller.
 - `user_steps`: words the steps without which a remedy would not take effect, such as "Then delete pod/web-0".
-
-A Pod is *outdated* if it has an earlier template than the controller's current one.
 """

@@ -42,6 +42,6 @@ Also:
 - `evicted_priority`: the highest priority that was evicted for an item, which limits a transfer of its place.
 - `parts`: builds these objects.
 
-The *members* of a preemptor are the items that its plan places. An *intruder* is a rival (an item of another scheduler)
+A single item counts as a group of one member. An *intruder* is a rival (an item of another scheduler)
 that takes, or would take, a part of the preemptor's place.
 """

@@ -26,5 +26,5 @@ Also:
 - `pending_rows`: converts the queue's entries for listings.
 - `parts`: builds these objects, and the table of queueing hints.
 
-The *top* of a tree is its root, or the topmost existing group while a parent is missing. A *leaf* is a PodGroup.
+The *top* of a tree is its root, or the topmost existing group while a parent is missing.
 """

@@ -28,6 +28,5 @@ Where it goes:
 
 This package only maintains the records (`state.kept_places.Standing`). The filters and `framework.steering` apply them.
 
-The *hard* form of a reservation blocks other items, and the *soft* form only steers them. A *blocker* is a placed item
-that may keep the recipient away by more than its requests, such as by a host port.
+The *hard* form of a reservation blocks other items, and the *soft* form only steers them.
 """

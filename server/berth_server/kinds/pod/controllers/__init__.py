@@ -18,5 +18,6 @@ are below `pkg/controller`. In reading order:
 - `merging`: the fields of a running template that an upgrade may keep.
 
 A *revision* is a string that identifies one version of a workload's Pod template. A *stored controller* is what the
-state keeps of a ReplicaSet, a StatefulSet or a DaemonSet.
+state keeps of a ReplicaSet, a StatefulSet or a DaemonSet. A Pod is *outdated* if it has an earlier revision than the
+controller's current one.
 """

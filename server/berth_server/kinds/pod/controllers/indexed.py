@@ -1,7 +1,7 @@
 """The base class for the models of StatefulSets and DaemonSets, which want one Pod for each index.
 
 An index is an ordinal of a StatefulSet, or the row of a DaemonSet's Node. Such a controller may replace thousands of
-Pods one at a time, so a sync must not look at every index. It looks only at the *unsettled* and the *outdated* ones.
+Pods one at a time, so a sync must not look at every index. It looks only at the *unsettled* and the outdated ones.
 For example, a StatefulSet with 4 replicas has a new template:
 
     index  its Pod                      the index is

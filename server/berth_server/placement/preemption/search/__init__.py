@@ -3,11 +3,8 @@
 Trying every set of victims with the real filters would take far too long. So arithmetic on requests gives lower bounds
 on the cost, the search tries only what can still win, and the filters confirm the result.
 
-The terms:
+A single Pod is searched as a group of one member. The terms:
 
-- A *member* is an item to place. A single Pod is its own only member.
-- A *row* is a candidate, by its position in the arrays of its pool.
-- A *blocker* is a placed item that keeps a member away by more than its requests, such as by a host port.
 - A *cover* is a minimal set of units (see `placement.preemption`) whose eviction frees enough for one member on one
   row.
 - To *admit* a priority is to allow victims up to that priority. To *spare* a unit is to put it back.
