@@ -19,7 +19,7 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.observability.logging import Log
 from berth_server.rpc.admission import CallLimiter
 from berth_server.rpc.callers import Context
-from berth_server.rpc.codec import decode_inspection, history, preemption, simulation
+from berth_server.rpc.codec import decode_inspection, history, simulation
 from berth_server.rpc.codec.manifest import POD, RUN
 from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.deadlines import CallDeadlines
@@ -59,7 +59,7 @@ class InspectionServicer(InspectionServiceServicer):
     @override
     async def PreviewPreemption(self, request: PreviewPreemptionRequest, context: Context) -> PreviewPreemptionResponse:
         pause = ShortSteps(self._deadlines.clock)
-        decoded = await preemption.preview_request(request, pause, deadline=self._deadlines.until(context))
+        decoded = await decode_inspection.preview_request(request, pause, deadline=self._deadlines.until(context))
         preview = await self._inspection.preview_preemption(decoded)
         return await encoded.in_steps(PreviewPreemptionResponse, preview, pause)
 

@@ -16,7 +16,7 @@ from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.objects import steps
 from berth_server.objects.access import Right
-from berth_server.rpc.codec.preemption import preview_request
+from berth_server.rpc.codec.decode_inspection import preview_request
 from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.codec.simulation import simulate_request
 from testkit.builders import metadata, run

@@ -13,7 +13,6 @@ An `item_kind` is `Run` or `Pod`. A plain `kind` is that of any resource, such a
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final, NamedTuple
 
-from berth_server.app.embedded.gap_messages import EFFECTS, FIX_FOR_MISSING_RIGHT, PURPOSES, UNKNOWN_CAPACITY_WARNING
 from berth_server.framework.kinds import Kinds
 from berth_server.kube.lister import Listed
 from berth_server.objects.followed import Absence, Followed, Role
@@ -25,6 +24,48 @@ _MEMBERS: Final = "members"
 _CAUSES: Final = "causes"
 _KINDS_BY_LIST_SUBJECT: Final = {"runs": "Run", "pods": _POD, "groups": POD_GROUP}
 """The subjects that only list objects, and the one kind that each of them requires."""
+
+_PURPOSES: Final = {
+    "Run": "to see where Runs fit, Berth needs the Runs and the Runtime Pods of their namespace",
+    "Pod": "to compute the free resources of Nodes, Berth needs all Nodes and the Pods of all namespaces",
+}
+"""By kind of item, the part of an error that says why Berth needs the missing resources."""
+_EFFECTS: Final = {
+    **dict.fromkeys(
+        ("LimitRange", "ResourceQuota", "RuntimeClass", "PriorityClass"), "answers about manifests ignore them"
+    ),
+    "Namespace": "namespace selectors in affinity terms are not evaluated",
+    "Node": "groups of Runs with a topology constraint find no domain",
+    "CSINode": "the volumes of Pods are not evaluated",
+    "PersistentVolume": "the volumes of Pods are not evaluated",
+    "PersistentVolumeClaim": "the volumes of Pods are not evaluated",
+    **dict.fromkeys(
+        ("Service", "ReplicationController", "ReplicaSet", "StatefulSet"), "default topology spreading is incomplete"
+    ),
+    "StorageClass": "unbound claims are not evaluated",
+    **dict.fromkeys(
+        ("CSIDriver", "CSIStorageCapacity", "VolumeAttachment"), "the checks of CSI volumes are incomplete"
+    ),
+    **dict.fromkeys(("DeviceClass", "ResourceSlice", "DeviceTaintRule", "ResourceClaim"), "devices are not evaluated"),
+    "ResourceClaimTemplate": "answers about manifests ignore claims from the cluster's templates",
+    "PodDisruptionBudget": "drains and previews of preemption ignore budgets",
+    "DaemonSet": "simulate --update cannot tell whether a DaemonSet has changed",
+    "Job": "Jobs that are suspended or cannot create their Pods are not reported",
+    "PersistentWorkspace": "Runs that use a workspace appear not to fit",
+    "Pod": "the members of groups are not counted",
+    "Run": "the members of groups are not counted",
+    **dict.fromkeys(FOREIGN_KINDS, "the gangs that name them are not evaluated"),
+    "PodGroup": "members of groups appear to wait for their group",
+    "CompositePodGroup": "members of groups appear to wait for their group",
+}
+"""By kind, the end of a warning: how the answer suffers without that resource."""
+_UNKNOWN_CAPACITY_WARNING: Final = (
+    "you may not list {missing}, so this shows only gates, claims, quotas and what the scheduler reports."
+    " With those rights, Berth would name the Node, taint or resource at fault, and what would help"
+)
+"""The warning for a user who may list the Pods of one namespace, but not the Nodes or all other Pods."""
+_FIX_FOR_MISSING_RIGHT: Final = "ask for the right to list them, or call a Berth server with --server"
+"""The end of an error about a missing right."""
 
 
 class GapError(Exception):
@@ -121,7 +162,7 @@ class Gaps:
         if outcome.failure:
             return outcome.failure
         if outcome.absent:
-            return f"you may not list {self._resource_name(kind)}: {FIX_FOR_MISSING_RIGHT}"
+            return f"you may not list {self._resource_name(kind)}: {_FIX_FOR_MISSING_RIGHT}"
         return None
 
     def _error_for_placing(self, item_kind: str) -> str | None:
@@ -135,7 +176,7 @@ class Gaps:
             return None
         missing = self._missing_essentials(item_kind)
         if missing:
-            return f"you may not list {' or '.join(missing)}: {PURPOSES[item_kind]}; {FIX_FOR_MISSING_RIGHT}"
+            return f"you may not list {' or '.join(missing)}: {_PURPOSES[item_kind]}; {_FIX_FOR_MISSING_RIGHT}"
         return None
 
     def _describe_unserved(self, kind: str) -> str:
@@ -172,7 +213,7 @@ class Gaps:
         if self.explains_without_capacity and _POD in asked_kinds:
             # Such a user lacks nearly every right outside the namespace, and one line says what that means.
             missing = " or ".join(self._missing_essentials(_POD))
-            return [UNKNOWN_CAPACITY_WARNING.format(missing=missing), *warnings]
+            return [_UNKNOWN_CAPACITY_WARNING.format(missing=missing), *warnings]
 
         resources: list[Followed] = []
         for item_kind in placeable_kinds:
@@ -207,9 +248,9 @@ class Gaps:
         return placeable_kinds, warnings
 
     def _warn_of_incomplete(self, resources: list[Followed], common_effect: str = "") -> Iterator[str]:
-        """Yield a warning for each resource that was not read in full. `common_effect` replaces those of EFFECTS."""
+        """Yield a warning for each resource that was not read in full. `common_effect` replaces those of _EFFECTS."""
         kinds = [resource.kind for resource in resources if resource.kind in self._relevant_kinds]
-        effect_by_kind = {kind: common_effect or EFFECTS.get(kind, "they count as absent") for kind in kinds}
+        effect_by_kind = {kind: common_effect or _EFFECTS.get(kind, "they count as absent") for kind in kinds}
         for kind, effect in effect_by_kind.items():
             yield from self._warn_of_other_version(kind)
             yield from self._warn_of_unreadable(kind, effect)
@@ -219,7 +260,7 @@ class Gaps:
         """This happens only to the resources of devices, and always names their own effect."""
         if self._outcome_by_kind[kind].absent is Absence.OTHER_VERSION:
             name = self._resource_name(kind)
-            yield f"the cluster serves {name} only in a version that Berth cannot read, so {EFFECTS[kind]}"
+            yield f"the cluster serves {name} only in a version that Berth cannot read, so {_EFFECTS[kind]}"
 
     def _warn_of_unreadable(self, kind: str, effect: str) -> Iterator[str]:
         outcome = self._outcome_by_kind[kind]

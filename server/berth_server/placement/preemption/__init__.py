@@ -18,7 +18,6 @@ Deciding to evict:
 
 - `default_preemption`: the PostFilter that runs after a failed attempt. Start here for real preemptions.
 - `draining`: lets a preemptor wait while its place is still being freed.
-- `unreadable_groups`: the items whose eviction might split a group that Berth cannot read.
 - `limits`: the rate of evictions, and the repeats of one preemptor.
 - `bind_check`: tries the preemptor's binding as a dry run.
 - `validity`, `plan_fit`: check that a plan still holds, and that its placement passes the filters.

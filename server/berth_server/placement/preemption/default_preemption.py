@@ -40,8 +40,8 @@ from berth_server.placement.preemption.search.result import NoPreemption, Obstac
 from berth_server.placement.preemption.search.victim_rules import InFlight
 from berth_server.placement.preemption.starter import PreemptionStarter
 from berth_server.placement.preemption.tainter import Tainter
-from berth_server.placement.preemption.unreadable_groups import has_unreadable_group
 from berth_server.placement.preemption.validity import Validator, pending_of
+from berth_server.placement.preemption.victim_policy import has_unreadable_group
 from berth_server.placement.preemption.waits import (
     LATER_SECONDS,
     RECHECK_SECONDS,

@@ -10,14 +10,18 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from berth_server.config.preemption import PreemptionConfig
+from berth_server.groups.model.faults import MAX_DEPTH
+from berth_server.groups.model.foreign_groups import is_unreadable
 from berth_server.kinds.pod.preemption import BLOCKING_FILTERS, REACH_FILTERS, blocking_keys, blocking_nodes, reach_of
 from berth_server.objects.clock import SECOND
 from berth_server.objects.frozen import Frozen
-from berth_server.objects.group import POD_GROUP
+from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item
+from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.preemption.search.units import disruption_root
 from berth_server.placement.preemption.search.victim_rules import InFlight, VictimRules
+from berth_server.state.cluster import ClusterState
 
 if TYPE_CHECKING:
     from berth_server.state.reservation_records import Reservation
@@ -150,3 +154,31 @@ class VictimPolicy:
         if self._times.is_overdue(item) or item.uid in self._in_flight.stuck:
             return False
         return self._times.seconds_to_go(item) <= self._limits.max_seconds
+
+
+def has_unreadable_group(state: ClusterState, ingest: Ingest, item: Item) -> bool:
+    """Whether Berth cannot read the item's PodGroup, or one of that group's ancestors.
+
+    Such a group may have the disruption mode `all`, and evicting one member would then split it.
+    """
+    kind = POD_GROUP
+    name = item.group
+    for _ in range(MAX_DEPTH):
+        if not name:
+            return False
+
+        group = state.groups.named(kind, item.namespace, name)
+        if group is None:
+            # If Berth watches this kind, the group really does not exist.
+            return not _is_watched(ingest, kind)
+        # The group was derived from its members, and Berth may not list the other project's PodGroup behind it.
+        if is_unreadable(state.related, group.source) and not group.all_together:
+            return True
+
+        kind = COMPOSITE_POD_GROUP
+        name = group.parent
+    return False
+
+
+def _is_watched(ingest: Ingest, kind: str) -> bool:
+    return kind in ingest.views and ingest.views[kind].absent is None

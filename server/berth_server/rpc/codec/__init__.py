@@ -7,7 +7,6 @@ Decoding. A decoder records each invalid field in a `Violations`, named `check`,
 - `parts`: the messages that several requests share, such as an item.
 - `decode`, `decode_groups`, `decode_inspection`: the requests of the placement, group and inspection services.
 - `simulation`, `cluster_changes`: the request of Simulate.
-- `preemption`: the request of PreviewPreemption.
 - `label_selector`: the selectors of lists.
 - `manifest`, `inline_group`, `related_objects`: the manifests inside a request.
 - `struct_to_json`: converts a manifest from protobuf, and limits its size.
