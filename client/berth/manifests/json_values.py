@@ -7,11 +7,9 @@ from typing import Any, Final
 
 from berth.manifests.exact import find_lone_surrogate, is_deeper
 from berth.manifests.faults import NO_LINE, UnreadableError
-from berth.manifests.scalars import shortened, whole
+from berth.manifests.scalars import MAX_DIGITS, shortened, whole
 from berth.manifests.yaml_values import MAX_DEPTH, too_deep
 
-_MAX_DIGITS: Final = 308
-"""A longer integer is beyond the range of a double, and so of kubectl's numbers."""
 _SPACE: Final = re.compile(r"[ \t\r\n]*")
 
 
@@ -104,7 +102,7 @@ def _parse_float(text: str) -> int | float:
 
 
 def _parse_int(text: str) -> int:
-    if len(text) > _MAX_DIGITS:
+    if len(text) > MAX_DIGITS:
         raise _HookError(UnreadableError, f"the number {shortened(text)} is too large")
     return int(text)
 

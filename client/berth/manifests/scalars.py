@@ -16,7 +16,7 @@ from berth.manifests.faults import NO_LINE, UnreadableError
 EXACT: Final = 2**53
 """At and above this value, a double cannot distinguish adjacent integers."""
 
-_MAX_DIGITS: Final = 308  # the range of a double, and so of kubectl's numbers
+MAX_DIGITS: Final = 308  # the range of a double, and so of kubectl's numbers
 _KEYWORD_VALUES: Final[dict[str, Any]] = {
     **dict.fromkeys(("", "~", "null", "Null", "NULL")),
     **dict.fromkeys(("y", "Y", "yes", "Yes", "YES", "true", "True", "TRUE", "on", "On", "ON"), True),
@@ -126,7 +126,7 @@ def _parse_non_decimal_integer(text: str) -> int | None:
     notation = match.lastgroup
     assert notation is not None
     digits = match[notation]
-    if len(digits) > _MAX_DIGITS:
+    if len(digits) > MAX_DIGITS:
         return None
 
     magnitude = int(digits, _BASE_BY_NOTATION[notation])
@@ -140,7 +140,7 @@ def _parse_decimal_integer(text: str) -> int | None:
         return None
     # Leading zeros are dropped first, because `int` limits the length of its input.
     digits = text.lstrip("+-0")
-    if len(digits) > _MAX_DIGITS:
+    if len(digits) > MAX_DIGITS:
         return None
 
     magnitude = int(digits or "0")

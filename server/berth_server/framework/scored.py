@@ -18,6 +18,7 @@ import numpy as np
 
 from berth_server.framework.by_row import FEW, RowChain, RowScores, row_chain, row_scores
 from berth_server.framework.contracts import FEASIBLE, NO_ROW, Codes
+from berth_server.framework.cycle import ALL
 from berth_server.framework.cycle_state import (
     ActiveFilter,
     CycleState,
@@ -32,7 +33,6 @@ from berth_server.state.view import Rows, View
 
 _INFEASIBLE: Final = -1
 """The total of an infeasible row. No real total is negative, so `argmax` skips such rows without a mask."""
-_ALL: Final = slice(None)
 _MOST_SLICES: Final = 4
 """Up to this many changed rows, it is faster to update each row through a slice than all through an index array."""
 
@@ -163,11 +163,11 @@ def _compute_totals(fixed: RawScores, moving: RawScores, codes: Codes, previous:
     if previous is not None and previous.fixed_bounds == fixed_bounds:
         fixed_sum = previous.fixed_sum  # fixed raw scores never change, so their sum changes only with their bounds
     elif fixed.scores:
-        fixed_sum = fixed.weighted_sum(fixed_bounds, _ALL)
+        fixed_sum = fixed.weighted_sum(fixed_bounds, ALL)
     else:
         fixed_sum = np.zeros(len(codes), np.int64)
 
-    total = fixed_sum + moving.weighted_sum(moving_bounds, _ALL)
+    total = fixed_sum + moving.weighted_sum(moving_bounds, ALL)
     if feasible_count < len(codes):
         total = np.where(is_feasible, total, _INFEASIBLE)
     return _Totals(fixed_bounds, moving_bounds, fixed_sum, total)
@@ -188,7 +188,7 @@ def filter_and_score_all_rows(
 
     moving_filters = _moving_filters(profile, cycle_state)
     # Patches write into the codes. Without the copy, those could be `fixed_codes` or a plugin's own array.
-    codes = merge_codes(moving_filters, view, _ALL, fixed_codes, profile.custom).copy()
+    codes = merge_codes(moving_filters, view, ALL, fixed_codes, profile.custom).copy()
 
     fixed = [(score, weight, prepared) for score, weight, prepared in scores if score.FIXED]
     moving = [(score, weight, prepared) for score, weight, prepared in scores if not score.FIXED]

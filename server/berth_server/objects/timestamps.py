@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import Final
 
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND: Final = timedelta(microseconds=1)
 
 _TIMESTAMP: Final = re.compile(
@@ -46,9 +46,9 @@ def format_time(moment: datetime) -> str:
 def micros(text: str | None) -> int | None:
     """Return an RFC 3339 instant in wall microseconds, None if there is none or it can't be parsed."""
     moment = parse_time(text) if text else None
-    return None if moment is None else (moment - _EPOCH) // _MICROSECOND
+    return None if moment is None else (moment - EPOCH) // _MICROSECOND
 
 
 def instant(wall: int) -> datetime:
     """Return wall microseconds as a datetime."""
-    return _EPOCH + wall * _MICROSECOND
+    return EPOCH + wall * _MICROSECOND

@@ -14,15 +14,15 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from berth_server.framework.kinds import Kinds
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.kube.lister import Listed
 from berth_server.objects.followed import Absence, Followed, Role
 from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.objects.group import POD_GROUP
 
-_POD: Final = "Pod"
 _MEMBERS: Final = "members"
 _CAUSES: Final = "causes"
-_KINDS_BY_LIST_SUBJECT: Final = {"runs": "Run", "pods": _POD, "groups": POD_GROUP}
+_KINDS_BY_LIST_SUBJECT: Final = {"runs": "Run", "pods": POD, "groups": POD_GROUP}
 """The subjects that only list objects, and the one kind that each of them requires."""
 
 _PURPOSES: Final = {
@@ -129,8 +129,8 @@ class Gaps:
         self._relevant_kinds = outcome_by_kind.keys() if relevant_kinds is None else relevant_kinds
         self._subjects = _CommandSubjects(subjects)
 
-        explains_pods = self._subjects.asks_why and outcome_by_kind[_POD].absent is None
-        self.explains_without_capacity = explains_pods and bool(self._missing_essentials(_POD))
+        explains_pods = self._subjects.asks_why and outcome_by_kind[POD].absent is None
+        self.explains_without_capacity = explains_pods and bool(self._missing_essentials(POD))
         """Whether Pods are explained without knowing what is free on the Nodes.
 
         That is the case for a user who may list the Pods of one namespace, but not the Nodes or all other Pods.
@@ -172,7 +172,7 @@ class Gaps:
             return self._describe_unserved(item_kind) + hint
         if outcome.failure:
             return outcome.failure
-        if item_kind == _POD and self.explains_without_capacity:  # such a user gets a warning instead
+        if item_kind == POD and self.explains_without_capacity:  # such a user gets a warning instead
             return None
         missing = self._missing_essentials(item_kind)
         if missing:
@@ -189,7 +189,7 @@ class Gaps:
             outcome = self._outcome_by_kind[followed.kind]
             if followed.role in (Role.ITEM, Role.CANDIDATE) and outcome.absent:
                 missing.append(followed.api.resource)
-            elif item_kind == _POD and followed.kind == _POD and outcome.namespace:
+            elif item_kind == POD and followed.kind == POD and outcome.namespace:
                 # The Pods of one namespace do not show how full a Node is.
                 missing.append(f"{followed.api.resource} outside namespace {outcome.namespace}")
         return missing
@@ -210,9 +210,9 @@ class Gaps:
         asked_kinds = self._asked_item_kinds()
         placeable_kinds, warnings = self._placeable_kinds_and_warnings(asked_kinds)
 
-        if self.explains_without_capacity and _POD in asked_kinds:
+        if self.explains_without_capacity and POD in asked_kinds:
             # Such a user lacks nearly every right outside the namespace, and one line says what that means.
-            missing = " or ".join(self._missing_essentials(_POD))
+            missing = " or ".join(self._missing_essentials(POD))
             return [_UNKNOWN_CAPACITY_WARNING.format(missing=missing), *warnings]
 
         resources: list[Followed] = []
@@ -244,7 +244,7 @@ class Gaps:
                 placeable_kinds.append(item_kind)
 
         if not placeable_kinds:  # of the two errors, report that of Pods, which every cluster has
-            raise GapError(self._error_for_placing(_POD) or "")
+            raise GapError(self._error_for_placing(POD) or "")
         return placeable_kinds, warnings
 
     def _warn_of_incomplete(self, resources: list[Followed], common_effect: str = "") -> Iterator[str]:

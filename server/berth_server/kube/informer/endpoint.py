@@ -7,6 +7,7 @@ Nothing is retried here. Each request raises a KubeError if it fails.
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import AbstractAsyncContextManager
+from http import HTTPStatus
 from typing import Final
 from urllib.parse import quote
 
@@ -26,7 +27,6 @@ from berth_server.objects.steps import ShortSteps
 
 PAGE: Final = 500
 """The number of objects that are requested for one page of a list."""
-_OK: Final = 200
 
 
 class ResourceEndpoint:
@@ -166,7 +166,7 @@ class ResourceEndpoint:
 
 
 async def _raise_for_status(response: aiohttp.ClientResponse) -> None:
-    if response.status != _OK:
+    if response.status != HTTPStatus.OK:
         raise read_failure(response.status, await response.read(), response.headers.get("Retry-After"))
 
 

@@ -6,6 +6,7 @@ page.
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from http import HTTPStatus
 from typing import Final
 
 import msgspec
@@ -22,7 +23,6 @@ PART: Final = 100
 """The number of objects that are decoded in one call, which takes a few milliseconds."""
 MAX_EMPTY_PAGES: Final = 3
 """The limit on consecutive empty pages. An empty page is valid, but an endless series of them is not."""
-_OK: Final = 200
 _ITEM_LEVEL: Final = 3
 """The nesting level of an item in the JSON of a page: the page is 1, and the array `items` is 2."""
 _MAX_QUOTED: Final = 64
@@ -109,7 +109,7 @@ def listings_of(page: ListPage, kind: str, decoder: Decoder, *, first: bool) -> 
 
 def page_of(answer: Response) -> ListPage:
     """Parse a response into a page. Raises a KubeError if the request failed or the body is not a list."""
-    if answer.code != _OK:
+    if answer.code != HTTPStatus.OK:
         raise read_failure(answer.code, answer.body, answer.retry_after)
     try:
         page = _parse_body(answer.body)

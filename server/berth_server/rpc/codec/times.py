@@ -1,19 +1,20 @@
 """Encodes Timestamps and Durations. Timestamps use integer arithmetic, because a float would lose precision."""
 
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Final
 
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+from berth_server.objects.timestamps import EPOCH
+
 _DAY: Final = 86_400
 _NANO: Final = 10**9
 
 
 def put_instant(into: Timestamp, instant: datetime) -> None:
     """Fill a Timestamp from an aware datetime, exact to the microsecond."""
-    since = instant - _EPOCH
+    since = instant - EPOCH
     into.seconds = since.days * _DAY + since.seconds
     into.nanos = since.microseconds * 1000
 

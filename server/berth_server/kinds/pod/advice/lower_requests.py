@@ -21,6 +21,7 @@ import numpy as np
 from berth.amounts import needed, of_item, rounded
 from berth_server.framework.advice import Ladder, Proposal, Shortage
 from berth_server.kinds.pod.advice.rejections import CAPACITY, NodeRejections
+from berth_server.kinds.pod.advice.wording import SPREAD
 from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import EPHEMERAL_STORAGE, MEMORY, PODS
@@ -36,8 +37,6 @@ from berth_server.state.view import View
 
 _HUGE_PAGES_PREFIX: Final = "hugepages-"
 _MEBIBYTE: Final = 2**20
-_SPREAD: Final = "TopologySpread"
-"""Proposals ignore this rejection, because it may end once other Pods of the request are placed."""
 
 _Amounts = Mapping[str, int]
 """An amount for each resource, by the resource's name."""
@@ -52,7 +51,7 @@ def propose_lower_requests(rejections: NodeRejections, shortage: Shortage) -> It
     """
     view = rejections.view
     placed_copies = _count_placed_copies(view, shortage)
-    has_other_obstacle = rejections.rejected_for_other_than([*CAPACITY, _SPREAD])
+    has_other_obstacle = rejections.rejected_for_other_than([*CAPACITY, SPREAD])
     is_usable = ~has_other_obstacle | (placed_copies > 0)
 
     # A single Pod that lacks capacity on no usable Node has another problem. Several copies may still fill the Nodes.

@@ -15,6 +15,7 @@ import numpy as np
 
 from berth_server.framework.advice import Ladder, Proposal
 from berth_server.kinds.pod.advice.rejections import TAINT, NodeRejections
+from berth_server.kinds.pod.advice.wording import SPREAD
 from berth_server.kinds.pod.model.neighbours import is_being_set_up
 from berth_server.kinds.pod.model.node_masks import Mask
 from berth_server.kinds.pod.model.spec import needs_of
@@ -29,15 +30,13 @@ _FARGATE: Final = "eks.amazonaws.com/compute-type"
 """The taint of a Node that runs only the Pod for which it was started."""
 _PLAIN_YAML_STRING: Final = re.compile(r"(?!(true|false|yes|no|on|off|null|y|n)$)[a-z][\w./-]*", re.IGNORECASE)
 """Matches the text that YAML reads as a string without quotes."""
-_SPREAD: Final = "TopologySpread"
-"""Proposals ignore this rejection, because it may end once other Pods of the request are placed."""
 
 
 def propose_tolerations(rejections: NodeRejections) -> Iterator[Ladder]:
     """Propose to tolerate the taints of dedicated Nodes that nothing else keeps the Pod from."""
     is_tainted = rejections.rejected_for([TAINT])
     is_off_limits = _nodes_to_leave_alone(rejections)
-    has_other_obstacle = rejections.rejected_for_other_than([TAINT, _SPREAD])
+    has_other_obstacle = rejections.rejected_for_other_than([TAINT, SPREAD])
     rows = np.flatnonzero(is_tainted & ~is_off_limits & ~has_other_obstacle)
 
     smallest_first = sorted(_distinct_taint_sets(rejections, rows), key=len)

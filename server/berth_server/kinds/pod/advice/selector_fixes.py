@@ -14,6 +14,7 @@ import numpy as np
 
 from berth_server.framework.advice import Ladder, Proposal
 from berth_server.kinds.pod.advice.rejections import ARCHITECTURE, OS, NodeRejections
+from berth_server.kinds.pod.advice.wording import SPREAD
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.advice import Remedy, RemedyKind, SelectorFix
@@ -36,8 +37,6 @@ _PLATFORMS: Final = {
 
 With `amd64` in place of `arm64` the Pod would be bound, but its images might not run.
 """
-_SPREAD: Final = "TopologySpread"
-"""Proposals ignore this rejection, because it may end once other Pods of the request are placed."""
 
 
 class _NodeLabel(NamedTuple):
@@ -49,7 +48,7 @@ def propose_selector_fixes(rejections: NodeRejections) -> Iterator[Ladder]:
     """Yield one proposal for each likely correction of the Pod's node selector or required node affinity."""
     view = rejections.view
     is_unselected = rejections.rejected_for(["NodeAffinity"])
-    has_other_obstacle = rejections.rejected_for_other_than(["NodeAffinity", _SPREAD])
+    has_other_obstacle = rejections.rejected_for_other_than(["NodeAffinity", SPREAD])
     usable_rows = np.flatnonzero(is_unselected & ~has_other_obstacle)
     if not len(usable_rows):
         return

@@ -11,6 +11,8 @@ from berth_server.kinds.pod.advice.rejections import CORDON, TAINT, VOLUME_REACH
 
 # The reasons that `obstacles` derives from those of the filters.
 NO_RESOURCE: Final = "ResourceNotOffered"
+SPREAD: Final = "TopologySpread"
+"""Proposals ignore this rejection, because it may end once other Pods of the request are placed."""
 CONTROL_PLANE: Final = "ControlPlaneOnly"
 OTHER_PLATFORM: Final = "OtherPlatform"
 TOO_SMALL: Final = "NodeTooSmall"
@@ -141,7 +143,7 @@ _TEMPLATES: Final = {
     "NoVolumeToBind": _DEFAULT._replace(ruled_out="cannot get a volume for its claim"),
     "InsufficientStorage": _DEFAULT._replace(ruled_out="{have} too little storage"),
     "InsufficientDevices": _DEFAULT._replace(ruled_out="{do} not have its devices free"),
-    "TopologySpread": ReasonTemplates(
+    SPREAD: ReasonTemplates(
         message="on {nodes}, its topology spread {what}",
         summary="topology spread {what}",
         ruled_out="would break its topology spread",

@@ -17,15 +17,20 @@ from typing import Any, Final, NamedTuple
 
 from typing_extensions import override
 
-from berth_server.kinds.pod.model.untyped import as_mapping, as_strings, parse_weight, terms_with_paths
+from berth_server.kinds.pod.model.untyped import (
+    PREFERRED_TERMS,
+    REQUIRED_TERMS,
+    as_mapping,
+    as_strings,
+    parse_weight,
+    terms_with_paths,
+)
 from berth_server.objects.faults import INVALID_AFFINITY, Faults
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.read_only import read_only
 from berth_server.objects.selectors import NOTHING, Operator, Requirement, SelectingTerm, Selector, compile_selector
 
 HOSTNAME: Final = "kubernetes.io/hostname"
-_REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
-_PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
 
 
 class Term(Frozen):
@@ -125,8 +130,8 @@ def parse_affinities(affinity: Mapping[str, Any], pod: DeclaringPod, faults: Fau
 def _parse_section(raw: Any, path: str, pod: DeclaringPod, faults: Faults) -> _SectionTerms:
     """Parse `podAffinity` or `podAntiAffinity`. Malformed terms are left out."""
     section = as_mapping(raw, path, faults)
-    raw_required = terms_with_paths(section.get(_REQUIRED), f"{path}.{_REQUIRED}", faults)
-    raw_preferred = terms_with_paths(section.get(_PREFERRED), f"{path}.{_PREFERRED}", faults)
+    raw_required = terms_with_paths(section.get(REQUIRED_TERMS), f"{path}.{REQUIRED_TERMS}", faults)
+    raw_preferred = terms_with_paths(section.get(PREFERRED_TERMS), f"{path}.{PREFERRED_TERMS}", faults)
 
     required = []
     for raw_term, term_path in raw_required:

@@ -9,13 +9,12 @@ from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Any, Final
 
-from berth_server.kinds.pod.model.untyped import as_list, as_mapping, parse_weight
+from berth_server.kinds.pod.model.untyped import PREFERRED_TERMS, as_list, as_mapping, parse_weight
 from berth_server.objects.faults import INVALID_AFFINITY, Faults
 from berth_server.objects.frozen import Frozen
 
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,19}")
 _NAME_FIELD: Final = "metadata.name"
-_PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
 
 
 class NodeOperator(StrEnum):
@@ -118,9 +117,9 @@ def compile_node_selector(raw: Any, path: str, faults: Faults) -> tuple[NodeTerm
 
 def preferred_nodes(affinity: Mapping[str, Any], path: str, faults: Faults) -> tuple[tuple[int, NodeTerm], ...]:
     """Compile the preferred terms of a node affinity, each with its weight."""
-    list_path = f"{path}.{_PREFERRED}"
+    list_path = f"{path}.{PREFERRED_TERMS}"
     weighted_terms = []
-    for index, raw_entry in enumerate(as_list(affinity.get(_PREFERRED), list_path, faults)):
+    for index, raw_entry in enumerate(as_list(affinity.get(PREFERRED_TERMS), list_path, faults)):
         entry_path = f"{list_path}[{index}]"
         entry = as_mapping(raw_entry, entry_path, faults)
         weight = parse_weight(entry.get("weight"), f"{entry_path}.weight", faults)

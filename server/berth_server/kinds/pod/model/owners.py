@@ -17,7 +17,7 @@ from berth_server.objects.related import ParentRef
 
 _JOB_NAME_FROM_CRON_JOB: Final = re.compile(r"(?P<cron_job>.+)-[2-9][0-9]{7}")
 """A CronJob names a Job after itself and the scheduled time, in minutes since 1970."""
-_TEMPLATE_HASH: Final = "pod-template-hash"
+TEMPLATE_HASH: Final = "pod-template-hash"
 _JOB_SET_NAME: Final = "jobset.sigs.k8s.io/jobset-name"
 _LEADER_WORKER_SET_NAME: Final = "leaderworkerset.sigs.k8s.io/name"
 _KINDS_OF_APPS: Final = ("StatefulSet", "DaemonSet", "ReplicaSet")
@@ -31,7 +31,7 @@ def owners_of(metadata: PodMeta) -> tuple[str, ...]:
             return _derive_owners(
                 reference.kind,
                 reference.name,
-                labels.get(_TEMPLATE_HASH),
+                labels.get(TEMPLATE_HASH),
                 labels.get(_JOB_SET_NAME),
                 labels.get(_LEADER_WORKER_SET_NAME),
             )
@@ -64,7 +64,7 @@ def owners_above(kind: str, metadata: PodMeta) -> tuple[str, ...]:
     """Return what `owners_of` would return for the Pods of a controller. The controller itself comes last."""
     labels = metadata.labels or {}
     return _derive_owners(
-        kind, metadata.name, labels.get(_TEMPLATE_HASH), labels.get(_JOB_SET_NAME), labels.get(_LEADER_WORKER_SET_NAME)
+        kind, metadata.name, labels.get(TEMPLATE_HASH), labels.get(_JOB_SET_NAME), labels.get(_LEADER_WORKER_SET_NAME)
     )
 
 

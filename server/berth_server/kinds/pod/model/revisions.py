@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
+from berth_server.kinds.pod.model.owners import TEMPLATE_HASH
 from berth_server.objects.quantity import parse_quantity
 from berth_server.objects.template import at
 
@@ -50,7 +51,6 @@ _UNSET_IF_ZERO: Final = ("hostPort", "timeoutSeconds", "periodSeconds", "success
 _FREE_FORM: Final = ("nodeSelector", "matchLabels", "labels", "annotations", "volumeAttributes", "options")
 """Mappings whose keys the user chooses. They have no defaults, and an empty value counts."""
 _DIGEST_LENGTH: Final = 32
-_TEMPLATE_HASH: Final = "pod-template-hash"
 RESTARTED: Final = "kubectl.kubernetes.io/restartedAt"
 """The annotation with which `kubectl rollout restart` changes a template, and so starts a rollout."""
 
@@ -70,7 +70,7 @@ def revision_of(template: Any, *, is_stored: bool = False) -> str:
 
     # Applying a manifest keeps what the controller and `kubectl rollout restart` have added to the stored template. But
     # a manifest that has the restart annotation itself may start a rollout, so there the annotation counts.
-    ignored_keys = (_TEMPLATE_HASH, RESTARTED) if is_stored else (_TEMPLATE_HASH,)
+    ignored_keys = (TEMPLATE_HASH, RESTARTED) if is_stored else (TEMPLATE_HASH,)
     labels = _without_keys(at(template, "metadata", "labels"), ignored_keys)
     annotations = _without_keys(at(template, "metadata", "annotations"), ignored_keys)
 

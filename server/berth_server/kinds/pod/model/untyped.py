@@ -9,6 +9,8 @@ from typing import Any, Final
 
 from berth_server.objects.faults import INVALID_AFFINITY, Faults
 
+REQUIRED_TERMS: Final = "requiredDuringSchedulingIgnoredDuringExecution"
+PREFERRED_TERMS: Final = "preferredDuringSchedulingIgnoredDuringExecution"
 MAX_WEIGHT: Final = 100
 _MAX_TERMS: Final = 64
 

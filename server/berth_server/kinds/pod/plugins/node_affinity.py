@@ -25,6 +25,7 @@ from berth_server.kinds.pod.model.node_selectors import (
     preferred_nodes,
 )
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
+from berth_server.kinds.pod.model.untyped import REQUIRED_TERMS
 from berth_server.kinds.pod.plugins.arguments import parse_argument
 from berth_server.kinds.pod.plugins.flat import Flat
 from berth_server.kinds.pod.plugins.hints import NODE_CHANGED
@@ -38,7 +39,6 @@ from berth_server.state.view import Rows, View
 
 _ADDED_AFFINITY = 2
 """The code of the reason AddedNodeAffinity."""
-_REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 
 
 class _AddedAffinity(Frozen):
@@ -84,7 +84,9 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore, PreferenceScore
         parse_argument("addedAffinity", addedAffinity, _AddedAffinity)
         added = addedAffinity or {}
         faults = Faults()
-        self._added_required = compile_node_selector(added.get(_REQUIRED), f"addedAffinity.{_REQUIRED}", faults)
+        self._added_required = compile_node_selector(
+            added.get(REQUIRED_TERMS), f"addedAffinity.{REQUIRED_TERMS}", faults
+        )
         self._added_preferred = preferred_nodes(added, "addedAffinity", faults)
         if fault := faults.first():
             raise ArgumentError(fault.message)

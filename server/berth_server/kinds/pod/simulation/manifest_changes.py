@@ -10,13 +10,13 @@ from typing import Final
 
 import msgspec
 
+from berth_server.kinds.pod.model.untyped import REQUIRED_TERMS
 from berth_server.kinds.pod.related import NAMESPACE
 from berth_server.kinds.pod.simulation.admission.policies import ResourceQuota, with_usage
 from berth_server.kinds.pod.simulation.admission.values import objects_in_list
 from berth_server.objects.related import Related
 from berth_server.objects.template import JSON, at
 
-_REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _BOUND_ONCE: Final = ("PersistentVolumeClaim", "PersistentVolume", "ResourceClaim")
 """Applying a manifest over an object of these kinds changes neither its binding nor its allocation."""
 
@@ -39,7 +39,7 @@ def pinned_manifest(manifest: bytes) -> bytes:
     spec = pod["spec"]
     node_name = spec.pop("nodeName")
     terms = _terms_restricted_to(node_name, spec)
-    spec["affinity"] = {"nodeAffinity": {_REQUIRED: {"nodeSelectorTerms": terms}}}
+    spec["affinity"] = {"nodeAffinity": {REQUIRED_TERMS: {"nodeSelectorTerms": terms}}}
     spec["tolerations"] = [*objects_in_list(spec.get("tolerations")), {"operator": "Exists", "effect": "NoSchedule"}]
     spec["preemptionPolicy"] = "Never"
     spec.pop("topologySpreadConstraints", None)
@@ -48,7 +48,7 @@ def pinned_manifest(manifest: bytes) -> bytes:
 
 def _terms_restricted_to(node_name: str, spec: JSON) -> list[JSON]:
     """Return the terms of the Pod's required node affinity, each with the added condition that it names the Node."""
-    required = at(spec, "affinity", "nodeAffinity", _REQUIRED)
+    required = at(spec, "affinity", "nodeAffinity", REQUIRED_TERMS)
     terms = objects_in_list(required.get("nodeSelectorTerms"))
     if not terms:
         terms = [{}]

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, Amount, Amounts, add_amounts
+from berth_server.kinds.pod.model.untyped import PREFERRED_TERMS, REQUIRED_TERMS
 from berth_server.kinds.pod.simulation.admission.policies import JSON
 from berth_server.kinds.pod.simulation.admission.values import (
     containers,
@@ -24,10 +25,6 @@ from berth_server.kinds.pod.simulation.admission.values import (
 )
 from berth_server.objects.admission import Charge
 from berth_server.objects.template import at
-
-_REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
-_PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
-
 
 # --- which quotas cover an object ------------------------------------------------------------------------------------
 
@@ -109,8 +106,8 @@ def _pod_affinity_terms(spec: JSON) -> Iterator[JSON]:
     """Yield all of a Pod's affinity and anti-affinity terms, both required and preferred."""
     for side in ("podAffinity", "podAntiAffinity"):
         affinity = at(spec, "affinity", side)
-        yield from objects_in_list(affinity.get(_REQUIRED))
-        for weighted in objects_in_list(affinity.get(_PREFERRED)):
+        yield from objects_in_list(affinity.get(REQUIRED_TERMS))
+        for weighted in objects_in_list(affinity.get(PREFERRED_TERMS)):
             yield at(weighted, "podAffinityTerm")
 
 
