@@ -176,11 +176,10 @@ class PlanWriter:
         if not taint_result.is_success:
             return taint_result
 
-        # 2. Announce the evictions. That can be withdrawn, but controllers may act on it, so the plan must still hold.
-        if evictions and (objection := await self.find_objection(ongoing)):
-            return TryResult(objection=objection)
-        if not await for_each(evictions, self._evictor.announce):
-            return _INCOMPLETE
+        # 2. Announce the evictions.
+        announcement_result = await self._announce(ongoing)
+        if not announcement_result.is_success:
+            return announcement_result
 
         # 3. Check the plan for the last time, if it harms a victim or revokes the reservation of a caller.
         is_harmful = bool(evictions or self._validator.revoked_reservations(ongoing.plan))
@@ -201,6 +200,13 @@ class PlanWriter:
         if self._tainter.is_allowed:
             return _INCOMPLETE
         return TryResult(objection="the API server has refused the taint")
+
+    async def _announce(self, ongoing: Ongoing) -> TryResult:
+        """Mark the victims if the plan still holds. A mark can be withdrawn, but controllers may have acted on it."""
+        if ongoing.evictions and (objection := await self.find_objection(ongoing)):
+            return TryResult(objection=objection)
+        are_announced = await for_each(ongoing.evictions, self._evictor.announce)
+        return _SUCCESS if are_announced else _INCOMPLETE
 
     async def _remove_victims(self, ongoing: Ongoing) -> bool:
         """Evict the victims for as long as the preemptor needs all of them. Return whether all writes succeeded."""
