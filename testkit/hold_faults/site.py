@@ -13,7 +13,7 @@ from berth_server.objects.access import User
 from berth_server.rpc.admission import CallLimiter
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.group_servicer import GroupServicer
-from berth_server.rpc.guard import CallGuard
+from berth_server.rpc.middleware import CallMiddleware
 from berth_server.rpc.placement_servicer import PlacementServicer
 from testkit.fakes.gated_store import GatedStore
 from testkit.fakes.reviewer import FakeReviewer, access_control
@@ -54,10 +54,12 @@ class Site:
         listener = Listener()
         deadlines = CallDeadlines(clock=self._clock)
         access = access_control(self.reviewer, self._clock, self.leader.log)
-        guard = CallGuard(listener, CallLimiter(), _metrics(), deadlines, authenticator=access.authenticator)
+        middleware = CallMiddleware(listener, CallLimiter(), _metrics(), deadlines, authenticator=access.authenticator)
         service = AuthorizingService(self.leader.service, access.authorizer)
-        add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines, guard.read_throttle), guard)
-        add_GroupServiceServicer_to_server(GroupServicer(service, deadlines), guard)
+        add_PlacementServiceServicer_to_server(
+            PlacementServicer(service, deadlines, middleware.read_throttle), middleware
+        )
+        add_GroupServiceServicer_to_server(GroupServicer(service, deadlines), middleware)
         return listener
 
     async def crash(self):

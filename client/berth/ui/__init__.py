@@ -6,7 +6,7 @@ Serving:
 
 - `server`: the listener and the routes.
 - `responses`: the frame around each page, and the error pages.
-- `guard`: admits only the user's own browser.
+- `browser_check`: admits only the user's own browser.
 - `source`: the client from which pages read, with a cache.
 - `labels`: the cached labels of Nodes.
 - `pages`: one module for each page.

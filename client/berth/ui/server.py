@@ -1,6 +1,6 @@
 """Serves the pages on loopback. It is a client of a Berth server, and makes only calls that change nothing.
 
-Every request passes `guard.Guard`, which admits only the user's own browser. A route then names the `show` function of
+Every request passes `BrowserCheck`, which admits only the user's own browser. A route then names the `show` function of
 a module in `pages`, and `respond_with_page` renders what that function returns.
 """
 
@@ -22,7 +22,7 @@ from berth.cli.failures import CliError, ServerError
 from berth.client import Client
 from berth.embedded import EmbeddedError
 from berth.errors import BerthError
-from berth.ui.guard import START, Guard, add_headers
+from berth.ui.browser_check import START, BrowserCheck, add_headers
 from berth.ui.pages import cluster, decisions, groups, item, reservations, waiting, what_if
 from berth.ui.pages.page import Page, Query
 from berth.ui.rendering import STATIC, stylesheet
@@ -82,9 +82,9 @@ def listen(port: int | None) -> socket.socket:
 async def start(source: Source, listener: socket.socket) -> tuple[web.AppRunner, str]:
     """Start to serve. Return the runner, which the caller cleans up, and the URL with the token."""
     port = listener.getsockname()[1]
-    guard = Guard(port)
+    browser_check = BrowserCheck(port)
     runner = web.AppRunner(
-        _build_app(source, guard),
+        _build_app(source, browser_check),
         access_log=None,
         shutdown_timeout=1.0,
         # A link to the what-if page contains a whole manifest, so the line of a request can be long.
@@ -94,12 +94,12 @@ async def start(source: Source, listener: socket.socket) -> tuple[web.AppRunner,
     )
     await runner.setup()
     await web.SockSite(runner, listener).start()
-    return runner, f"http://{_LOOPBACK}:{port}/?token={guard.token}"
+    return runner, f"http://{_LOOPBACK}:{port}/?token={browser_check.token}"
 
 
-def _build_app(source: Source, guard: Guard) -> web.Application:
+def _build_app(source: Source, browser_check: BrowserCheck) -> web.Application:
     # The what-if form is URL-encoded, which can triple the size of its manifest.
-    app = web.Application(middlewares=[guard.check], client_max_size=4 * what_if.MAX_MANIFEST_BYTES)
+    app = web.Application(middlewares=[browser_check.check], client_max_size=4 * what_if.MAX_MANIFEST_BYTES)
     app.on_response_prepare.append(add_headers)
     app.on_cleanup.append(lambda _: source.close())
 

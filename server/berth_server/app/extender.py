@@ -35,7 +35,7 @@ class ExtenderParts(Frozen):
 def extender_of(service: PlacementService, profile: str = "") -> ExtenderService:
     """Return the service that makes the extender's decisions.
 
-    It runs the custom plugins of `profile`, and the built-in filters that guard what Berth holds for other Pods.
+    It runs the custom plugins of `profile`, and the built-in filters that guard what Berth keeps for other Pods.
     """
     custom = service.reader.engine(profile, POD).profile.only_custom()
     # Each `build` makes a small profile that has only the given plugins, in their default configuration.

@@ -152,7 +152,7 @@ async def _start_extender(
     settings: Settings, parts: Parts, rpc_server: RpcServer, log: Log, cleanup: AsyncExitStack
 ) -> ExtenderParts | None:
     """Start the extender for kube-scheduler, or return None if it is off. It shares the limits on gRPC calls."""
-    limits = CallLimits(rpc_server.guard.admission, rpc_server.guard.rate_limiter)
+    limits = CallLimits(rpc_server.middleware.admission, rpc_server.middleware.rate_limiter)
     extender = build_extender(settings, parts, limits, log)
     if extender is not None:
         cleanup.push_async_callback(extender.server.stop)

@@ -10,7 +10,7 @@ Starting the server:
 
 What every call passes through:
 
-- `guard`: wraps each handler with the steps below, and with metrics and tracing.
+- `middleware`: wraps each handler with the steps below, and with metrics and tracing.
 - `handlers`: rebuilds gRPC's handlers, so that requests arrive as bytes and are decoded late.
 - `callers`: reads the caller's certificate and token.
 - `method_rights`: the rights that each RPC needs, and which RPCs are reads.

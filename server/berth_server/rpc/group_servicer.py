@@ -13,7 +13,7 @@ from berth_server.rpc.deadlines import CallDeadlines
 
 
 class GroupServicer(GroupServiceServicer):
-    """Serves group RPCs from a `Service`. `CallGuard` converts the service's exceptions to statuses."""
+    """Serves group RPCs from a `Service`. `CallMiddleware` converts the service's exceptions to statuses."""
 
     def __init__(self, service: Service, deadlines: CallDeadlines) -> None:
         self._service = service

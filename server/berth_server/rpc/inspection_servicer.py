@@ -30,7 +30,7 @@ MAX_DUMPS: Final = 2
 
 
 class InspectionServicer(InspectionServiceServicer):
-    """Serves inspection RPCs from an `Inspection`. `CallGuard` converts its exceptions to statuses."""
+    """Serves inspection RPCs from an `Inspection`. `CallMiddleware` converts its exceptions to statuses."""
 
     def __init__(self, inspection: Inspection, deadlines: CallDeadlines, audit: Log) -> None:
         self._inspection = inspection

@@ -14,10 +14,10 @@ from berth_server.rpc.read_throttle import ReadThrottle
 
 
 class PlacementServicer(PlacementServiceServicer):
-    """Serves placement RPCs from a `Service`. `CallGuard` converts the service's exceptions to statuses."""
+    """Serves placement RPCs from a `Service`. `CallMiddleware` converts the service's exceptions to statuses."""
 
     def __init__(self, service: Service, deadlines: CallDeadlines, read_throttle: ReadThrottle) -> None:
-        """`read_throttle` is for the Plans that are dry runs. `CallGuard` cannot tell them from Plans that reserve."""
+        """`read_throttle` is for Plans that are dry runs. The middleware cannot tell them from Plans that reserve."""
         self._service = service
         self._deadlines = deadlines
         self._read_throttle = read_throttle

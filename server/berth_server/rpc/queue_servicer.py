@@ -18,7 +18,7 @@ from berth_server.rpc.stream.session import StreamSession
 
 
 class QueueServicer(QueueServiceServicer):
-    """Serves queue RPCs from a `Service` and an `Inspection`. `CallGuard` converts their exceptions to statuses."""
+    """Serves queue RPCs from a `Service` and an `Inspection`. `CallMiddleware` maps their exceptions to statuses."""
 
     def __init__(self, service: Service, inspection: Inspection, deadlines: CallDeadlines, rules: StreamRules) -> None:
         self._service = service

@@ -26,9 +26,9 @@ from berth_server.rpc.codec.by_name import MAX_RESPONSE_BYTES
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.forwarding import Forwarder
 from berth_server.rpc.group_servicer import GroupServicer
-from berth_server.rpc.guard import CallGuard
 from berth_server.rpc.inspection_servicer import InspectionServicer
 from berth_server.rpc.listeners import check_addresses, open_address
+from berth_server.rpc.middleware import CallMiddleware
 from berth_server.rpc.placement_servicer import PlacementServicer
 from berth_server.rpc.queue_servicer import QueueServicer
 from berth_server.rpc.reflection import SERVICE_NAME as REFLECTION
@@ -79,7 +79,7 @@ class RpcServer:
     def __init__(
         self,
         server: grpc.aio.Server,
-        guard: CallGuard,
+        middleware: CallMiddleware,
         addresses: Sequence[ListenAddress],
         health_address: TcpAddress | None = None,
     ) -> None:
@@ -89,9 +89,9 @@ class RpcServer:
         """
         self.addresses = tuple(addresses)
         self._server = server
-        self.guard = guard
+        self.middleware = middleware
         self._health = health.aio.HealthServicer()
-        health_pb2_grpc.add_HealthServicer_to_server(self._health, guard)
+        health_pb2_grpc.add_HealthServicer_to_server(self._health, middleware)
         self.health_address: ListenAddress | None = None
         self._health_server: grpc.aio.Server | None = None
         if health_address is not None:
@@ -123,22 +123,22 @@ class RpcServer:
         that is rejected here can safely be retried on another replica.
         """
         await self._health.enter_graceful_shutdown()
-        self.guard.drain()
+        self.middleware.drain()
         with suppress(TimeoutError):
             async with asyncio.timeout(DRAIN_LIMIT):
                 await self._wait_until_no_calls_arrive()
 
     async def _wait_until_no_calls_arrive(self) -> None:
         while True:
-            rejected_before = self.guard.turned_away
+            rejected_before = self.middleware.turned_away
             await asyncio.sleep(DRAIN_QUIET)
-            if self.guard.turned_away == rejected_before:
+            if self.middleware.turned_away == rejected_before:
                 return
 
     async def stop(self, grace: float) -> None:
         """Report NOT_SERVING, reject new calls, and give calls in progress `grace` seconds before cancelling them."""
         await self._health.enter_graceful_shutdown()
-        self.guard.drain()
+        self.middleware.drain()
         await self._server.stop(grace)
         if self._health_server is not None:
             await self._health_server.stop(0)
@@ -182,7 +182,7 @@ def build_server(
     server = grpc.aio.server(options=OPTIONS)
     # Without a port of their own, probes must reach the health service here, and they have no credentials.
     open_to_all = (health.SERVICE_NAME,) if health_address is None else ()
-    guard = CallGuard(
+    middleware = CallMiddleware(
         server,
         CallLimiter(call_limit),
         metrics,
@@ -197,12 +197,12 @@ def build_server(
         service, inspection = _with_authorization(service, inspection, access)
     if audit is None:
         audit = _default_audit_log()
-    _add_services(guard, AuditedService(service, audit), inspection, metrics, deadlines, audit)
+    _add_services(middleware, AuditedService(service, audit), inspection, metrics, deadlines, audit)
     if reflection_enabled:
-        add_reflection(_as_server(guard), (PLACEMENT, GROUPS, INSPECTION, QUEUE, health.SERVICE_NAME, REFLECTION))
+        add_reflection(_as_server(middleware), (PLACEMENT, GROUPS, INSPECTION, QUEUE, health.SERVICE_NAME, REFLECTION))
 
     opened_addresses = [open_address(server, address, certificates) for address in addresses]
-    return RpcServer(server, guard, opened_addresses, health_address)
+    return RpcServer(server, middleware, opened_addresses, health_address)
 
 
 def _authenticates_callers(certificates: Certificates | None, access: AccessControl | None) -> bool:
@@ -228,17 +228,24 @@ def _default_audit_log() -> Log:
 
 
 def _add_services(
-    guard: CallGuard, service: Service, inspection: Inspection, metrics: Metrics, deadlines: CallDeadlines, audit: Log
+    middleware: CallMiddleware,
+    service: Service,
+    inspection: Inspection,
+    metrics: Metrics,
+    deadlines: CallDeadlines,
+    audit: Log,
 ) -> None:
-    """Register Berth's four gRPC services behind the guard."""
-    stream_rules = StreamRules(guard.admission, guard.rate_limiter, guard.read_throttle, metrics, deadlines)
-    server = _as_server(guard)
-    add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines, guard.read_throttle), server)
+    """Register Berth's four gRPC services behind the middleware."""
+    stream_rules = StreamRules(
+        middleware.admission, middleware.rate_limiter, middleware.read_throttle, metrics, deadlines
+    )
+    server = _as_server(middleware)
+    add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines, middleware.read_throttle), server)
     add_GroupServiceServicer_to_server(GroupServicer(service, deadlines), server)
     add_InspectionServiceServicer_to_server(InspectionServicer(inspection, deadlines, audit), server)
     add_QueueServiceServicer_to_server(QueueServicer(service, inspection, deadlines, stream_rules), server)
 
 
-def _as_server(guard: CallGuard) -> grpc.aio.Server:
-    """Let the guard stand in for the server. Generated code calls only the methods that add handlers."""
-    return cast("grpc.aio.Server", guard)
+def _as_server(middleware: CallMiddleware) -> grpc.aio.Server:
+    """Let the middleware stand in for the server. Generated code calls only the methods that add handlers."""
+    return cast("grpc.aio.Server", middleware)

@@ -328,9 +328,9 @@ class ClusterState:
         else:
             self.occupancy.vacate(item_uid)
 
-    def assume(self, holder: str, assumed: Assumptions) -> None:
-        """Replace the volumes and devices that a holder, such as a batch of writes, keeps. Pass () to release them."""
-        has_changed = self._store_assumptions(holder, assumed)
+    def assume(self, claimant: str, assumed: Assumptions) -> None:
+        """Replace the volumes and devices that a claimant, such as a batch of writes, keeps. () releases them."""
+        has_changed = self._store_assumptions(claimant, assumed)
         if has_changed:
             self.generation += 1
 
@@ -378,13 +378,13 @@ class ClusterState:
         self.journal.append((self.generation, table, key, before))
         self.generation += 1
 
-    def _store_assumptions(self, holder: str, assumed: Assumptions) -> bool:
+    def _store_assumptions(self, claimant: str, assumed: Assumptions) -> bool:
         """Store and journal assumptions, and return whether they changed. The caller starts the new generation."""
-        before = self.assumed.of_holder(holder)
+        before = self.assumed.of_claimant(claimant)
         if before == assumed:
             return False
-        self.journal.append((self.generation, Table.ASSUMED, holder, before or None))
-        self.assumed.set(holder, assumed)
+        self.journal.append((self.generation, Table.ASSUMED, claimant, before or None))
+        self.assumed.set(claimant, assumed)
         if before:
             # Volumes or devices may have been released. Only Pods use those, and the pool of Nodes has no namespace.
             node_pools = [key for key in self.pools if not key.namespace]

@@ -90,8 +90,8 @@ class Fork(ClusterState):
         self.reserved.update(state.reserved)
         for record in state.kept_places.records():
             self.kept_places.apply(record)
-        for holder, assumed in state.assumed.by_holder.items():
-            self.assumed.set(holder, assumed)
+        for claimant, assumed in state.assumed.by_claimant.items():
+            self.assumed.set(claimant, assumed)
         return self._index_in_steps(captured, namespaces)
 
     def _index_in_steps(self, captured: _CapturedState, namespaces: AbstractSet[str]) -> Iterator[None]:
@@ -295,7 +295,7 @@ class Fork(ClusterState):
             return
         item = self.items.get(uid)
         presences = dict(self.occupancy.where(uid))
-        assumed = self.assumed.of_holder(uid)
+        assumed = self.assumed.of_claimant(uid)
         reserved_on = self.reserved.get(uid)
         was_removed = uid in self.removed
 

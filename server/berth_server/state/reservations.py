@@ -340,7 +340,7 @@ class Reservations:
         self._expiries.discard(reservation.id)
         reservation.state = State.PRE_BINDING
         reservation.held_until = timeout_at
-        reservation.pre_bound = self._state.assumed.of_holder(reservation.item.uid)
+        reservation.pre_bound = self._state.assumed.of_claimant(reservation.item.uid)
 
     def commit(self, root: str, held_until: float) -> list[Reservation]:
         """Start binding a tree, and return its reservations. From now on, each ends independently of the others."""

@@ -209,7 +209,7 @@ class Trial:
 
     def _change(self, layer: _Layer, key: Hashable, presences: Presences | None, assumed: Assumptions = ()) -> None:
         """Log an item's entry in a layer for `undo`, and then replace it. With `presences` None, the item leaves."""
-        self._log.append(_ReplacedEntry(layer, key, layer.items.get(key), self._assumed.of_holder(key)))
+        self._log.append(_ReplacedEntry(layer, key, layer.items.get(key), self._assumed.of_claimant(key)))
         self._set(layer, key, presences, assumed)
 
     def _set(self, layer: _Layer, key: Hashable, presences: Presences | None, assumed: Assumptions = ()) -> None:
@@ -223,7 +223,7 @@ class Trial:
 
     def _set_placement(self, key: Hashable, presences: Presences | None, assumed: Assumptions) -> None:
         # Most trials choose no volumes or devices at all, and then there is nothing to store or to release.
-        if assumed or self._assumed.by_holder:
+        if assumed or self._assumed.by_claimant:
             self._assumed.set(key, assumed)
         self._placed.discard(key)
         if presences is not None:

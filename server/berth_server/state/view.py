@@ -365,7 +365,7 @@ class View:
         if self._overlay is None:
             return stored.of_plugin(plugin, excluded={self._uid})
 
-        evicted_holders = stored.by_holder.keys() & self._overlay.evicted.keys()
+        evicted_holders = stored.by_claimant.keys() & self._overlay.evicted.keys()
         in_state = stored.of_plugin(plugin, excluded={self._uid, *evicted_holders})
         in_trial = self._overlay.assumed.of_plugin(plugin, excluded={self._uid})
         if in_state and in_trial:

@@ -156,7 +156,7 @@ class ClaimsMachine(FaultRules, RuleBasedStateMachine):
             if world.replica.view(kind) is not world.cluster.now(kind):
                 yield f"SAME: the view of {kind} does not catch up"
         yield from (f"LEAK: {each.item.uid} stays {each.state.name}" for each in service.reservations)
-        yield from (f"LEAK: {holder} keeps its assumptions" for holder in service.state.assumed.by_holder)
+        yield from (f"LEAK: {holder} keeps its assumptions" for holder in service.state.assumed.by_claimant)
         yield from (f"LEAK: the attempt of {each.uid} never ends" for each in service.attempts)
         yield from (f"LEAK: the task {task!r} never ends" for task in world.replica.tasks())
         gone = service.state.items.keys() - set(map(uid_of, world.pods()))

@@ -94,7 +94,7 @@ class ClaimsSafety:
         bound = Counter(node for each in world.pods() if (node := each["spec"].get("nodeName")))
         assert max(bound.values(), default=0) <= ROOM, f"CAP: {bound}"
         claims: dict[str, set[object]] = {}
-        for assumed in self._service.state.assumed.by_holder.values():
+        for assumed in self._service.state.assumed.by_claimant.values():
             for each in assumed:
                 for unit in world.supply.assumed(each):
                     claims.setdefault(unit, set()).add(each.claim)
@@ -107,7 +107,7 @@ class ClaimsSafety:
         world = self._world
         if not world.replica.leads:
             return
-        held = {each.claim for assumed in self._service.state.assumed.by_holder.values() for each in assumed}
+        held = {each.claim for assumed in self._service.state.assumed.by_claimant.values() for each in assumed}
         for write in filter(None, (each.related for each in world.network.unlanded())):
             now = world.cluster.now(write.kind).get((write.namespace, write.name))
             if now is not None and int(now["metadata"]["resourceVersion"]) == write.version:

@@ -26,7 +26,7 @@ from berth_server.config.addresses import UnixAddress
 from berth_server.observability.tracing import OtelTracer
 from berth_server.rpc.admission import CallLimiter
 from berth_server.rpc.deadlines import CallDeadlines
-from berth_server.rpc.guard import CallGuard
+from berth_server.rpc.middleware import CallMiddleware
 from berth_server.rpc.placement_servicer import PlacementServicer
 from berth_server.rpc.server import build_server
 from testkit.builders import run, runtime_pod
@@ -308,7 +308,7 @@ def test_nothing_goes_along_with_what_is_not_ours(tracer: OtelTracer) -> None:
 
 
 class _Registry:
-    """Captures the handlers that a CallGuard registers."""
+    """Captures the handlers that a CallMiddleware registers."""
 
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
         """See grpc.aio.Server."""
@@ -339,8 +339,10 @@ async def test_without_tracing_nobody_looks_at_the_metadata(tracer: OtelTracer, 
     """Reading metadata takes time, so it is read only with tracing on, and only once per call."""
     registry, call, deadlines = _Registry(), _Call(), CallDeadlines()
     server: Any = registry
-    guard: Any = CallGuard(server, CallLimiter(), new_metrics(), deadlines, tracer if traced else None)
-    add_PlacementServiceServicer_to_server(PlacementServicer(FakeService(), deadlines, guard.read_throttle), guard)
+    middleware: Any = CallMiddleware(server, CallLimiter(), new_metrics(), deadlines, tracer if traced else None)
+    add_PlacementServiceServicer_to_server(
+        PlacementServicer(FakeService(), deadlines, middleware.read_throttle), middleware
+    )
     details: Any = SimpleNamespace(method="/berth.v1.PlacementService/Release")
     handler: Any = registry.handlers.service(details)
     response = await handler.unary_unary(pb.ReleaseRequest(reservation_id="r").SerializeToString(), call)

@@ -8,7 +8,7 @@ import pytest
 
 from berth.v1.queue_service_pb2 import DriveCall, DriveRequest
 from berth_server.objects.access import User
-from berth_server.rpc import guard
+from berth_server.rpc import middleware
 from berth_server.rpc.deadlines import CallDeadlines
 from testkit.fakes.clock import FakeClock
 from testkit.rpc.guarded import ITEM, READ, RESERVE, TOKEN, Guarded, guarded
@@ -78,7 +78,7 @@ async def test_calls_that_hang_do_not_stop_renewals_and_releases(rpc: str, reque
 
 async def test_open_streams_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """Opening a Drive stream needs no permission, and each stream uses memory."""
-    monkeypatch.setattr(guard, "MAX_STREAMS", 1)
+    monkeypatch.setattr(middleware, "MAX_STREAMS", 1)
     async with guarded() as server:
         first: Any = server.rig.queue.Drive(metadata=TOKEN, timeout=10)
         await first.write(DriveRequest(calls=[DriveCall(id=1)]))

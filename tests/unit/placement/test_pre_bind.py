@@ -74,7 +74,7 @@ async def test_a_waiting_pod_blocks_no_other_and_is_bound_when_its_claim_is_read
     assert node_of(harness, "a") == "n1"
     assert not harness.reservations
     assert not harness.service.attempts
-    assert not harness.service.state.assumed.by_holder
+    assert not harness.service.state.assumed.by_claimant
 
 
 async def test_a_write_keeps_its_assumption_until_the_watch_shows_it(harness):
@@ -84,9 +84,9 @@ async def test_a_write_keeps_its_assumption_until_the_watch_shows_it(harness):
     harness.pump("Pod")
     await harness.rest()
     assert not harness.reservations
-    assert harness.service.state.assumed.by_holder
+    assert harness.service.state.assumed.by_claimant
     await settle(harness)
-    assert not harness.service.state.assumed.by_holder
+    assert not harness.service.state.assumed.by_claimant
 
 
 async def test_a_claim_that_never_becomes_ready_times_out(harness):

@@ -189,7 +189,7 @@ async def test_draining_finishes_calls_refuses_new_ones_and_ends_streams(rig: Ri
 
 async def test_a_call_that_arrives_while_draining_is_told_to_go_elsewhere(rig: Rig) -> None:
     """SHUTTING_DOWN is UNAVAILABLE, which clients retry; probes are still answered."""
-    rig.server.guard.drain()
+    rig.server.middleware.drain()
     error = await _failure(rig)
     assert error.code() is grpc.StatusCode.UNAVAILABLE
     assert details_of(error)["ErrorInfo"].reason == "SHUTTING_DOWN"
@@ -207,7 +207,7 @@ async def test_stop_may_follow_drain_while_a_stream_is_ending(rig: Rig) -> None:
             is_cancelled.set()
             await may_return.wait()
 
-    stream = asyncio.create_task(rig.server.guard._long_lived_calls.run(handler()))
+    stream = asyncio.create_task(rig.server.middleware._long_lived_calls.run(handler()))
     await rig.server.drain()
     await is_cancelled.wait()
     try:

@@ -229,7 +229,7 @@ async def shutting_down(w: Wire) -> object:
     task = await w.binding()
     draining = asyncio.create_task(w.server.drain())
     try:
-        while not w.server.guard._long_lived_calls.is_draining:  # noqa: ASYNC110 - no event to await
+        while not w.server.middleware._long_lived_calls.is_draining:  # noqa: ASYNC110 - no event to await
             await asyncio.sleep(0)
         return await w.stub.Plan(pb.PlanRequest(item=w.item("b")))
     finally:

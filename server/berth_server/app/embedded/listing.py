@@ -41,7 +41,7 @@ async def try_start_on_namespace(question: Question, store: SnapshotStore, servi
 
     namespaced_kinds = [kind for kind, followed in service.kinds.followed.items() if followed.api.namespaced]
     await _list_into_service(store, service, namespaced_kinds, ListScope(question.namespace))
-    if question.needs_cluster(store, service.state) or question.may_wait_for_held_volume(service.state):
+    if question.needs_cluster(store, service.state) or question.may_wait_for_attached_volume(service.state):
         return False
 
     # The answer says "There is no namespace x" only if it sees kube-system, which proves that Namespaces can be read.

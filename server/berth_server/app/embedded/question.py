@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Final, NamedTuple, Self
 
 from berth_server.inspection.reports.owners import is_custom
-from berth_server.kinds.pod.advice.held_volumes import may_wait_for_volume, volumes_of
+from berth_server.kinds.pod.advice.attached_volumes import may_wait_for_volume, volumes_of
 from berth_server.kinds.pod.devices.resources import device_resources
 from berth_server.kinds.pod.model.jobs import JOBS
 from berth_server.kinds.pod.model.objects import NODE, POD
@@ -112,7 +112,7 @@ class Question(Frozen):
             return True
         return any(is_waiting(item) for item in self.asked_items(state))
 
-    def may_wait_for_held_volume(self, state: ClusterState) -> bool:
+    def may_wait_for_attached_volume(self, state: ClusterState) -> bool:
         """Whether a Pod in question has not started, and shares a volume with a Pod on another Node.
 
         Only the PersistentVolume shows whether that is allowed, and the remedy is rehearsed on all Nodes.
@@ -141,7 +141,7 @@ class Question(Frozen):
         kinds = {POD, NODE}
         for asked in self.names:
             kinds.update(_kinds_that_may_be_meant(asked, matches_any_item=bool(items)))
-        if self.may_wait_for_held_volume(state):
+        if self.may_wait_for_attached_volume(state):
             kinds.update(VOLUME_KINDS)
 
         lowest_priority = min((item.priority for item in state.items.values()), default=0)

@@ -22,7 +22,7 @@ from berth_server.inspection.explain.wait_cause import WaitCause
 from berth_server.inspection.remedies.pending import RemedyFinder
 from berth_server.inspection.remedies.pending_set import Goal
 from berth_server.inspection.remedies.search import Remedies
-from berth_server.kinds.pod.advice import held_volumes, unready, wording
+from berth_server.kinds.pod.advice import attached_volumes, unready, wording
 from berth_server.kinds.pod.controllers.census import OwnerKey, is_left_outdated
 from berth_server.kinds.pod.controllers.kubelet import VolumeUse
 from berth_server.objects.advice import Cause, RemedyKind
@@ -43,7 +43,7 @@ _BLOCKS_ITSELF: Final = (
 class _VolumeConflict(NamedTuple):
     """A volume that a Pod needs, and the other Pod that has it."""
 
-    holder: Item
+    attached_pod: Item
     volume: VolumeUse
 
 
@@ -71,7 +71,7 @@ class Advisor:
         conflict = self._find_volume_conflict(item, wait)
         if conflict is not None:
             wait = _with_volume_as_cause(wait, item, conflict)
-            return await self._advise_on_volume(answer, Goal(item, ref), conflict.holder, wait)
+            return await self._advise_on_volume(answer, Goal(item, ref), conflict.attached_pod, wait)
 
         if wait.cause is not None:
             facts = await self._facts_of_pod(item, answer.now)
@@ -130,25 +130,25 @@ class Advisor:
         is_about_node = wait.cause.public is not None or wait.cause.reason == unready.NODE_GONE
         if is_about_node:
             return None  # trouble with the Pod's own Node goes first
-        holder_and_volume = held_volumes.holder_of(item, self._reader.state)
-        return _VolumeConflict(*holder_and_volume) if holder_and_volume else None
+        attached_pod_and_volume = attached_volumes.attached_pod_of(item, self._reader.state)
+        return _VolumeConflict(*attached_pod_and_volume) if attached_pod_and_volume else None
 
     async def _advise_on_volume(
-        self, answer: ExplainResult, goal: Goal, holder: Item, wait: WaitCause
+        self, answer: ExplainResult, goal: Goal, attached_pod: Item, wait: WaitCause
     ) -> ExplainResult:
-        """Add to the answer what would free the volume that `holder` has. A terminating holder needs no help."""
-        if holder.terminating:
+        """Add to the answer what would free the volume that `attached_pod` has. A terminating Pod needs no help."""
+        if attached_pod.terminating:
             return _with_remedies(answer, wait, Remedies())
 
         remedies = Remedies()
-        if _are_revisions_of_one_deployment(goal.item, holder):
+        if _are_revisions_of_one_deployment(goal.item, attached_pod):
             # See whether the rollout ends by itself, or with a higher maxUnavailable.
             remedies = await self._remedies.find_end_of_rollout(goal)
             ends_by_itself = any(remedy.kind is RemedyKind.WAIT for remedy in remedies.proven)
             if not ends_by_itself:
                 wait = wait.with_facts(_BLOCKS_ITSELF)
         if not remedies.proven:
-            wait = wait.with_facts(held_volumes.SHARING_ADVICE)
+            wait = wait.with_facts(attached_volumes.SHARING_ADVICE)
         return _with_remedies(answer, wait, remedies)
 
     async def _facts_of_pod(self, item: Item, now: datetime) -> list[str]:
@@ -194,7 +194,7 @@ def _are_revisions_of_one_deployment(pod: Item, other: Item) -> bool:
 
 
 def _with_volume_as_cause(wait: WaitCause, pod: Item, conflict: _VolumeConflict) -> WaitCause:
-    cause = held_volumes.cause(pod, conflict.holder, conflict.volume)
+    cause = attached_volumes.cause(pod, conflict.attached_pod, conflict.volume)
     return replace(wait, summary=cause.summary, cause=cause)
 
 

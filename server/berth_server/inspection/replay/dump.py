@@ -89,7 +89,7 @@ class Dump(Frozen):
     """The undo log, oldest first."""
     decisions: Sequence[Decision]
     assumed: Sequence[tuple[str, Assumptions]] = ()
-    """What is assumed about volumes and devices whose writes the watch has not shown yet, each with its holder."""
+    """What is assumed about volumes and devices whose writes the watch has not shown yet, each with its claimant."""
     format: int = FORMAT
     """The format in which the dump was written."""
 
@@ -135,7 +135,7 @@ async def take(service: PlacementService, config: Config, as_of: int | None, *, 
         queue=(),
         journal=list(state.journal),
         decisions=list(service.decisions),
-        assumed=list(state.assumed.by_holder.items()),
+        assumed=list(state.assumed.by_claimant.items()),
     )
     # Listing the queue yields to the event loop, so it comes after all that must be of one generation.
     return replace(dump, queue=await _list_queue(service))

@@ -34,8 +34,8 @@ def _load_state(service: PlacementService, dump: Dump) -> None:
         service.cycle.rivals.follow(None, item)  # notes it as new, if it is a pending Pod of another scheduler
     for reservation in dump.reservations:
         service.reservations.restore(reservation)
-    for holder, assumed in dump.assumed:
-        service.state.assume(holder, assumed)
+    for claimant, assumed in dump.assumed:
+        service.state.assume(claimant, assumed)
 
 
 def _load_queue(service: PlacementService, dump: Dump) -> None:

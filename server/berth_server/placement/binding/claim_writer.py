@@ -113,9 +113,9 @@ class ClaimWriter:
             if earlier := self._open.get(object_id):
                 return earlier
         # The state keeps the assumed volumes and devices under this name, until `_run` releases them.
-        holder = f"write:{secrets.token_hex(8)}"
-        self._ingest.state.assume(holder, assumed)
-        batch = asyncio.create_task(self._run(writes, object_ids, holder), name=f"write {writes[0].title}")
+        claimant = f"write:{secrets.token_hex(8)}"
+        self._ingest.state.assume(claimant, assumed)
+        batch = asyncio.create_task(self._run(writes, object_ids, claimant), name=f"write {writes[0].title}")
         self._open.update(dict.fromkeys(object_ids, batch))
         return batch
 
@@ -154,7 +154,7 @@ class ClaimWriter:
     # --- the task of a batch --------------------------------------------------------------------------------------
 
     async def _run(
-        self, writes: Sequence[ObjectWrite], object_ids: Sequence[_ObjectId], holder: str
+        self, writes: Sequence[ObjectWrite], object_ids: Sequence[_ObjectId], claimant: str
     ) -> WriteRefusal | None:
         """Send a batch, wait until the view shows what was written, and then release the batch's assumptions."""
         restores_before = self._etcd_restores
@@ -165,7 +165,7 @@ class ClaimWriter:
 
         for object_id in object_ids:
             del self._open[object_id]
-        self._ingest.state.assume(holder, ())
+        self._ingest.state.assume(claimant, ())
         self._ingest.flush_events()
         return refusal
 

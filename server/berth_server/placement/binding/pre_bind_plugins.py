@@ -43,7 +43,7 @@ class PreBindPlugins:
 
     def has_steps(self, reservation: Reservation) -> bool:
         """Whether a plugin still has a step to take before the item may be bound."""
-        assumed = self._reader.state.assumed.of_holder(reservation.item.uid)
+        assumed = self._reader.state.assumed.of_claimant(reservation.item.uid)
         if not assumed:
             return False
         return any(step is not None for step in self._ask_plugins(reservation, assumed))

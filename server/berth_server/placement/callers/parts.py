@@ -95,7 +95,7 @@ class CallerParts:
         state = self._context.state
         item = reservation.item
         reservation.fingerprint = fingerprint_of(item)  # a checksum, which reveals later changes of the item
-        reservation.devices = devices_in(state.assumed.of_holder(item.uid))
+        reservation.devices = devices_in(state.assumed.of_claimant(item.uid))
 
         # The highest priority that the item's preemption has removed for this place, if any.
         preemption = self._preemption.ongoing(item.uid)

@@ -55,7 +55,7 @@ class Suspects:
 
     def start_watching(self, reservation: Reservation) -> None:
         """Start watching a caller's reservation."""
-        assumed = self._state.assumed.of_holder(reservation.item.uid)
+        assumed = self._state.assumed.of_claimant(reservation.item.uid)
         self._watched.add(reservation, assumed)
 
     def stop_watching(self, reservation: Reservation) -> None:

@@ -88,7 +88,7 @@ def restored(state):
         copy.put_related(decode(encoder.encode(each), RECORDS))
     for each in state.candidates.values():
         copy.put_candidate(each, monotonic=0, wall=0)
-    for holder, assumed in state.assumed.by_holder.items():
+    for holder, assumed in state.assumed.by_claimant.items():
         copy.assume(holder, decode(encoder.encode(assumed), RECORDS))
     copy.put_item(state.items["ns/a"])
     return copy

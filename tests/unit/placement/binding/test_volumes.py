@@ -92,7 +92,7 @@ def nominated(harness, name):
 def assert_idle(harness):
     assert not harness.reservations
     assert not harness.service.attempts
-    assert not harness.service.state.assumed.by_holder
+    assert not harness.service.state.assumed.by_claimant
 
 
 async def test_pods_take_different_volumes_and_the_last_waits_for_a_new_one(stage):

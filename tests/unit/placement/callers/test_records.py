@@ -54,7 +54,7 @@ async def test_an_inherited_reservation_equals_the_original_and_lasts_until_its_
     [after] = h.reservations
     assert {name: getattr(after, name) for name in INHERITED} == {name: getattr(before, name) for name in INHERITED}
     assert (after.is_inherited, after.held_until - h.clock.monotonic()) == (True, want_left)
-    assert h.service.state.assumed.of_holder("ns/mine")
+    assert h.service.state.assumed.of_claimant("ns/mine")
 
 
 @pytest.mark.parametrize(

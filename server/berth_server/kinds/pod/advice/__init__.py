@@ -24,7 +24,7 @@ Other reasons to wait:
 
 - `stalls`: a provisioner, a scheduler or a controller has yet to act.
 - `unready`: the Pod has a Node but is not ready, has failed, or is being deleted.
-- `held_volumes`: the Pod's volume is attached to another Node.
+- `attached_volumes`: the Pod's volume is attached to another Node.
 """
 
 from berth_server.framework.advice import KindAdvice

@@ -91,7 +91,7 @@ async def test_pods_get_different_devices_and_the_last_waits_for_one(stage, fail
     await harness.set_status(CLAIM, "a", allocation=None, reservedFor=None)
     await settle(harness, 20)
     assert (node_of(harness, "c"), devices(harness)["c"]) == ("n2", ["n2/d0"])
-    assert not harness.service.state.assumed.by_holder
+    assert not harness.service.state.assumed.by_claimant
 
 
 @pytest.mark.parametrize("late", [device_slice("n1"), device_claim("a")], ids=["slice", "claim"])

@@ -25,7 +25,7 @@ START: Final = "/start"
 _LOG_IN: Final = "Open the URL that `berth ui` printed in the terminal. Links then work in this browser.\n"
 
 
-class Guard:
+class BrowserCheck:
     """Checks the Host header against DNS rebinding, the Origin header against other sites, and the token.
 
     The token of the printed URL is exchanged for a cookie, so that links to pages contain no secret.

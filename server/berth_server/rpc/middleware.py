@@ -64,7 +64,7 @@ _NO_LIMIT: Final[AbstractContextManager[Any]] = nullcontext()
 
 
 @dataclass(frozen=True, slots=True)
-class _GuardedMethod:
+class _WrappedMethod:
     """What the middleware needs to know about one RPC. It is worked out once, at the RPC's first call."""
 
     path: str
@@ -77,10 +77,10 @@ class _GuardedMethod:
     is_renewal: bool
 
 
-class CallGuard:
+class CallMiddleware:
     """Wraps the handler of every method that is registered through it. Calls to unknown methods are not counted.
 
-    Pass it in place of the server when adding a service: `add_XServicer_to_server(servicer, guard)`. Without a
+    Pass it in place of the server when adding a service: `add_XServicer_to_server(servicer, middleware)`. Without a
     `tracer`, a call's trace metadata is not read.
     """
 
@@ -152,13 +152,13 @@ class CallGuard:
             behaviour = _within_callers_trace(self._tracer, serve_and_report)
         return handler_for_raw_requests(handler, behaviour, may_forward=self._forwarder is not None)
 
-    def _describe_method(self, path: str, handler: Handler) -> _GuardedMethod:
+    def _describe_method(self, path: str, handler: Handler) -> _WrappedMethod:
         _, service, name = path.split("/")
         servicer = behaviour_of(handler)
         if name in EXPENSIVE_CALLS:
             servicer = one_at_a_time(servicer)
 
-        return _GuardedMethod(
+        return _WrappedMethod(
             path=path,
             handler=handler,
             servicer=servicer,
@@ -178,13 +178,13 @@ class CallGuard:
 
     # --- a call with one response ---------------------------------------------------------------------------------
 
-    async def _serve_unary(self, method: _GuardedMethod, request: Any, context: Context) -> Any:
+    async def _serve_unary(self, method: _WrappedMethod, request: Any, context: Context) -> Any:
         respond = partial(self._admit_and_respond, method, request, context)
         if method.path == _WAIT_FOR_RESERVATION:
             return await self._long_lived_calls.run(respond())
         return await self._deadlines.run_with_default_deadline(respond, context)
 
-    async def _admit_and_respond(self, method: _GuardedMethod, request: Any, context: Context) -> Any:
+    async def _admit_and_respond(self, method: _WrappedMethod, request: Any, context: Context) -> Any:
         # Authenticate first, so that an unauthenticated call is never decoded and takes no slot.
         await self._check_caller(method, request, context)
         with method.concurrency_limit:
@@ -194,7 +194,7 @@ class CallGuard:
                 await self.read_throttle.wait()
             return await run_while_allowed(self._respond_or_forward(method, request, context), self._deadlines.clock)
 
-    async def _respond_or_forward(self, method: _GuardedMethod, request: Any, context: Context) -> Any:
+    async def _respond_or_forward(self, method: _WrappedMethod, request: Any, context: Context) -> Any:
         """Run the servicer. If only the leader can respond, try to get the response from the leader."""
         try:
             return await method.servicer(decode_request(method.handler, request), context)
@@ -208,14 +208,14 @@ class CallGuard:
 
     # --- a call with a stream of responses ------------------------------------------------------------------------
 
-    async def _serve_stream(self, method: _GuardedMethod, request: Any, context: Context) -> None:
+    async def _serve_stream(self, method: _WrappedMethod, request: Any, context: Context) -> None:
         """Serve a stream. It has no default deadline, but `drain` ends it."""
         await self._check_caller(method, request, context)
         with method.concurrency_limit:
             stream = self._forward_or_stream(method, request, context)
             await self._long_lived_calls.run(run_while_allowed(stream, self._deadlines.clock))
 
-    async def _forward_or_stream(self, method: _GuardedMethod, request: Any, context: Context) -> None:
+    async def _forward_or_stream(self, method: _WrappedMethod, request: Any, context: Context) -> None:
         # Each of Berth's streams is about the leader's state, so a standby forwards it without trying it first.
         if self._forwarder is not None and _is_berth_method(method.path):
             was_forwarded = await self._forwarder.stream(method.path, request, context)
@@ -231,7 +231,7 @@ class CallGuard:
 
     # --- both -----------------------------------------------------------------------------------------------------
 
-    async def _check_caller(self, method: _GuardedMethod, request: object, context: Context) -> None:
+    async def _check_caller(self, method: _WrappedMethod, request: object, context: Context) -> None:
         """Authenticate the caller, and charge the call and its size to the rate limit. Raises PlacementError."""
         if method.authenticator is None:
             return

@@ -1,8 +1,7 @@
 """Explains a bound Pod that does not start, because its volume is attached to another Node.
 
 A ReadWriteOnce disk is attached to one Node at a time, and no scheduler takes that into account. So the second replica
-of a Deployment with one claim may be bound elsewhere, and stay in ContainerCreating. The Pod that has the disk is
-called the holder.
+of a Deployment with one claim may be bound elsewhere, and stay in ContainerCreating.
 """
 
 from collections.abc import Iterator
@@ -36,28 +35,28 @@ def volumes_of(pod: Item) -> set[VolumeUse]:
     return {*needs.claims, *needs.disks}
 
 
-def holder_of(pod: Item, state: ClusterState) -> tuple[Item, VolumeUse] | None:
+def attached_pod_of(pod: Item, state: ClusterState) -> tuple[Item, VolumeUse] | None:
     """Return a Pod on another Node that keeps `pod` from a volume, and that volume. None if there is no such Pod."""
     if not may_wait_for_volume(pod):
         return None
     for use in exclusive_volumes(pod, state.view(pod)):
         # Of two Pods that both wait, neither is known to have the disk.
-        holders = [user for user in _users_of_volume(pod, use, state) if not may_wait_for_volume(user)]
-        # If a holder is on the Pod's own Node, the disk is attached there already.
-        if holders and all(holder.assigned_name != pod.assigned_name for holder in holders):
-            # Prefer a holder that is not being deleted, because it keeps the disk longest.
-            staying_holders = [holder for holder in holders if not holder.terminating]
-            first_holder = min(staying_holders or holders, key=lambda holder: holder.name)
-            return first_holder, use
+        attached_pods = [user for user in _users_of_volume(pod, use, state) if not may_wait_for_volume(user)]
+        # If an attached Pod is on the Pod's own Node, the disk is attached there already.
+        if attached_pods and all(attached_pod.assigned_name != pod.assigned_name for attached_pod in attached_pods):
+            # Prefer an attached Pod that is not being deleted, because it keeps the disk longest.
+            staying_attached_pods = [attached_pod for attached_pod in attached_pods if not attached_pod.terminating]
+            first_attached_pod = min(staying_attached_pods or attached_pods, key=lambda attached_pod: attached_pod.name)
+            return first_attached_pod, use
     return None
 
 
-def cause(pod: Item, holder: Item, use: VolumeUse) -> Cause:
-    """Return the cause for a Pod that waits for the volume `use`, which `holder` has."""
+def cause(pod: Item, attached_pod: Item, use: VolumeUse) -> Cause:
+    """Return the cause for a Pod that waits for the volume `use`, which `attached_pod` has."""
     volume = f"the ReadWriteOnce volume of claim {use.name}" if isinstance(use, ClaimUse) else "its disk"
     clause = f"it is on {pod.assigned_name}, and cannot attach {volume}, which is in use on another Node"
-    outlook = ", and frees it once it has terminated" if holder.terminating else ""
-    fact = f"{holder.title} uses that volume on {holder.assigned_name}{outlook}."
+    outlook = ", and frees it once it has terminated" if attached_pod.terminating else ""
+    fact = f"{attached_pod.title} uses that volume on {attached_pod.assigned_name}{outlook}."
     return Cause(
         VOLUME_IN_USE,
         clause,
@@ -66,7 +65,7 @@ def cause(pod: Item, holder: Item, use: VolumeUse) -> Cause:
         # A caller who may not list Nodes gets the message, but not the fact that names the other Node.
         public=clause,
         private_facts=[fact],
-        mentions=[Mention(holder.namespace, holder.title)],
+        mentions=[Mention(attached_pod.namespace, attached_pod.title)],
     )
 
 
