@@ -26,12 +26,12 @@ from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.kinds.pod.model.spec import PodNeeds
 from berth_server.kinds.pod.model.spec_parser import (
     INVALID_SPEC,
-    REQUIRED_AFFINITY,
     PodManifest,
     claims_of_volumes,
     parse_manifest,
     points_by_field,
 )
+from berth_server.kinds.pod.model.untyped import REQUIRED_TERMS
 from berth_server.objects.faults import Faults
 from berth_server.objects.template import at
 
@@ -110,7 +110,7 @@ def _parse_as_sibling(manifest: PodManifest) -> PodNeeds | None:
     spec = manifest.spec
     volumes = spec.volumes or []
     node_affinity = at(spec.affinity, "nodeAffinity")
-    required_nodes = node_affinity.get(REQUIRED_AFFINITY)
+    required_nodes = node_affinity.get(REQUIRED_TERMS)
     claims = claims_of_volumes(manifest, volumes)
     if required_nodes is None and not claims:
         return None
@@ -118,7 +118,7 @@ def _parse_as_sibling(manifest: PodManifest) -> PodNeeds | None:
     # Take out what is the Pod's own, and look up the rest.
     common_spec = structs.replace(spec, volumes=list(map(_with_fixed_claim_name, volumes)))
     if required_nodes is not None:
-        common_node_affinity = node_affinity | {REQUIRED_AFFINITY: None}
+        common_node_affinity = node_affinity | {REQUIRED_TERMS: None}
         common_spec = structs.replace(common_spec, affinity=spec.affinity | {"nodeAffinity": common_node_affinity})
     common_manifest = structs.replace(manifest, spec=common_spec, name="")
     common = _parse_common_part(msgspec.json.encode(common_manifest))

@@ -22,11 +22,10 @@ from berth_server.kinds.pod.model.pod_selectors import OwnerReference, controlle
 from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, VOLUME_BINDING, ClaimUse, PodNeeds
 from berth_server.kinds.pod.model.spread import parse_spreads
 from berth_server.kinds.pod.model.taints import parse_tolerations
-from berth_server.kinds.pod.model.untyped import as_list, as_mapping
+from berth_server.kinds.pod.model.untyped import REQUIRED_TERMS, as_list, as_mapping
 from berth_server.objects.faults import Faults
 
 INVALID_SPEC: Final = "InvalidSpec"
-REQUIRED_AFFINITY: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _NODE_AFFINITY_PATH: Final = "spec.affinity.nodeAffinity"
 _MAX_CONTAINERS: Final = 512
 
@@ -55,13 +54,13 @@ def parse_manifest(manifest: PodManifest) -> PodNeeds:
     owner = DeclaringPod(manifest.namespace, manifest.labels)
     affinity = as_mapping(spec.affinity, "spec.affinity", faults)
     node_affinity = as_mapping(affinity.get("nodeAffinity"), _NODE_AFFINITY_PATH, faults)
-    required_nodes = node_affinity.get(REQUIRED_AFFINITY)
+    required_nodes = node_affinity.get(REQUIRED_TERMS)
     required_spreads, preferred_spreads = parse_spreads(spec.topology_spread_constraints, owner, faults)
 
     needs = PodNeeds(
         asked=asked_by(spec, manifest.kubelet, faults),
         selector=_parse_node_selector(spec.node_selector, faults),
-        nodes=compile_node_selector(required_nodes, f"{_NODE_AFFINITY_PATH}.{REQUIRED_AFFINITY}", faults),
+        nodes=compile_node_selector(required_nodes, f"{_NODE_AFFINITY_PATH}.{REQUIRED_TERMS}", faults),
         preferred_nodes=preferred_nodes(node_affinity, _NODE_AFFINITY_PATH, faults),
         tolerations=parse_tolerations(spec.tolerations, faults),
         affinities=parse_affinities(affinity, owner, faults),
