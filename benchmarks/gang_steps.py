@@ -16,12 +16,12 @@ from benchmarks.services import Silent, service_of
 from benchmarks.worlds import Json
 from berth_server.driver.loop import Driver
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.observability.collector import Collector, reading_much
 from berth_server.placement.service import PlacementService
 from testkit.groups.group_objects import FOLLOWED, RACK, composite, member_pod, pod_group
+from testkit.kinds import pod_kind
 from testkit.pods import SCHEDULING, node_json
 
 KINDS: Final = Kinds([pod_kind(SCHEDULING)], FOLLOWED)

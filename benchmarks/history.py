@@ -12,7 +12,7 @@ from benchmarks.worlds import SCHEME, pods, runs
 from berth_server.driver.loop import Driver
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.observability.collector import reading_much
-from berth_server.placement.context import decision_results
+from berth_server.placement.context import decisions
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.service import PlacementService
 from berth_server.state import journal
@@ -50,7 +50,7 @@ async def _recording() -> list[Figure]:
     cycle = service.reader.new_cycle(next(iter(service.state.items.values())))
 
     def record() -> None:
-        service.decisions.record(cycle.item, decision_results.of_cycle(cycle, 0, EMPTY_DIAGNOSIS), "driver", "default")
+        service.decisions.record(cycle.item, decisions.of_cycle(cycle, 0, EMPTY_DIAGNOSIS), "driver", "default")
         for _ in range(3):
             service.state.journal.append((service.state.generation, journal.Table.ITEMS, cycle.item.uid, cycle.item))
 

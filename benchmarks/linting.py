@@ -11,7 +11,7 @@ from benchmarks.measure import Figure
 from berth.lint.findings import Summary
 from berth.lint.run import lint
 from berth.lint.target import Target
-from berth.manifests.files import read
+from berth.manifests.documents import read
 
 COUNT = 10_000
 ROUNDS = 3

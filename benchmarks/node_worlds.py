@@ -6,8 +6,8 @@ from typing import Any, Final
 from benchmarks.worlds import MANAGED_FIELDS, STAMP, Json
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kube.scheme import Scheme
+from testkit.kinds import pod_kind
 
 KINDS: Final = Kinds([pod_kind(Ownership(frozenset({"berth"})))])
 SCHEME: Final = Scheme(KINDS.followed, KINDS.decoder)

@@ -6,7 +6,7 @@ from random import Random
 from typing import Final
 
 from benchmarks.measure import Figure
-from berth_server.config.queue import QueueConfig
+from berth_server.config.file import QueueConfig
 from testkit.groups.members import Pods
 from testkit.queueing.standing import Stream
 

@@ -24,7 +24,7 @@ from benchmarks.measure import Figure
 from benchmarks.worlds import KINDS
 from berth_server.kube.client.exchange import abort
 from berth_server.kube.client.sessions import READ_BUFFER_BYTES
-from berth_server.state.freshness import TRUST_SECONDS
+from berth_server.state.heartbeats import TRUST_SECONDS
 from testkit.cluster.berth import serving
 
 SETTLE_SECONDS: Final = TRUST_SECONDS + 3

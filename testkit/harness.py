@@ -16,10 +16,7 @@ from berth_server.api.ports import EventType, NoEvents, ObjectRef, Recorder, Wat
 from berth_server.api.requests import BindRequest, ExistingItem, PlanRequest, ReserveRequest
 from berth_server.app.components import engines_of
 from berth_server.app.dump_records import RECORDS
-from berth_server.config.file import Config
-from berth_server.config.preemption import PreemptionConfig
-from berth_server.config.queue import QueueConfig
-from berth_server.config.reservations import ReservationsConfig
+from berth_server.config.file import Config, PreemptionConfig, QueueConfig, ReservationsConfig
 from berth_server.driver.loop import OWNER, Driver
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
@@ -27,7 +24,7 @@ from berth_server.framework.profile import Profile, build
 from berth_server.inspection.inspector import Inspector
 from berth_server.kinds.run.objects import RUNTIMED_READY
 from berth_server.kinds.run.plugins import PLUGINS
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.kube.writer import StatusWriter

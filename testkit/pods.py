@@ -8,11 +8,11 @@ from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.volumes.facts import UNSUBMITTED
 from berth_server.kinds.run.kind import run_kind
 from testkit.builders import Json, ago, metadata
 from testkit.harness import PROFILE, Harness, new_metrics
+from testkit.kinds import pod_kind
 
 OURS: Final = "berth"
 POD_PROFILE: Final = build("default", (), pod_kind(Ownership()).plugins)

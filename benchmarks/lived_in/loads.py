@@ -7,7 +7,7 @@ from random import Random
 from typing import Any, Final
 
 from benchmarks.lived_in.track import Load
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from testkit.builders import Json
 from testkit.lived_in.cluster import LivedIn
 from testkit.lived_in.loading import key_of

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from berth_server.config.queue import QueueConfig
+from berth_server.config.file import QueueConfig
 from berth_server.state.kept_places import KeptPlace
 from testkit.builders import Json
 from testkit.harness import Harness

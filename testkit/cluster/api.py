@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 
 from berth_server.api.ports import ObjectRef
-from berth_server.kube.client.api_errors import write_failure
 from berth_server.kube.client.connection import MERGE_PATCH, Connection
 from berth_server.kube.client.credentials import Source
+from berth_server.kube.client.errors import write_failure
 from berth_server.kube.cluster import KubernetesStore
 from berth_server.objects.clock import SystemClock
 from testkit.builders import SCHEME

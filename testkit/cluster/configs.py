@@ -1,9 +1,6 @@
 """Configurations with which Berth schedules Pods on a real API server."""
 
-from berth_server.config.file import Config
-from berth_server.config.groups import GroupsConfig
-from berth_server.config.kinds import PodsConfig
-from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.file import Config, GroupsConfig, PodsConfig, PreemptionConfig
 
 SCHEDULER = "berth-pods"
 SCHEDULING = Config(pods=PodsConfig("schedule", (SCHEDULER,)))

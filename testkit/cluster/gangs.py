@@ -1,7 +1,6 @@
 """Racks of Runtime Pods, and gangs of Runs, on a real API server."""
 
-from berth_server.config.file import Config
-from berth_server.config.groups import GroupsConfig
+from berth_server.config.file import Config, GroupsConfig
 from berth_server.kinds.run.objects import GROUP_ANNOTATION
 from testkit.cluster.api import JSON, Api
 from testkit.cluster.kruntimes import alive, in_parallel, run_manifest

@@ -12,7 +12,8 @@ from typing import Final
 import pytest
 
 from berth_server.framework.cycle import Ranked
-from berth_server.groups.algorithm import best_region, greedy
+from berth_server.groups.algorithm import greedy
+from berth_server.groups.algorithm import scores as scores_module
 from berth_server.groups.model import faults
 from berth_server.groups.status.conditions import INITIALLY_SCHEDULED
 from berth_server.kinds.pod.eligibility import Ownership
@@ -118,6 +119,6 @@ class Comparison:
 
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(greedy, "shapes_of", no_shapes)
-            patch.setattr(best_region, "best_of", best)
+            patch.setattr(scores_module, "best_of", best)
             patch.setattr(Ranked, "best", best_row)
             return await served(self._objects)

@@ -10,7 +10,6 @@ import msgspec
 from berth_server.api.ports import EventType, GoneError, WatchEvent
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.item import item_of
 from berth_server.kinds.run.kind import run_kind
 from berth_server.kinds.run.objects import Run
@@ -23,6 +22,7 @@ from testkit.cluster.berth import until
 from testkit.cluster.processes import Cluster
 from testkit.fakes.log import NullLog
 from testkit.harness import new_metrics
+from testkit.kinds import pod_kind
 
 Amounts = Mapping[str, int]
 KINDS = Kinds([run_kind(), pod_kind(Ownership())])

@@ -19,7 +19,7 @@ from typing import Self
 from prometheus_client.parser import text_string_to_metric_families
 
 from berth_server.kube.client.connection import WRITE_CONNECT_SECONDS
-from berth_server.kube.client.sockets import UNACKNOWLEDGED_SECONDS
+from berth_server.kube.client.sessions import UNACKNOWLEDGED_SECONDS
 from berth_server.objects.lease_timing import Timing
 from testkit.cluster.berth import until
 from testkit.cluster.processes import Cluster

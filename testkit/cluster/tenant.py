@@ -13,8 +13,7 @@ from math import inf
 from typing import Any, Final
 
 from berth_server.api.ports import EventType, KubeError, NotFoundError, ObjectRef
-from berth_server.config.file import Config
-from berth_server.config.kinds import PodsConfig
+from berth_server.config.file import Config, PodsConfig
 from testkit.cluster.api import JSON, Api, admin, path_of
 from testkit.cluster.berth import PATIENCE, until
 from testkit.cluster.kruntimes import add_pod, beating, run_manifest

@@ -18,9 +18,7 @@ import berth
 from berth_server.app.upkeep import upkeep
 from berth_server.app.wiring import Parts, build_parts
 from berth_server.config.addresses import TcpAddress
-from berth_server.config.file import Config
-from berth_server.config.groups import GroupsConfig
-from berth_server.config.queue import QueueConfig
+from berth_server.config.file import Config, GroupsConfig, QueueConfig
 from berth_server.config.settings import Settings
 from berth_server.driver.loop import Driver
 from berth_server.kube.memory.store import EmbeddedStore

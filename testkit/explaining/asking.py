@@ -9,10 +9,10 @@ from berth_server.config.file import Config
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import follows
 from berth_server.inspection.inspector import Inspector
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kube.memory.lookup import FileLookup
 from testkit.explaining.remedies import CONTROL_PLANE
 from testkit.harness import Harness, new_metrics
+from testkit.kinds import pod_kind
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, named, node_json, stage
 
 KINDS = Kinds([pod_kind(SCHEDULING)], follows(pod_group="v1", composite_pod_group="v1"))

@@ -3,7 +3,7 @@
 import json
 from typing import Any
 
-from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.kube.client.errors import UnavailableError
 from berth_server.kube.client.exchange import Response
 
 

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
-from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.kube.client.errors import UnavailableError
 from berth_server.kube.election.election import LeaseRecord
 
 Sleep = Callable[[float], Awaitable[None]]

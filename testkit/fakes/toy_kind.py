@@ -11,12 +11,12 @@ from berth_server.framework.kind import (
     Kind,
     KindDecoding,
     KindEligibility,
+    KindSimulation,
     KindWrites,
     Messages,
     Seen,
     Share,
 )
-from berth_server.framework.simulation import KindSimulation
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.followed import Api, Followed, Role

@@ -6,8 +6,8 @@ from berth_server.app.components import build_kinds, groups_of
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
+from berth_server.kube.memory.manifest_object import Verbatim
 from berth_server.kube.memory.manifests import LoadedCluster
-from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.kube.scheme import Scheme
 
 SERVER_KINDS = Kinds(build_kinds(Settings(cluster="-"), Config()), groups_of(Settings(cluster="-"), Config()))

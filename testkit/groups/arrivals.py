@@ -1,7 +1,7 @@
 """Lets the Pods of declared gangs arrive one by one, as their controllers create the Pods, and reads the outcome."""
 
 from berth_server.api.paging import ListQuery
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from testkit.groups.members import Pods
 from testkit.pods import node_json
 from testkit.victims.preempting import Preempting

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Any, Final
 
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from testkit.builders import Json, ago, metadata
 
 MIN_COUNT: Final = "berth.dev/min-count"

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from testkit.builders import Json, ago, metadata
 from testkit.groups.declared_gangs import LABEL, Source
 from testkit.pods import pod_json

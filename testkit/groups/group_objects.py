@@ -6,11 +6,11 @@ from berth_server.config.file import Config
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import follows
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
 from berth_server.kinds.run.objects import GROUP_ANNOTATION
 from testkit.builders import Json, ago, metadata, run, runtime_pod
 from testkit.harness import Harness, new_metrics
+from testkit.kinds import pod_kind
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, pod_json
 
 RACK = "example.com/rack"

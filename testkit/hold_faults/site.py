@@ -12,9 +12,8 @@ from berth_server.auth.authorizing import AuthorizingService
 from berth_server.objects.access import User
 from berth_server.rpc.admission import CallLimiter
 from berth_server.rpc.deadlines import CallDeadlines
-from berth_server.rpc.group_servicer import GroupServicer
 from berth_server.rpc.middleware import CallMiddleware
-from berth_server.rpc.placement_servicer import PlacementServicer
+from berth_server.rpc.servicers import GroupServicer, PlacementServicer
 from testkit.fakes.gated_store import GatedStore
 from testkit.fakes.reviewer import FakeReviewer, access_control
 from testkit.harness import Harness, new_metrics

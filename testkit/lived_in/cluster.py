@@ -6,7 +6,7 @@ from itertools import count
 from random import Random
 from typing import Any, Final
 
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from testkit.builders import Json, ago
 from testkit.lived_in.nodes import ATTACH_LIMIT, DISK_DRIVER, MAX_PODS, ZONES, Node, listed_image
 from testkit.lived_in.objects import stored

@@ -12,7 +12,7 @@ import msgspec
 
 from berth_server.api.ports import EventType, ObjectRef
 from berth_server.framework.kinds import Kinds
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from berth_server.kube.memory.store import EmbeddedStore, _Stored
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.clock import Clock

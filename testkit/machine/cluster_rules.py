@@ -6,7 +6,7 @@ from typing import Final, TypeVar
 from hypothesis.stateful import precondition, rule
 from hypothesis.strategies import booleans, integers, sampled_from
 
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from testkit.builders import Json
 from testkit.groups.group_objects import RACK, composite, pod_group
 from testkit.machine.cluster import key_of

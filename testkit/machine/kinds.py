@@ -9,13 +9,13 @@ from typing import Final, Protocol
 
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from berth_server.objects.timestamps import instant
 from testkit.builders import NOW, Json, ago, avoids, joins, run, runtime_pod, term
 from testkit.groups.group_objects import FOLLOWED, RACK, member_pod, member_run
 from testkit.harness import PROFILE
+from testkit.kinds import pod_kind
 from testkit.machine.cluster import key_of, uid_of
 from testkit.oracle import rules as run_rules
 from testkit.oracle.pods import rules as pod_rules

@@ -15,7 +15,7 @@ from berth_server.app.leadership import Candidacy
 from berth_server.driver.loop import Driver
 from berth_server.framework.engine import Engine
 from berth_server.observability.metrics import Metrics
-from berth_server.state.freshness import Pulse
+from berth_server.state.heartbeats import Pulse
 from berth_server.state.reservation_records import Reservation
 from testkit.builders import Json, runtime_pod
 from testkit.fakes.clock import FakeClock

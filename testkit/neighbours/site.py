@@ -18,10 +18,8 @@ from typing import Final, TypeVar
 import yaml
 
 from berth_server.api.ports import NotFoundError
-from berth_server.config.file import Config
-from berth_server.config.kinds import PodsConfig
-from berth_server.config.queue import QueueConfig
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.config.file import Config, PodsConfig, QueueConfig
+from berth_server.kube.memory.edits import merge_patch
 from testkit.cluster.api import JSON, admin
 from testkit.cluster.berth import Berth, serving
 from testkit.cluster.binaries import require

@@ -9,10 +9,9 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.kinds.pod.model.node import NODES, candidate_of
-from berth_server.kinds.pod.model.objects import Node, Pod, PodSpec
+from berth_server.kinds.pod.model.objects import CSINode, Node, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec
 from berth_server.kinds.pod.model.pod import Routing
-from berth_server.kinds.pod.model.spec_cache import parse_pod
-from berth_server.kinds.pod.model.volume_objects import CSINode, PersistentVolume, PersistentVolumeClaim
+from berth_server.kinds.pod.model.spec_parser import parse_pod
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kinds.pod.related import related_of
 from berth_server.objects.item import Item, Stage

@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from berth_server.kube.memory.store import EmbeddedStore
 from testkit.builders import Json, metadata
 from testkit.pods import storage_json

@@ -16,12 +16,12 @@ from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.outcome import Outcome, SearchEnd
 from berth_server.groups.model.tree import Composite, Leaf, Tree
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 from testkit.builders import DEFAULT_PROFILE, KINDS, MONOTONIC, Json, candidate, item, see, state_of
+from testkit.kinds import pod_kind
 from testkit.oracle import groups as oracle
 from testkit.pods import SCHEDULING, node_json, pod_json
 

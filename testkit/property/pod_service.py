@@ -12,7 +12,6 @@ from berth_server.app.components import engines_of
 from berth_server.config.file import Config
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.messages import PHRASES
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
@@ -22,6 +21,7 @@ from berth_server.state.cluster import ClusterState
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.fakes.store import DeafStore
+from testkit.kinds import pod_kind
 from testkit.oracle.pods.filters import Rejection
 from testkit.oracle.pods.rules import Verdict
 from testkit.oracle.pods.world import Json, World

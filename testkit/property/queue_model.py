@@ -4,9 +4,9 @@ from dataclasses import dataclass
 from math import inf
 
 from berth_server.objects.candidate import PoolKey
-from berth_server.queue.allowance import BURST_WORK, REJECTED_WORK, Allowance
 from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.events import ClusterEvent, QueueingHints, Scope
+from berth_server.queue.precedence import BURST_WORK, REJECTED_WORK, Allowance
 from berth_server.queue.wait import Wait, WaitReason
 
 JITTER = 0.5

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final
 
-from berth_server.config.queue import QueueConfig
+from berth_server.config.file import QueueConfig
 from berth_server.state.kept_places import KeptPlace
 from testkit.builders import Json
 from testkit.groups.declared_gangs import SOURCES

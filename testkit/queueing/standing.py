@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from berth_server.config.queue import QueueConfig
+from berth_server.config.file import QueueConfig
 from berth_server.objects.timestamps import format_time, instant
 from berth_server.placement.standing.rules import PERIOD_SECONDS
 from testkit.builders import Json, run

@@ -27,18 +27,17 @@ from berth_server.kinds.pod.model.points import (
     TERM_ACROSS_NAMESPACES,
 )
 from berth_server.kinds.pod.model.taints import _MAX_TOLERATIONS
-from berth_server.kinds.pod.simulation.admission import cost
+from berth_server.kinds.pod.simulation.admission import chain
 from berth_server.rpc.codec import inline_group
-from berth_server.rpc.codec.cluster_changes import MAX_ADDED
 from berth_server.rpc.codec.decode import MAX_BATCH
 from berth_server.rpc.codec.fields import MAX_ROWS
-from berth_server.rpc.codec.simulation import MAX_OBJECTS, MAX_STEPS
+from berth_server.rpc.codec.simulation import MAX_ADDED, MAX_OBJECTS, MAX_STEPS
 from berth_server.rpc.server import MAX_REQUEST_BYTES
 
 Json = dict[str, Any]
 HOST: Final = "kubernetes.io/hostname"
 ZONE: Final = "topology.kubernetes.io/zone"
-FREE_POINTS: Final = cost.MAX_POINTS - RESOURCE - CONTAINER - 4 * LABEL
+FREE_POINTS: Final = chain.MAX_POINTS - RESOURCE - CONTAINER - 4 * LABEL
 """The points that `plain_pod` leaves for constraints, also with the three labels of a StatefulSet."""
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _CLAIM: Final = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}

@@ -1,6 +1,6 @@
 """Asks the planner which victims the Pod or gang `job` would get, without evicting any."""
 
-from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.file import PreemptionConfig
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.search.result import NoPreemption
 from testkit.pods import pod_json

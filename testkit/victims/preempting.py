@@ -4,11 +4,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from berth_server.api.ports import EventType, NoEvents, ObjectRef
-from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.file import PreemptionConfig
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.clock import SECOND
@@ -20,6 +19,7 @@ from testkit.fakes.clock import FakeClock
 from testkit.fakes.gated_store import GatedStore
 from testkit.groups.group_objects import FOLLOWED
 from testkit.harness import Harness, new_metrics
+from testkit.kinds import pod_kind
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING
 
 GRACE_SECONDS = 30

@@ -11,16 +11,15 @@ from berth_server.groups.model.assembly import assemble
 from berth_server.groups.model.objects import CompositePodGroup, PodGroup, group_of
 from berth_server.groups.model.tree import Leaf
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.preemption import BLOCKING_FILTERS, REACH_FILTERS, blocking_keys, blocking_nodes, reach_of
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.choice import choose
-from berth_server.placement.preemption.search.units import Units
-from berth_server.placement.preemption.search.victim_rules import VictimRules
+from berth_server.placement.preemption.search.units import Units, VictimRules
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
+from testkit.kinds import pod_kind
 from testkit.pods import POD_PROFILE
 
 POD_KIND = pod_kind(Ownership())

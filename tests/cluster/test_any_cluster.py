@@ -5,8 +5,7 @@ import asyncio
 import pytest
 import yaml
 
-from berth_server.config.file import Config
-from berth_server.config.groups import GroupsConfig
+from berth_server.config.file import Config, GroupsConfig
 from berth_server.objects.followed import Absence
 from testkit.cluster.api import admin
 from testkit.cluster.berth import serving, until

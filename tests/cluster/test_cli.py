@@ -281,7 +281,7 @@ def test_doctor_of_the_plugin_fails_without_a_server(cluster, monkeypatch):
 
 
 def test_all_pages_are_read(cluster, monkeypatch):
-    monkeypatch.setattr("berth_server.kube.lister.PAGE", 2)
+    monkeypatch.setattr("berth_server.kube.snapshot.PAGE", 2)
     assert len(ask("get pods -A -o name", cluster.kubeconfig()).stdout.split()) == 6
 
 

@@ -15,7 +15,7 @@ import pytest
 import trustme
 
 from berth_server.api.ports import RefusedError
-from berth_server.kube.client import service_account, sessions, user_credentials
+from berth_server.kube.client import credentials, sessions
 from berth_server.kube.client.connection import JSON_TYPE, Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from testkit.cluster.api import JSON, Api
@@ -172,7 +172,7 @@ async def test_a_token_in_a_file_is_read_every_minute(
     shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A new token is used even while the old one is valid. If the file disappears, the last token stays in use."""
-    monkeypatch.setattr(user_credentials, "FILES_AGE", timedelta(0))
+    monkeypatch.setattr(credentials, "FILES_AGE", timedelta(0))
     token = tmp_path / "token"
     token.write_text(shared_cluster.tokens["admin"])
     source = Source(kubeconfig(tmp_path, unverified(shared_cluster), user={"tokenFile": "token"}))
@@ -202,7 +202,7 @@ def inside_pod(shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.Monk
     monkeypatch.delenv("KUBECONFIG", raising=False)
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", str(url.hostname))
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(url.port))
-    monkeypatch.setattr(service_account, "FOLDER", tmp_path)
+    monkeypatch.setattr(credentials, "FOLDER", tmp_path)
     return given
 
 
@@ -218,7 +218,7 @@ async def test_the_token_of_a_pod_is_read_every_minute(
     shared_cluster: Cluster, inside_pod: Pod, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The API server accepts old tokens for a long time but counts them as stale, so Berth reloads early."""
-    monkeypatch.setattr(user_credentials, "FILES_AGE", timedelta(0))
+    monkeypatch.setattr(credentials, "FILES_AGE", timedelta(0))
     async with Connection(Source(), "berth-tests") as connection:
         for user in ("admin", "nobody"):
             inside_pod.token.write_text(shared_cluster.tokens[user])

@@ -5,9 +5,7 @@ import re
 
 import pytest
 
-from berth_server.config.file import Config
-from berth_server.config.groups import GroupsConfig
-from berth_server.config.kinds import PodsConfig
+from berth_server.config.file import Config, GroupsConfig, PodsConfig
 from berth_server.kube.client.connection import MERGE_PATCH
 from testkit.cluster.api import admin
 from testkit.cluster.berth import serving

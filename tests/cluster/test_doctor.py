@@ -14,10 +14,8 @@ from berth.cli.doctor.findings import State
 from berth_server.app.components import build_kinds
 from berth_server.app.doctor import examine
 from berth_server.app.needs import needed_rights
-from berth_server.config.file import Config
+from berth_server.config.file import Config, GroupsConfig, PodsConfig
 from berth_server.config.file_parser import parse_config
-from berth_server.config.groups import GroupsConfig
-from berth_server.config.kinds import PodsConfig
 from berth_server.config.resolve import resolve
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
@@ -249,6 +247,6 @@ async def test_a_running_kube_scheduler_is_found(shared_cluster: Cluster, tmp_pa
 
 @pytest.mark.parametrize(("mebibytes", "want"), [(0, []), (200, [State.WARNING]), (4096, [])])
 async def test_a_memory_limit_that_is_too_low_for_the_cluster(shared_cluster, monkeypatch, mebibytes, want):
-    monkeypatch.setattr("berth_server.app.check_host.memory_limit", lambda: mebibytes * 2**20)
+    monkeypatch.setattr("berth_server.app.doctor.memory_limit", lambda: mebibytes * 2**20)
     findings = examine(Settings(kubeconfig=str(shared_cluster.kubeconfig())), Config(pods=PodsConfig("read")))
     assert [finding.state async for finding in findings if finding.check == "memory"] == want

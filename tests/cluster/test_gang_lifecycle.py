@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from berth_server.api.ports import ObjectRef
-from berth_server.config.queue import QueueConfig
+from berth_server.config.file import QueueConfig
 from testkit.cluster.api import admin, path_of
 from testkit.cluster.berth import serving, until
 from testkit.cluster.binaries import RELEASE

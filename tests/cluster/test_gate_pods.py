@@ -6,7 +6,7 @@ import re
 import pytest
 
 from berth.application.helm_objects import TriedObject
-from berth_server.gate.pods import PodChecks
+from berth_server.inspection.gate.pods import PodChecks
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
 from berth_server.kube.dry_run import DryRunClient

@@ -7,9 +7,7 @@ import pytest
 from berth_server.api.group_results import GroupOutcome, PlanGroupResult
 from berth_server.api.ports import ObjectRef
 from berth_server.api.requests import GroupRef, PlanGroupRequest
-from berth_server.config.file import Config
-from berth_server.config.groups import GroupsConfig
-from berth_server.config.kinds import PodsConfig
+from berth_server.config.file import Config, GroupsConfig, PodsConfig
 from berth_server.objects.conditions import read_conditions
 from testkit.cluster.api import Api, admin
 from testkit.cluster.berth import Berth, serving, until

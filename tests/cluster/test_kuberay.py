@@ -10,10 +10,8 @@ from typing import NamedTuple
 import pytest
 import yaml
 
-from berth_server.config.file import Config
-from berth_server.config.groups import GroupsConfig
-from berth_server.config.kinds import PodsConfig
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.config.file import Config, GroupsConfig, PodsConfig
+from berth_server.kube.memory.edits import merge_patch
 from testkit.cluster.api import admin
 from testkit.cluster.berth import serving
 from testkit.cluster.binaries import require

@@ -6,9 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from berth_server.config.preemption import PreemptionConfig
-from berth_server.config.queue import QueueConfig
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.config.file import PreemptionConfig, QueueConfig
+from berth_server.kube.memory.edits import merge_patch
 from testkit.cluster.berth import until
 from testkit.cluster.terminal import Terminal
 from testkit.neighbours.site import CONFIG, SCHEDULERS, example, site

@@ -5,8 +5,7 @@ import asyncio
 import pytest
 
 from berth_server.api.requests import ExistingItem, FilterRequest
-from berth_server.config.file import Config
-from berth_server.config.kinds import PodsConfig
+from berth_server.config.file import Config, PodsConfig
 from testkit.cli import berth
 from testkit.cluster.berth import serving
 from testkit.cluster.realistic.objects import eventually

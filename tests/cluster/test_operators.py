@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from berth.manifests.gangs import LABEL, MIN_COUNT, TOPOLOGY_KEY
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from testkit.cluster.berth import serving
 from testkit.neighbours.programs import JOB_SET, LEADER_WORKER_SET
 from testkit.neighbours.site import CONFIG, site

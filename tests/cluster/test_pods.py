@@ -8,7 +8,6 @@ import pytest
 from berth_server.api.ports import ObjectRef
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kube.cluster import KubernetesStore
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.clock import SystemClock
@@ -21,6 +20,7 @@ from testkit.cluster.processes import Cluster
 from testkit.contracts.bind import BindContract, BindSubject
 from testkit.fakes.log import NullLog
 from testkit.harness import new_metrics
+from testkit.kinds import pod_kind
 
 pytestmark = pytest.mark.cluster
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from berth_server.api.ports import ConflictError, ObjectRef, Outgoing
-from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.file import PreemptionConfig
 from berth_server.objects.writes import Deletion
 from testkit.cluster.api import admin, path_of
 from testkit.cluster.berth import serving

@@ -7,9 +7,7 @@ import sys
 import pytest
 import trustme
 
-from berth_server.config.file import Config
-from berth_server.config.groups import GroupsConfig
-from berth_server.config.kinds import PodsConfig
+from berth_server.config.file import Config, GroupsConfig, PodsConfig
 from testkit.cluster.berth import serving
 from testkit.cluster.controllers import controlling
 from testkit.cluster.gates import admission_flags, workload_flags

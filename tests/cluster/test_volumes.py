@@ -9,11 +9,9 @@ import pytest
 
 import berth
 from berth.errors import UnavailableError
-from berth_server.app.running import GRACE_SECONDS
-from berth_server.config.file import Config
-from berth_server.config.groups import GroupsConfig
-from berth_server.config.kinds import PodsConfig
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.app.serve import GRACE_SECONDS
+from berth_server.config.file import Config, GroupsConfig, PodsConfig
+from berth_server.kube.memory.edits import merge_patch
 from berth_server.objects.item import PLACED_BY
 from berth_server.placement.binding import pre_bind
 from testkit.cluster.api import admin

@@ -18,8 +18,7 @@ from berth_server.api.requests import ExistingItem
 from berth_server.app.embedded.hosting import listening
 from berth_server.auth.authorizing_inspection import AuthorizingInspection
 from berth_server.auth.callers import Caller, calling
-from berth_server.config.file import Config
-from berth_server.config.kinds import PodsConfig
+from berth_server.config.file import Config, PodsConfig
 from berth_server.kube import lookup
 from berth_server.objects.access import API_GROUP, User
 from testkit.cli import berth

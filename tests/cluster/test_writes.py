@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from berth_server.kube import write_sender
+from berth_server.kube import cluster
 from berth_server.kube.write_timeout import SHORT_SECONDS, WriteTimeout
 from berth_server.state.reservation_records import State
 from testkit.cluster.berth import until
@@ -30,7 +30,7 @@ def fence(request: Request) -> bool:
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make Berth time out a write after 0.5 s, long before the API server does."""
     monkeypatch.setattr(WriteTimeout, "seconds", lambda _: 30)
-    monkeypatch.setattr(write_sender, "CLIENT_MARGIN_SECONDS", 0.5 - 30)
+    monkeypatch.setattr(cluster, "CLIENT_MARGIN_SECONDS", 0.5 - 30)
 
 
 both_kinds = pytest.mark.parametrize("kind", ["Run", "Pod"])

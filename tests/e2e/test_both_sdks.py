@@ -19,7 +19,7 @@ from berth_server.api.ports import RefusedError, ThrottledError
 from berth_server.config.addresses import TcpAddress
 from berth_server.objects.item import PLACED_BY
 from berth_server.placement.callers.line import REASON_SECONDS
-from berth_server.placement.callers.loss_messages import LOSSES, NEW_LEADER
+from berth_server.placement.callers.losses import LOSSES, NEW_LEADER
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.errors import status_of
 from berth_server.rpc.server import build_server

@@ -14,7 +14,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from berth import run as run_item
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
-from berth_server.app.running import GRACE_SECONDS
+from berth_server.app.serve import GRACE_SECONDS
 from berth_server.app.stopping import SECOND_SIGNAL_EXIT
 from berth_server.rpc.server import PLACEMENT
 from testkit.e2e.load import CALLERS, Load, write_cluster

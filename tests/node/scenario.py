@@ -13,7 +13,7 @@ from typing import Final
 
 import pytest
 
-from berth_server.kube.event_sender import CONTROLLER
+from berth_server.kube.recorder import CONTROLLER
 from testkit.chart.rendering import Rendered
 from testkit.cluster.api import JSON
 from testkit.cluster.kruntimes import run_manifest

@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from berth_server.groups.algorithm import batch_placer, greedy, mixed_evaluator
+from berth_server.groups.algorithm import batch_placer, evaluators, greedy
 from berth_server.groups.model.outcome import Outcome
 from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
 from testkit.invariants import canonical
@@ -83,7 +83,7 @@ def test_surveys_of_pods_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyP
         with monkeypatch.context() as patch:
             patch.setattr(batch_placer, "MIN_MERGED", rng.choice((2, 8)))
             patch.setattr(batch_placer, "_MAX_MERGED", rng.choice((9, 999)))
-            patch.setattr(mixed_evaluator, "_MAX_CELLS", rng.choice((20, 999)))
+            patch.setattr(evaluators, "_MAX_CELLS", rng.choice((20, 999)))
             got = engines_evaluated(state, tree, strategy)
             patch.setattr(greedy, "shapes_of", no_shapes)
             want = engines_evaluated(state, tree, strategy)

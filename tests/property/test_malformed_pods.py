@@ -10,13 +10,13 @@ import numpy as np
 import pytest
 
 from berth_server.framework.engine import Engine
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.model.node import Unavailable, facts_of
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.decode import Decoder
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
 from testkit.builders import Json
+from testkit.kinds import pod_kind
 from testkit.pods import POD_PROFILE, SCHEDULING, node_json, pod_json
 
 KIND: Final = pod_kind(SCHEDULING)

@@ -7,7 +7,7 @@ import pytest
 
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import ExistingItem
-from berth_server.inspection.explain.matrix import build_matrix
+from berth_server.inspection.explain.explainer import build_matrix
 from testkit.builders import KINDS
 from testkit.oracle.pods import filters, random_pods, rules, worlds
 from testkit.oracle.rules import judge_by_all

@@ -7,13 +7,13 @@ import numpy as np
 import pytest
 from msgspec import structs
 
-from berth_server.app.plugins import profiles_of
+from berth_server.app.components import profiles_of
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import Profile
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.model.node import candidate_of
 from berth_server.kinds.pod.plugins.node_resources_fit import NodeResourcesFit
+from testkit.kinds import pod_kind
 from testkit.objects.decoded import PROFILE, node, pod, state_of
 from testkit.property.scheduler_configs import config_of, random_profile
 from testkit.seeds import base_seed

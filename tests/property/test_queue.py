@@ -11,7 +11,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
-from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_OTHER
+from berth_server.placement.context.attempts import CONFLICT, RESERVED_FOR_OTHER
 from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.events import ClusterEvent, QueueingHint, Scope
 from berth_server.queue.pending import PendingQueue

@@ -11,12 +11,12 @@ import berth
 from berth import whatif
 from berth.v1.simulation_pb2 import ClusterChange
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
 from testkit.builders import Json, run, runtime_pod
 from testkit.calls.simulating import observable, placements, simulate
 from testkit.groups.group_objects import FOLLOWED
 from testkit.harness import Harness, new_metrics
+from testkit.kinds import pod_kind
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING
 from testkit.property.simulation_worlds import Scenario, Submission, change, of_groups, of_pods, of_runs
 

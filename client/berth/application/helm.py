@@ -24,14 +24,15 @@ from typing import BinaryIO, Final
 import msgspec
 
 from berth.application import trainer
+from berth.application.helm_needs import warn_of_unmet_needs
 from berth.application.helm_objects import HOOK, TriedObject
-from berth.application.helm_warnings import warn_of_unmet_needs
 from berth.application.kinds import Rules, load
 from berth.application.model import Application, InputError
 from berth.application.reader import APPLIED, BUILT_IN_GROUPS, of_manifests
 from berth.application.values import JSON, TEMPLATES, api_group, gang_of, get, put, template_of, text
-from berth.manifests import files, limits
+from berth.manifests import limits
 from berth.manifests.documents import Document, documents
+from berth.manifests.documents import read as read_documents
 from berth.manifests.faults import Fault, UnreadableError, shown
 from berth.manifests.objects import Object, objects
 from berth.manifests.yaml_values import yaml_value
@@ -150,7 +151,7 @@ def _parse_with_repeated_keys(fault: Fault) -> Document:
 def read_release(source: str, stdin: BinaryIO | None) -> HelmRelease:
     """Read a file, or `stdin` for `-`. Raises InputError."""
     name = "stdin" if source == "-" else shown(source)
-    parsed = list(files.read(source, stdin, limit=limits.MANIFEST_LIMIT))
+    parsed = list(read_documents(source, stdin, limit=limits.MANIFEST_LIMIT))
     if parsed and isinstance(parsed[0], Fault):
         parsed = _parse_after_leading_text(parsed[0], name)
 

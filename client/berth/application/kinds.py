@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from berth.application.model import InputError
-from berth.manifests import files, limits
+from berth.manifests import documents, limits
 from berth.manifests.faults import Fault, shown
 
 
@@ -146,7 +146,7 @@ def _built_in_rules() -> Rules:
 
 def _read_rules(filename: str) -> Rules:
     rules: Rules = {}
-    for document in files.read(filename, None, limit=limits.MANIFEST_LIMIT):
+    for document in documents.read(filename, None, limit=limits.MANIFEST_LIMIT):
         if isinstance(document, Fault):
             raise InputError(str(document))
         try:

@@ -6,26 +6,39 @@ A *step* is one entry of a Simulate request: one manifest, or a tree of groups w
 - An `Entry` is a manifest for the server, such as one of the Jobs and PodGroups that substitute for that JobSet.
 - A `Workload` has the steps that place the JobSet.
 - The `Application` has all workloads, and maps the server's errors back to files and lines.
+
+JOINED trees (InputGroupKey, group_into_steps, key_of_group, parent_group):
+Finds the manifests that belong to one tree of groups, because the server must get a tree in a single step.
+
+For example, two Jobs name the PodGroups `a` and `b`, whose parent is the CompositePodGroup `train`. All five manifests
+are one step. A Deployment that names no group is a step of its own.
+
+JOINED tolerations (tolerate_extended_resources):
+Imitates the admission plugin ExtendedResourceToleration, which many managed clusters run.
+
+In such a cluster, a Pod that asks for `nvidia.com/gpu` gets a toleration for the taint of that name. A simulation
+without that toleration would say that the Pod fits on no GPU Node.
 """
 
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final, Literal
+from typing import Any, Final, Literal, NamedTuple
 
 from berth import items, whatif
-from berth.application.tolerations import tolerate_extended_resources
-from berth.application.trees import group_into_steps, key_of_group, parent_group
+from berth.amounts import is_extended
 from berth.application.values import (
     GROUPS,
     JSON,
     TEMPLATES,
     dotted,
+    gang_of,
     get,
     has_berth_gang,
     mapping,
     put,
+    sequence,
     template_path_of,
     text,
 )
@@ -353,3 +366,119 @@ def _parse_path(dotted_path: str) -> Path:
     """Split a path such as `spec.containers[0].name` into keys and indexes."""
     segments = re.findall(r"[^.\[\]]+", dotted_path)
     return tuple(int(segment) if segment.isdigit() else segment for segment in segments)
+
+
+class InputGroupKey(NamedTuple):
+    """Identifies a PodGroup or a CompositePodGroup among the manifests."""
+
+    kind: str
+    namespace: str
+    name: str
+
+
+_Parents = dict[InputGroupKey, InputGroupKey | None]
+"""The parent of each group in the input. A root has None."""
+
+
+def group_into_steps(manifests: Sequence[JSON]) -> list[list[int]]:
+    """Return the indexes of the manifests of each step. The steps are in the order of their first manifests."""
+    parents: _Parents = {}
+    for manifest in manifests:
+        group = key_of_group(manifest)
+        if group is not None:
+            parents[group] = parent_group(manifest)
+
+    steps: list[list[int]] = []
+    step_by_root: dict[InputGroupKey, list[int]] = {}
+    for index, manifest in enumerate(manifests):
+        group = key_of_group(manifest) or parent_group(manifest) or _declared_gang(manifest, parents)
+        if group is None:
+            steps.append([index])
+            continue
+        root = _find_root(group, parents)
+        if root not in step_by_root:
+            step_by_root[root] = []
+            steps.append(step_by_root[root])
+        step_by_root[root].append(index)
+    return steps
+
+
+def key_of_group(manifest: JSON) -> InputGroupKey | None:
+    """Return the key of a manifest that is itself a group, or None."""
+    if manifest["kind"] not in GROUPS:
+        return None
+    return InputGroupKey(manifest["kind"], text(manifest, "metadata", "namespace"), text(manifest, "metadata", "name"))
+
+
+def parent_group(manifest: JSON) -> InputGroupKey | None:
+    """Return the group that a manifest belongs to, or None."""
+    namespace = text(manifest, "metadata", "namespace")
+    composite_name = text(manifest, "spec", "parentCompositePodGroupName")
+    if composite_name:
+        return InputGroupKey("CompositePodGroup", namespace, composite_name)
+
+    if manifest["kind"] == "Run":
+        name = text(manifest, "metadata", "annotations", "berth.dev/pod-group-name")
+    else:
+        name = text(manifest, *template_path_of(manifest), "spec", "schedulingGroup", "podGroupName")
+    return InputGroupKey("PodGroup", namespace, name) if name else None
+
+
+def _declared_gang(manifest: JSON, groups_in_input: Collection[InputGroupKey]) -> InputGroupKey | None:
+    """Return the gang that a manifest names by a label or an annotation, if it is in the input or meant for Berth."""
+    link = gang_of(manifest)
+    if link is None:
+        return None
+    gang = InputGroupKey("PodGroup", text(manifest, "metadata", "namespace"), link.name)
+    if gang in groups_in_input or has_berth_gang(manifest):
+        return gang
+    return None
+
+
+def _find_root(group: InputGroupKey, parents: _Parents) -> InputGroupKey:
+    """Return the root of a group's tree. If the parents form a cycle, the first group that repeats is the root."""
+    visited = set()
+    root = group
+    while root not in visited:
+        parent = parents.get(root)
+        if parent is None:
+            break
+        visited.add(root)
+        root = parent
+
+    # Link each group on the way directly to the root, so that a long chain is walked only once.
+    for descendant in visited:
+        parents[descendant] = root
+    return root
+
+
+def tolerate_extended_resources(manifest: JSON) -> Any:
+    """Return the manifest with a toleration for the NoSchedule taint named like each of its extended resources."""
+    kind = manifest["kind"]
+    if kind not in TEMPLATES:
+        return manifest
+    if kind == "DaemonSet":  # its controller chooses the Nodes before admission adds anything
+        return manifest
+
+    spec_path = (*TEMPLATES[kind], "spec")
+    pod_spec = mapping(manifest, *spec_path)
+    tolerations = sequence(pod_spec, "tolerations")
+    missing = []
+    for resource in _extended_resources(pod_spec):
+        toleration = {"key": resource, "operator": "Exists", "effect": "NoSchedule"}
+        if toleration not in tolerations:
+            missing.append(toleration)
+
+    if not missing:
+        return manifest
+    if not isinstance(pod_spec.get("tolerations"), list | None):  # left for the server to report
+        return manifest
+    return put(manifest, (*spec_path, "tolerations"), [*tolerations, *missing])
+
+
+def _extended_resources(pod_spec: JSON) -> list[str]:
+    """Return the extended resources of all containers. Reading the limits is enough, because each must have one."""
+    resources: set[str] = set()
+    for container in (*sequence(pod_spec, "containers"), *sequence(pod_spec, "initContainers")):
+        resources.update(mapping(container, "resources", "limits"))
+    return sorted(resource for resource in resources if is_extended(resource))

@@ -13,11 +13,23 @@
 An `Origin` is an object in the user's file, and collects its caveats. A `Scope` is a part of it, with its path for
 messages; `whole` is the Scope of the object being sorted, which may be embedded in another. An `Entry` is a manifest
 for the server.
+
+JOINED autoscalers (InputAutoscalers):
+Raises the replicas of a workload to the minimum of its HorizontalPodAutoscaler in the same input.
+
+A Deployment with an autoscaler often states no replicas. Without this step, a simulation would place one Pod, although
+the cluster will run `minReplicas`.
+
+JOINED embedded_objects (find_embedded_objects):
+Finds the objects that a custom object contains, and that its operator will create.
+
+An AppWrapper contains whole objects, such as a JobSet. A RayJob contains only the spec of a RayCluster, so an object is
+built around that spec.
 """
 
 import unicodedata
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, BinaryIO, Final
 
@@ -25,20 +37,18 @@ import msgspec
 
 from berth import items
 from berth.application import gangs, operators, pod_sets, queues, trainer
-from berth.application.autoscalers import InputAutoscalers
-from berth.application.embedded_objects import find_embedded_objects
 from berth.application.expansion import ExpansionLimit
 from berth.application.fields import POD_TEMPLATE, Findings, near_misses, type_of, unknown_fields
-from berth.application.kinds import KindRule, Rules, load
+from berth.application.kinds import Embeds, KindRule, Rules, load
 from berth.application.model import Application, Entry, InputError, Origin
 from berth.application.pod_sets import PodSet
 from berth.application.scope import Scope
-from berth.application.values import GROUPS, JSON, TEMPLATES, api_group, put, text
-from berth.manifests import files, limits
+from berth.application.values import GROUPS, JSON, TEMPLATES, api_group, get, mapping, put, text
+from berth.manifests import documents, limits
 from berth.manifests.documents import Document
+from berth.manifests.exact import Model, as_json
 from berth.manifests.faults import Fault
 from berth.manifests.gangs import API_GROUPS as FOREIGN_POD_GROUP_APIS
-from berth.manifests.models import Model, as_json
 from berth.manifests.objects import Object, objects
 from berth.manifests.quantities import doubtful_quantities
 
@@ -94,7 +104,7 @@ def read(
     """
     objects_read: list[Object] = []
     for source in sources:
-        for document in files.read(source, stdin, limit=limits.MANIFEST_LIMIT, stdin_name=stdin_name):
+        for document in documents.read(source, stdin, limit=limits.MANIFEST_LIMIT, stdin_name=stdin_name):
             if isinstance(document, Fault):
                 raise InputError(str(document))
             objects_read += objects(document)
@@ -345,3 +355,73 @@ def _with_namespace(body: JSON, origin: Origin) -> Any:
     if not isinstance(metadata, dict) or metadata.get("namespace"):
         return body
     return put(body, ("metadata", "namespace"), origin.namespace)
+
+
+class InputAutoscalers:
+    """The HorizontalPodAutoscalers among the objects of the input."""
+
+    def __init__(self, input_objects: Iterable[Origin]) -> None:
+        self._by_target: dict[tuple[str, str, str], list[Origin]] = {}
+        for origin in input_objects:
+            if origin.source.kind == "HorizontalPodAutoscaler":
+                reference = mapping(origin.source.body, "spec", "scaleTargetRef")
+                target = origin.namespace, text(reference, "kind"), text(reference, "name")
+                self._by_target.setdefault(target, []).append(origin)
+
+    def scale(self, entry: Entry) -> Entry:
+        """Return the entry with at least the minimum of its autoscaler, if it has one. Raises InputError."""
+        workload = entry.origin
+        target = workload.namespace, workload.source.kind, workload.source.name
+        replicas = get(entry.manifest, "spec", "replicas")
+
+        for autoscaler in self._by_target.get(target, ()):
+            min_replicas = Scope(autoscaler.source.body, (), autoscaler).number("spec.minReplicas", default=1)
+            workload.autoscaled = replicas != 0
+            if workload.translated:  # the entry is a Job that stands in for a custom object, and has no replicas
+                workload.caveats.append("its HorizontalPodAutoscaler")
+                return entry
+            if _is_below_minimum(replicas, min_replicas):
+                return replace(entry, manifest=put(entry.manifest, ("spec", "replicas"), max(min_replicas, 1)))
+        return entry
+
+
+def _is_below_minimum(replicas: Any, min_replicas: int) -> bool:
+    """Whether the autoscaler would raise these replicas. As in Kubernetes, 0 replicas stay 0."""
+    if replicas is None:
+        return True
+    return type(replicas) is int and 0 < replicas < min_replicas
+
+
+def find_embedded_objects(outer: Scope, rule: Embeds, outer_name: str) -> Iterator[tuple[str, Scope]]:
+    """Yield the name and the content of each object in `outer`. Raises InputError."""
+    for number, element in enumerate(outer.elements(rule.each)):
+        embedded = element.at(rule.path)
+        if embedded.value is None:
+            continue
+        is_only_spec = bool(rule.kind)
+        inner = _build_object_around(embedded, rule, outer) if is_only_spec else embedded
+        name = text(inner.value, "metadata", "name") or f"{outer_name}-{number}"
+        yield name, inner
+
+
+def _build_object_around(spec: Scope, rule: Embeds, outer: Scope) -> Scope:
+    body = {
+        "apiVersion": f"{rule.group}/v1",
+        "kind": rule.kind,
+        "metadata": get(outer.value, "metadata"),
+        "spec": spec.value,
+    }
+    return _ObjectAroundSpec(body, spec.path, outer.origin)
+
+
+class _ObjectAroundSpec(Scope):
+    """An object that is not in the user's file. Its `path` is that of its spec, which is in the file.
+
+    Messages must name the fields of the file. So for the RayCluster of a RayJob, `at("spec.headGroupSpec")` has the
+    path `spec.rayClusterSpec.headGroupSpec`.
+    """
+
+    def at(self, dotted: str) -> Scope:
+        field = super().at(dotted)
+        keys_below_spec = dotted.split(".")[1:]
+        return Scope(field.value, (*self.path, *keys_below_spec), self.origin)

@@ -17,9 +17,8 @@ from berth.lint.findings import Finding, Summary
 from berth.lint.report import Format, json_report, line_for_github, line_of_text
 from berth.lint.run import lint as lint_documents
 from berth.lint.target import Target
-from berth.manifests.documents import Document
+from berth.manifests.documents import Document, read
 from berth.manifests.faults import Fault, shown
-from berth.manifests.files import read
 from berth.manifests.sources import STDIN
 from berth.workload import NEWEST, RELEASES, Gate, Release, Rules, rules_of
 from berth.workload.releases import open_gates

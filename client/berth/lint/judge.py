@@ -1,17 +1,47 @@
-"""Validates one object, and turns each error and warning into a finding with a line number."""
+"""Validates one object, and turns each error and warning into a finding with a line number.
 
+JOINED hints (path_of, suggest_field_name, suggest_value):
+Suggests fixes for common mistakes. A hint only extends a message; it never creates a finding.
+"""
+
+import re
 from collections.abc import Iterator
-from typing import Any
+from functools import cache
+from typing import Any, Final
 
-from berth.lint import hints
 from berth.lint.classes import PriorityClassIndex
 from berth.lint.findings import Finding, Severity
 from berth.lint.identity import Identity
+from berth.lint.spelling import nearest
 from berth.lint.target import Target
 from berth.manifests.faults import shown
+from berth.manifests.locations import Path, value_at
 from berth.manifests.objects import Object
-from berth.workload import PriorityClass
+from berth.workload import PriorityClass, models
 from berth.workload.answer import Answer
+from berth.workload.codec import field_names
+
+_PATH_STEP: Final = re.compile(r"\[([^\]]*)\]|([^.\[\]]+)")
+"""Matches one step of a field path: what is in brackets, or else a name between dots."""
+_FIXES_FOR_PLAIN_WORDS: Final = {
+    "basic": "`{basic: {}}`",
+    "gang": "`{gang: {minCount: NUMBER}}`",
+    "single": "`{single: {}}`",
+    "all": "`{all: {}}`",
+    "pod": "`{single: {}}`, which replaces v1alpha2's Pod",
+    "podgroup": "`{all: {}}`, which replaces v1alpha2's PodGroup",
+}
+"""What to write instead of a plain word, as in `schedulingPolicy: Gang`, by that word in lowercase."""
+_FIXES_FOR_MISPLACED_FIELDS: Final = {
+    "minCount": "it belongs in `schedulingPolicy: {gang: {minCount: NUMBER}}`",
+    "minMember": "write `schedulingPolicy: {gang: {minCount: NUMBER}}`",
+    "minGroupCount": "it belongs in `schedulingPolicy: {gang: {minGroupCount: NUMBER}}`",
+    "podGroups": "write `podGroupTemplates`",
+    "podGroupTemplateRef": "write `workloadRef: {workloadName: ..., templateName: ...}`",
+    "podGroupTemplateName": "write `templateName`",
+    "topologyKey": "write `schedulingConstraints: {topology: [{key: ...}]}`",
+}
+"""The fix for each unknown field that is no typo: it is misplaced, or comes from another version or project."""
 
 
 def validate_object(
@@ -45,13 +75,13 @@ def _without_resource_version(body: dict[str, Any]) -> dict[str, Any]:
 
 def finding_at(manifest: Object, field: str, message: str, severity: Severity = "error") -> Finding:
     """Return a finding about a field of an object."""
-    line = manifest.line_of(hints.path_of(field))
+    line = manifest.line_of(path_of(field))
     return Finding(manifest.document.source, line, manifest.label, shown(field), shown(message), severity)
 
 
 def _findings_in_answer(manifest: Object, answer: Answer, body: dict[str, Any]) -> Iterator[Finding]:
     for field in answer.unknown_fields:  # an error, because kubectl requests strict field validation
-        yield finding_at(manifest, field, f"unknown field{hints.suggest_field_name(field)}")
+        yield finding_at(manifest, field, f"unknown field{suggest_field_name(field)}")
 
     # The first warnings repeat the unknown fields.
     other_warnings = answer.warnings[len(answer.unknown_fields) :]
@@ -59,7 +89,7 @@ def _findings_in_answer(manifest: Object, answer: Answer, body: dict[str, Any]) 
         yield finding_at(manifest, "", warning, "warning")
 
     for cause in answer.causes:
-        yield finding_at(manifest, cause.field, cause.message + hints.suggest_value(cause.field, body))
+        yield finding_at(manifest, cause.field, cause.message + suggest_value(cause.field, body))
     if not answer.accepted and not answer.causes:
         yield _refusal_without_causes(manifest, answer, body)
 
@@ -68,7 +98,7 @@ def _refusal_without_causes(manifest: Object, answer: Answer, body: dict[str, An
     """Return the finding for an object that is refused without a list of causes, as when it cannot be decoded."""
     error = answer.undecodable
     if error is not None and error.field:
-        return finding_at(manifest, error.field, error.problem + hints.suggest_value(error.field, body))
+        return finding_at(manifest, error.field, error.problem + suggest_value(error.field, body))
     return finding_at(manifest, "", f"{answer.reason or 'refused'}: {answer.message}")
 
 
@@ -99,3 +129,68 @@ def _dropped_paths(sent: Any, ungated: Any, gated: Any, path: str) -> Iterator[s
         shortest_length = min(len(sent), len(ungated), len(gated))
         for index in range(shortest_length):
             yield from _dropped_paths(sent[index], ungated[index], gated[index], f"{path}[{index}]")
+
+
+def path_of(field: str) -> Path:
+    """Split a field path such as `spec.a[0].b` into keys and indexes."""
+    path: list[str | int] = []
+    for in_brackets, name in _PATH_STEP.findall(field):
+        if in_brackets.isdigit():
+            path.append(int(in_brackets))
+        else:
+            path.append(in_brackets or name)  # brackets may also have a key, as in `labels[team]`
+    return tuple(path)
+
+
+def suggest_field_name(field: str) -> str:
+    """Return a message suffix that suggests the intended name of an unknown field, or ""."""
+    path = path_of(field)
+    name = str(path[-1]) if path else ""
+    if name in _FIXES_FOR_MISPLACED_FIELDS:
+        return f"; {_FIXES_FOR_MISPLACED_FIELDS[name]}"
+
+    intended_name = nearest(name, _all_field_names())
+    if intended_name and intended_name != name:
+        return f"; did you mean `{intended_name}`?"
+    return ""
+
+
+@cache
+def _all_field_names() -> tuple[str, ...]:
+    """Return the name of every field in any model of the Workload API."""
+    names: set[str] = set()
+    for model in vars(models).values():
+        if isinstance(model, type) and issubclass(model, models.Model):
+            names.update(field_names(model))
+    return tuple(sorted(names))
+
+
+def suggest_value(field: str, body: dict[str, Any]) -> str:
+    """Return a message suffix that suggests a valid value for a rejected field, or ""."""
+    path = path_of(field)
+    value = value_at(body, *path)
+    name = path[-1] if path else ""
+    if name in ("minCount", "minGroupCount"):
+        return _suggest_minimum(value)
+    if name in ("schedulingPolicy", "disruptionMode"):
+        return _suggest_choice(value)
+    return ""
+
+
+def _suggest_minimum(value: Any) -> str:
+    is_too_small = isinstance(value, int) and value < 1
+    return "; must be at least 1" if value is None or is_too_small else ""
+
+
+def _suggest_choice(value: Any) -> str:
+    """Suggest the right form for a field that takes one of several keys, such as `{basic: {}}` or `{gang: ...}`."""
+    if isinstance(value, str) and value.lower() in _FIXES_FOR_PLAIN_WORDS:
+        return f"; write {_FIXES_FOR_PLAIN_WORDS[value.lower()]}"
+    if not isinstance(value, dict):
+        return ""
+
+    # In YAML, `basic:` without a value is null, and so counts as not set.
+    null_keys = [key for key in value if value[key] is None and key in ("basic", "single", "all")]
+    if not null_keys:
+        return ""
+    return "; " + " or ".join(f"write `{key}: {{}}`" for key in null_keys)

@@ -8,6 +8,9 @@ library can use up memory or time before it returns any content. This module gua
   returns only a few compressed bytes at a time.
 - Very many empty entries, and large tar members that are skipped but must still be decompressed.
 - Tar headers that lead back to an earlier entry, and a truncated tar archive that seems complete.
+
+JOINED file_formats (FileFormat, format_of_file, format_of_bytes):
+Recognizes archives and compressed files by their first bytes, because a name may be wrong, and a pipe has none.
 """
 
 import gzip
@@ -15,6 +18,7 @@ import io
 import tarfile
 import zipfile
 from collections.abc import Callable, Iterator
+from enum import StrEnum
 from functools import partial
 from typing import IO, Final, cast
 
@@ -42,6 +46,11 @@ _MAX_READ_OF_OTHER_METHODS: Final = 64
 
 Except for deflate, zipfile decompresses all that it reads at once, and 40 bytes of bzip2 can hold 45 MB.
 """
+
+_HEAD_SIZE: Final = 512
+"""The bytes at the start of a file that show its format."""
+_TAR_MAGIC: Final = slice(257, 263)
+"""Where the header of a tar archive has the word `ustar`."""
 
 
 class _LimitedReader(io.BufferedIOBase):
@@ -194,3 +203,48 @@ def _open_zip_entry(archive: zipfile.ZipFile, entry: zipfile.ZipInfo, limited: _
 def _refuse_many_empty_entries(entries: int, content_bytes: int) -> None:
     if entries > _MANY_ENTRIES and content_bytes < entries * _MIN_AVERAGE_BYTES:
         raise TooLargeError(f"has more than {_MANY_ENTRIES:,} entries that are almost empty; {_FIX}")
+
+
+class FileFormat(StrEnum):
+    """How the content of a file is packed."""
+
+    PLAIN = "plain"
+    GZIP = "gzip"
+    ZIP = "zip"
+    TAR = "tar"
+    BZIP2 = "bzip2"
+    XZ = "xz"
+    ZSTD = "zstd"
+
+
+UNSUPPORTED_FORMATS: Final = (FileFormat.BZIP2, FileFormat.XZ, FileFormat.ZSTD)
+"""These formats are recognized only to give a clear error."""
+_FORMAT_BY_FIRST_BYTES: Final = {
+    b"\x1f\x8b": FileFormat.GZIP,
+    b"PK\x03\x04": FileFormat.ZIP,
+    b"BZh9": FileFormat.BZIP2,
+    b"\xfd7zXZ": FileFormat.XZ,
+    b"\x28\xb5\x2f\xfd": FileFormat.ZSTD,
+}
+
+
+def format_of_file(file: IO[bytes]) -> FileFormat:
+    """Return the format of a seekable file that is at its start, and rewind the file."""
+    head = file.read(_HEAD_SIZE)
+    file.seek(0)
+    return format_of_bytes(head)
+
+
+def format_of_bytes(head: bytes) -> FileFormat:
+    """Return the format of a file that starts with `head`."""
+    for first_bytes, file_format in _FORMAT_BY_FIRST_BYTES.items():
+        if head.startswith(first_bytes):
+            return file_format
+    return FileFormat.TAR if _is_tar_header(head) else FileFormat.PLAIN
+
+
+def _is_tar_header(head: bytes) -> bool:
+    if head[_TAR_MAGIC] not in (b"ustar\0", b"ustar "):
+        return False
+    # Text may have that word there by chance, but only a real header has NUL bytes before it.
+    return b"\0" in head[: _TAR_MAGIC.start]

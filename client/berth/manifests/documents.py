@@ -1,19 +1,23 @@
 """Decodes a source, splits it into documents as kubectl does, and parses each one separately.
 
 An unreadable document becomes a Fault, and the documents after it are still read.
+
+JOINED files (read):
+Reads the documents of a source that is named on a command line. `sources` has the bytes, and `documents` parses.
 """
 
 import codecs
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple
+from typing import Any, BinaryIO, Final, NamedTuple
 
 from berth.manifests.exact import find_lone_surrogate
 from berth.manifests.faults import NO_LINE, Fault, UnreadableError, shown
 from berth.manifests.json_values import DuplicateKeyError, NotJsonError, json_values
 from berth.manifests.limits import OUT_OF_MEMORY, TOO_DENSE, is_dense
 from berth.manifests.locations import Path, line_at, lines_of
+from berth.manifests.sources import files
 from berth.manifests.yaml_values import AliasBudget, yaml_value
 
 _SEPARATOR: Final = re.compile(r"^\ufeff?---(.*)$", re.MULTILINE)
@@ -208,3 +212,15 @@ def _locate_json_values(values_by_offset: list[tuple[int, Any]], text: str) -> I
         lines_above += text.count("\n", previous_start, start)
         previous_start = start
         yield _ChunkValue(lines_above, value, text[start:end])
+
+
+def read(
+    source: str, stdin: BinaryIO | None, *, recursive: bool = True, limit: int | None = None, stdin_name: str = "stdin"
+) -> Iterator[Document | Fault]:
+    """Yield the documents of a source, and a Fault for each unreadable file or document. See `sources.files`."""
+    aliases = AliasBudget()
+    for file in files(source, stdin, recursive=recursive, limit=limit, stdin_name=stdin_name):
+        if isinstance(file, Fault):
+            yield file
+        else:
+            yield from documents(file.name, file.data, json_only=file.is_json, aliases=aliases)

@@ -12,7 +12,7 @@ from markupsafe import Markup
 from berth import amounts
 from berth.cli.explain import matrices
 from berth.cli.output.table import cut, printable
-from berth.cli.why.all_clear import all_clear
+from berth.cli.why.pending_text import all_clear
 from berth.cli.wording.group_text import counted
 from berth.cli.wording.item_text import caveat
 from berth.durations import span

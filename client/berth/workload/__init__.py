@@ -99,9 +99,8 @@ from berth.workload.models import (
     topology,
     whole,
 )
-from berth.workload.releases import ALL, NEWEST, RELEASES, Release
+from berth.workload.releases import ALL, DOCUMENTED, NEWEST, RELEASES, SERVER, Release, Rules, rules_of
 from berth.workload.review import review
-from berth.workload.rules import DOCUMENTED, SERVER, Rules, rules_of
 from berth.workload.type_checks import DecodeError
 from berth.workload.v1alpha2 import NotExpressibleError
 from berth.workload.versions import UnknownFieldsError, normalise, read_part, stored_version, write, write_part

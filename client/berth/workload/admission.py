@@ -13,7 +13,7 @@ from berth.workload.gates import Gate
 from berth.workload.models import AnyObject, CompositePodGroup, ObjectMeta, Pod, PodGroup, PriorityClass
 from berth.workload.releases import Release
 from berth.workload.validation.formats import MAX_LONG_NAME
-from berth.workload.validation.priority import PREEMPT_LOWER_PRIORITY
+from berth.workload.validation.scheduling import PREEMPT_LOWER_PRIORITY
 
 AnyGroupT = TypeVar("AnyGroupT", PodGroup, CompositePodGroup)
 

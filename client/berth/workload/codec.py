@@ -6,18 +6,21 @@ linear time and bounded stack.
 
 A field's type annotation, such as `tuple[str, ...]`, decides how the field is converted. To keep that fast, each
 annotation is turned once into two functions: a reader for decoding, and a writer for encoding.
+
+JOINED times (parse_time, format_time):
+Parses and formats metav1.Time: RFC 3339, in UTC, with whole seconds.
 """
 
+import re
 import typing
 from collections.abc import Callable, Mapping
-from datetime import datetime
+from datetime import UTC, datetime
 from functools import cache
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
 from berth.workload.models.model import Model
-from berth.workload.times import format_time, parse_time
 from berth.workload.type_checks import (
     DecodeError,
     child_path,
@@ -32,6 +35,10 @@ ModelT = TypeVar("ModelT", bound=Model)
 
 # Deeper documents are rejected. In a valid Workload, templates nest at most five levels deep.
 MAX_NESTING = 64
+# Takes the model's value and the `served` flag of `encode`. Returns the JSON value.
+_Writer = Callable[[Any, bool], Any]
+
+_RFC3339 = re.compile(r"\d{4}-\d\d-\d\dT(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:[.,]\d+)?(?:Z|[+-]\d\d:\d\d)", re.ASCII)
 
 
 class DecodeState:
@@ -50,8 +57,6 @@ class DecodeState:
 
 # Takes a JSON value, its field path and the DecodeState. Returns the value for the model.
 _Reader = Callable[[Any, str, DecodeState], Any]
-# Takes the model's value and the `served` flag of `encode`. Returns the JSON value.
-_Writer = Callable[[Any, bool], Any]
 
 
 class _Field(NamedTuple):
@@ -274,3 +279,24 @@ def _read_any(value: Any, _path: str, _: DecodeState) -> Any:
 
 
 _SCALAR_READERS: dict[Any, _Reader] = {str: _read_string, bool: _read_bool, datetime: _read_time, Any: _read_any}
+
+
+def parse_time(text: str) -> datetime | None:
+    """Parse an RFC 3339 time, truncated to whole seconds in UTC as the API server stores it. Return None if invalid."""
+    if not _RFC3339.fullmatch(text):
+        return None
+    try:
+        return datetime.fromisoformat(text).replace(microsecond=0).astimezone(UTC)
+    except (ValueError, OverflowError):  # such as February 30, or a year out of range in UTC
+        return None
+
+
+def format_time(time: datetime) -> str:
+    """Write a time as RFC 3339 in UTC, in whole seconds.
+
+    Raises:
+        ValueError: the time has no time zone.
+    """
+    if time.tzinfo is None:
+        raise ValueError(f"{time.isoformat()} needs a time zone")
+    return time.astimezone(UTC).replace(microsecond=0, tzinfo=None).isoformat() + "Z"

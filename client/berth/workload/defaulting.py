@@ -14,7 +14,7 @@ from berth.workload.models import (
     Workload,
 )
 from berth.workload.releases import Release
-from berth.workload.validation.priority import PREEMPT_LOWER_PRIORITY
+from berth.workload.validation.scheduling import PREEMPT_LOWER_PRIORITY
 
 _SINGLE = DisruptionMode(single=Empty())
 

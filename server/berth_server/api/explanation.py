@@ -17,8 +17,7 @@ from berth_server.api.verdict import PLACED, Verdict, VerdictCode
 from berth_server.objects.advice import REFUSED, Cause, MissingReplicas, Remedy
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.followed import Api
-from berth_server.objects.frozen import Frozen
-from berth_server.objects.read_only import read_only
+from berth_server.objects.frozen import Frozen, read_only
 from berth_server.objects.selectors import EVERYTHING, Selector
 
 MayList = Callable[[Api, str], Awaitable[bool]]

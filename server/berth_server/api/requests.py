@@ -15,8 +15,7 @@ from typing import Final
 from berth_server.api.errors import PlacementError, Reason, invalid_field
 from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import CandidateRef
-from berth_server.objects.frozen import Frozen
-from berth_server.objects.read_only import read_only
+from berth_server.objects.frozen import Frozen, read_only
 
 MAX_VALUES: Final = 5000
 """The most values in one manifest, counting lists and objects too. A large Deployment has about 400.

@@ -12,8 +12,8 @@ from berth_server.api.ports import Lookup, NoEvents, Recorder, Store
 from berth_server.api.server_info import ClusterInfo
 from berth_server.config.settings import Settings
 from berth_server.inspection.explain.reason import QueueSource
+from berth_server.objects.frozen import read_only
 from berth_server.objects.installed import version_of
-from berth_server.objects.read_only import read_only
 
 if TYPE_CHECKING:
     from berth_server.app.demo.play import Play

@@ -9,25 +9,29 @@ from typing import Final
 
 from berth_server.api.decisions import Basis, Decision, Placement, Preempted, RecordedVictim, Result
 from berth_server.api.results import Diagnosis, ReasonCount
-from berth_server.config.file import Config, PluginConfig, ProfileConfig
-from berth_server.config.groups import GroupsConfig
-from berth_server.config.kinds import PodsConfig, RoutingConfig
-from berth_server.config.preemption import PreemptionConfig
-from berth_server.config.queue import QueueConfig
-from berth_server.config.reservations import ReservationsConfig
+from berth_server.config.file import (
+    Config,
+    GroupsConfig,
+    PluginConfig,
+    PodsConfig,
+    PreemptionConfig,
+    ProfileConfig,
+    QueueConfig,
+    ReservationsConfig,
+    RoutingConfig,
+)
 from berth_server.framework.contracts import Lack
 from berth_server.inspection.replay.dump import Header
 from berth_server.inspection.replay.registry import Record, Registry
 from berth_server.kinds.pod.devices.stored import DeviceObject
 from berth_server.kinds.pod.devices.usage import AssumedDevices
 from berth_server.kinds.pod.model.affinity import Affinities, PlacedTerm, Term, TermRole
-from berth_server.kinds.pod.model.container_requests import RequestSource
 from berth_server.kinds.pod.model.device_needs import ExtendedRequest
 from berth_server.kinds.pod.model.disks import InlineDisk
 from berth_server.kinds.pod.model.node import NodeFacts, Unavailable
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.model.pod import Routing
-from berth_server.kinds.pod.model.pod_requests import Asked
+from berth_server.kinds.pod.model.pod_requests import Asked, RequestSource
 from berth_server.kinds.pod.model.pod_selectors import Controller
 from berth_server.kinds.pod.model.reports import Stall
 from berth_server.kinds.pod.model.spec import ClaimUse, HostPort, NewClaim, PodNeeds

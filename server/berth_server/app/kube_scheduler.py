@@ -8,8 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
 from berth_server.api.ports import KubeError
-from berth_server.config.file import Config
-from berth_server.config.kinds import KUBE_SCHEDULER_NAME
+from berth_server.config.file import KUBE_SCHEDULER_NAME, Config
 from berth_server.config.settings import Settings
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.objects.clock import Clock, sleep

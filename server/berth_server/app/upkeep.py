@@ -7,13 +7,13 @@ that fit but were never requeued.
 import asyncio
 from typing import TYPE_CHECKING
 
-from berth_server.config.queue import QueueConfig
+from berth_server.config.file import QueueConfig
 from berth_server.inspection import gauges
 from berth_server.placement.recovery import sweep
 from berth_server.placement.service import PlacementService
 
 if TYPE_CHECKING:
-    from berth_server.placement.binding.settle import Sleep
+    from berth_server.placement.binding.assign import Sleep
 
 
 async def upkeep(

@@ -15,13 +15,20 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from berth_server.app.cluster_access import Background, ClusterAccess, lease_namespace
-from berth_server.app.components import build_kinds, build_metrics, engines_of, groups_of, preemption_of
+from berth_server.app.components import (
+    build_kinds,
+    build_metrics,
+    engines_of,
+    filter_warnings,
+    groups_of,
+    observe_plugins,
+    preemption_of,
+)
 from berth_server.app.decision_log import log_decisions
 from berth_server.app.dump_records import RECORDS
 from berth_server.app.errors import StartError
 from berth_server.app.kruntimes_scheduler import KruntimesSchedulerWatch
 from berth_server.app.kube_scheduler import find_kube_scheduler_lease, preemption_warnings, watch_kube_scheduler
-from berth_server.app.plugins import filter_warnings, observe_plugins
 from berth_server.app.upkeep import upkeep
 from berth_server.auth.access import AccessControl, Authenticator, Authorizer
 from berth_server.config.file import Config
@@ -32,8 +39,8 @@ from berth_server.kube.scheme import Scheme
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.access import User
 from berth_server.objects.clock import Clock, SystemClock
+from berth_server.objects.frozen import read_only
 from berth_server.objects.installed import version_of
-from berth_server.objects.read_only import read_only
 from berth_server.objects.timestamps import format_time, micros
 from berth_server.observability.logging import Log
 from berth_server.observability.memory import memory_counts

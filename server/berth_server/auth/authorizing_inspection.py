@@ -17,8 +17,8 @@ from berth_server.api.ports import Inspection
 from berth_server.api.server_info import ServerInfo
 from berth_server.auth import rights
 from berth_server.auth.access import Authorizer
-from berth_server.auth.item_redactor import ItemRedactor
 from berth_server.auth.redaction import (
+    ItemRedactor,
     redact_explanation,
     redact_pending_cause,
     redact_step_result,

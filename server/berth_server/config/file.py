@@ -1,25 +1,65 @@
 """The parsed configuration file, as the rest of the server reads it: profiles of plugins, kinds, groups and more.
 
 `file_schema` has the layout of the YAML, and `file_parser` turns that into the `Config` here.
+
+JOINED kinds (RoutingConfig, PodsConfig):
+`kinds` in the configuration file: whether Berth watches Pods and Runs, and whether it schedules them.
+
+JOINED groups (GroupsConfig):
+`groups` in the configuration file: the API versions of PodGroups and CompositePodGroups that Berth watches.
+
+JOINED preemption (PreemptionConfig):
+`preemption` in the configuration file.
+
+JOINED queue (QueueConfig):
+`queue` in the configuration file: the policy of standing reservations.
+
+JOINED reservations (ReservationsConfig):
+`reservations` in the configuration file: how much one authenticated caller may hold without binding it.
+
+JOINED values (duration):
+Types of values that several sections of the configuration file share.
 """
 
 from collections.abc import Mapping
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, Literal, get_args
 
 import msgspec
 from msgspec import Meta
 
+from berth.durations import parse_duration
 from berth.manifests.schema import Text
-from berth_server.config.groups import GroupsConfig
-from berth_server.config.kinds import KUBE_SCHEDULER_LEASE, PodsConfig, RunMode
-from berth_server.config.preemption import PreemptionConfig
-from berth_server.config.queue import QueueConfig
-from berth_server.config.reservations import ReservationsConfig
 from berth_server.objects.frozen import Frozen
 
 DEFAULT_PROFILE: Final = "default"
 PLUGIN_GROUP: Final = "berth.plugins"
 """The entry-point group of the custom plugins."""
+
+Mode = Literal["off", "read", "schedule"]
+RunMode = Literal["auto", "schedule", "off"]
+DEFAULT_SCHEDULER_NAME: Final = "berth"
+KUBE_SCHEDULER_NAME: Final = "default-scheduler"
+KUBE_SCHEDULER_LEASE: Final = "kube-system/kube-scheduler"
+SchedulerName = Annotated[str, Meta(min_length=1, max_length=63, description="a name of 1 to 63 characters")]
+_SchedulerNames = Annotated[
+    tuple[SchedulerName, ...],
+    Meta(min_length=1, max_length=16, description="a list of 1 to 16 names of 1 to 63 characters"),
+]
+_Namespaces = Annotated[
+    tuple[Annotated[str, Meta(pattern=r"^[a-z0-9-]{1,63}$", description="the name of a namespace")], ...],
+    Meta(description="a list of namespaces"),
+]
+
+OFF: Final = "off"
+NEWEST: Final = "v1beta1"
+PodGroupVersion = Literal["off", "v1beta1", "v1alpha3", "v1alpha2"]
+"""v1alpha2 is the version of Kubernetes 1.36, which has no CompositePodGroup."""
+CompositeVersion = Literal["off", "v1beta1", "v1alpha3"]
+VERSIONS: Final = {"podGroup": get_args(PodGroupVersion), "compositePodGroup": get_args(CompositeVersion)}
+PARTIAL_TIMEOUT: Final = 300.0
+
+
+Count = Annotated[int, Meta(ge=1, le=1_000_000)]
 
 
 class PluginConfig(Frozen):
@@ -78,6 +118,110 @@ class CertificateUser(Frozen):
     """The user whose RBAC rights apply."""
     groups: Annotated[tuple[Text, ...], Meta(description="a list of names")] = ()
     """That user's groups."""
+
+
+class RoutingConfig(Frozen):
+    """`kinds.pod.routing` in the configuration file."""
+
+    enabled: bool = False
+    """Whether new Pods that name no scheduler get the first of `schedulerNames`."""
+    namespaces: _Namespaces = ()
+    """The namespaces whose Pods are routed; all if empty."""
+    exempt_namespaces: _Namespaces = ()
+    """The namespaces that stay with kube-scheduler. `kube-system` and system-critical Pods always do."""
+
+
+class PodsConfig(Frozen):
+    """`kinds.pod` in the configuration file."""
+
+    mode: Mode | None = None
+    """`read` only answers questions. The default is `schedule` for a cluster from files, and `off` for a real one."""
+    scheduler_names: _SchedulerNames = (DEFAULT_SCHEDULER_NAME,)
+    """In mode `schedule`, Berth schedules the Pods that have one of these schedulerNames."""
+    runtime_pods: bool = False
+    """Whether Berth also schedules Runtime Pods, which are the Pods with the label `runtime`."""
+    extended_schedulers: _SchedulerNames = ()
+    """Other schedulers that have extenders or custom plugins. Answers about their Pods get a caveat.
+
+    They must be listed here because Berth cannot detect such extensions through the API.
+    """
+    allocate_devices: bool = False
+    """Whether Berth allocates devices on a real cluster. Two schedulers that allocate from one pool can collide."""
+    routing: RoutingConfig = msgspec.field(default_factory=RoutingConfig)
+    """Which Pods an admission policy gives to Berth. This only describes the policy; the chart creates it."""
+
+
+def duration(zero: str = "") -> Meta:
+    """Annotate seconds that the file gives as a duration. `zero` says what 0 means; without it, 0 is refused."""
+
+    def parse(raw: object) -> float:
+        seconds = parse_duration(str(raw))
+        if seconds is None or seconds < 0:
+            raise ValueError
+        if seconds == 0 and not zero:
+            raise ValueError
+        return seconds
+
+    description = "a duration such as 5m"
+    if zero:
+        description += f", or 0 for {zero}"
+    return Meta(description=description, extra={"parse": parse})
+
+
+class GroupsConfig(Frozen):
+    """Durations are in seconds."""
+
+    pod_group: PodGroupVersion | None = None
+    """The API version of PodGroups. The default is `v1beta1` for a cluster from files, and `off` for a real one."""
+    composite_pod_group: CompositeVersion | None = None
+    """The same for CompositePodGroups."""
+    partial_timeout: Annotated[float, duration(zero="no timeout")] = PARTIAL_TIMEOUT
+    """How long a group may have some members bound, but fewer than its minimum."""
+    accept_split: bool = False
+    """Whether to place Pods that declare a gang which Berth cannot honour, although that may split the gang."""
+
+
+class QueueConfig(Frozen):
+    """Durations are in seconds."""
+
+    reserve_after: Annotated[float, duration(zero="never")] = 300.0
+    """How long an item or group waits before its standing reservation blocks others. 0 also turns steering off."""
+    max_reservations: Annotated[int, Meta(ge=1, le=64)] = 4
+    """The most standing reservations in the whole cluster, including those that only steer. New Nodes need none."""
+    give_up_after: Annotated[float, duration()] = 1800.0
+    """How long a standing reservation may last without progress, and how long a Node counts as new for steering."""
+
+
+class PreemptionConfig(Frozen):
+    """Durations are in seconds."""
+
+    enabled: bool | None = None
+    """Whether Berth evicts. By default it does so only with `--play`."""
+    hard_budgets: bool = False
+    """Whether no eviction may exceed a PodDisruptionBudget."""
+    min_run_time: Annotated[float, duration(zero="no protection")] = 0.0
+    """How long after its start a Pod is protected."""
+    runs: bool = False
+    """Whether a Run that is scheduled and not yet claimed can be a victim."""
+    termination_timeout: Annotated[float, duration()] = 120.0
+    """How long after the end of its grace period a terminating Pod is still expected to go."""
+    max_repeats: Count = 3
+    """How often one preemptor may evict without being scheduled, before it has to pause."""
+    repeat_pause: Annotated[float, duration()] = 600.0
+    """The first such pause; each further one is twice as long. Also the pause on a Node where a place was lost."""
+    evictions_per_minute: Count = 1000
+    """The most evictions by all preemptors together."""
+    taint_nodes: bool = False
+    """Whether a taint keeps other schedulers off the Nodes of a preemption."""
+
+
+class ReservationsConfig(Frozen):
+    """What a caller waits for in the queue counts as held."""
+
+    max_per_caller: Count = 64
+    """The most reservations of one caller. Those of a group count as one."""
+    max_percent_of_pool: Annotated[int, Meta(ge=1, le=100)] = 25
+    """The most that one caller may hold of each resource of a pool. Its first reservation there is always allowed."""
 
 
 class Config(Frozen):

@@ -3,21 +3,43 @@
 The file is first decoded into `Sections`, which has the layout of the YAML. The sections are then checked against each
 other, and turned into the `Config` that the rest of the server reads.
 
-Plugin names and arguments are validated later, when `app.plugins` builds the profiles.
+Plugin names and arguments are validated later, when `app.components` builds the profiles.
+
+JOINED file_schema (ProfileEntry, Sections):
+The layout of Berth's configuration file. Each class is a section of the YAML, and each field is a key.
+
+The docstrings of the fields become the reference of the configuration. `Sections`, at the end, is the top level.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, Final
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta
 
 from berth.manifests.schema import SchemaError, convert
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import DEFAULT_PROFILE, Config, PluginConfig, ProfileConfig, SchedulerImport
-from berth_server.config.file_schema import ProfileEntry, Sections
-from berth_server.config.groups import OFF, GroupsConfig
-from berth_server.config.kinds import PodsConfig
+from berth_server.config.file import (
+    DEFAULT_PROFILE,
+    OFF,
+    CertificateUser,
+    Config,
+    Count,
+    GroupsConfig,
+    PluginConfig,
+    PodsConfig,
+    PreemptionConfig,
+    ProfileConfig,
+    QueueConfig,
+    ReservationsConfig,
+    RunMode,
+    SchedulerImport,
+    SchedulerName,
+)
 from berth_server.config.settings import FILE_SETTINGS
 from berth_server.config.strict_yaml import load_yaml
+from berth_server.objects.frozen import Frozen
 
 RENAMED: Final = {"certificates": "certificateUsers"}
 """Deprecated top-level keys, which still work, and their replacements."""
@@ -71,7 +93,7 @@ def _rename_deprecated(data: dict[Any, Any]) -> list[str]:
     return warnings
 
 
-def _decode_sections(data: Any) -> Sections:
+def _decode_sections(data: Any) -> "Sections":
     """Validate each key, and then the keys against each other."""
     try:
         # FILE_SETTINGS has the keys that give defaults for flags. They are allowed here, and validated with the flags.
@@ -89,7 +111,7 @@ def _decode_sections(data: Any) -> Sections:
     return sections
 
 
-def _repeated_profile_names(profiles: Sequence[ProfileEntry]) -> Iterator[str]:
+def _repeated_profile_names(profiles: "Sequence[ProfileEntry]") -> Iterator[str]:
     names = [profile.name for profile in profiles]
     for index, name in enumerate(names):
         first_index = names.index(name)
@@ -97,7 +119,7 @@ def _repeated_profile_names(profiles: Sequence[ProfileEntry]) -> Iterator[str]:
             yield f"profiles[{index}].name: {name!r} is already the name of profiles[{first_index}]"
 
 
-def _shared_scheduler_names(profiles: Sequence[ProfileEntry]) -> Iterator[str]:
+def _shared_scheduler_names(profiles: "Sequence[ProfileEntry]") -> Iterator[str]:
     first_index_by_name: dict[str, int] = {}
     for index, profile in enumerate(profiles):
         for name in profile.scheduler_names:
@@ -120,7 +142,7 @@ def _contradictions(pods: PodsConfig, groups: GroupsConfig) -> Iterator[str]:
         yield "groups.compositePodGroup: must be off when podGroup is off: its members are in PodGroups"
 
 
-def _build_profile(entry: ProfileEntry, path: str) -> ProfileConfig:
+def _build_profile(entry: "ProfileEntry", path: str) -> ProfileConfig:
     plugins = (
         PluginConfig(
             name,
@@ -187,3 +209,62 @@ def _conflicts_with_imported(config: Config, imported_names: Sequence[str]) -> I
     names_in_both = set(imported_names) & set(config.pods.extended_schedulers)
     if config.pods.mode == "schedule" and names_in_both:
         yield f"kinds.pod.extendedSchedulers: must not name {min(names_in_both)}, which Berth schedules"
+
+
+class _PluginEntry(Frozen):
+    enabled: bool = True
+    """Whether the plugin runs."""
+    filter: bool = True
+    """Whether its filter runs."""
+    score: bool = True
+    """Whether its score counts."""
+    weight: Count | None = None
+    """The weight of its score. Each plugin has its own default."""
+    arguments: Mapping[str, Any] = msgspec.field(default_factory=dict)
+    """The plugin's own settings."""
+
+
+class ProfileEntry(Frozen):
+    """An entry of `profiles`."""
+
+    name: Annotated[str, Meta(min_length=1, max_length=253, description="a string of 1 to 253 characters")]
+    """The name by which a call selects the profile."""
+    plugins: Mapping[str, _PluginEntry] = msgspec.field(default_factory=dict)
+    scheduler_names: tuple[SchedulerName, ...] = ()
+    """Pods with one of these schedulerNames get this profile."""
+    preemption: bool = True
+    """Whether its items may preempt, if `preemption.enabled` is set."""
+    resize_preemption: bool = True
+    """Whether its running Pods may preempt too, when their resize is deferred."""
+
+
+class _RunsSection(Frozen):
+    mode: RunMode = "auto"
+    """`auto` schedules Runs whenever their API is served. With `schedule`, Berth is also not ready until then."""
+
+
+class _KindsSection(Frozen):
+    pod: PodsConfig = msgspec.field(default_factory=PodsConfig)
+    run: _RunsSection = msgspec.field(default_factory=_RunsSection)
+
+
+class Sections(Frozen):
+    """The schema of the file, without the defaults for flags.
+
+    To add a key, add a field to its section's class. Its docstring goes to docs/generated/configuration-keys.md.
+    """
+
+    profiles: tuple[ProfileEntry, ...] = ()
+    """The plugins, with their weights and arguments. `NAME` is that of a plugin."""
+    kinds: _KindsSection = msgspec.field(default_factory=_KindsSection)
+    """Whether Berth watches Pods and Runs, and whether it schedules them."""
+    groups: GroupsConfig = msgspec.field(default_factory=GroupsConfig)
+    """Which PodGroups of Kubernetes Berth watches, and what it does with a gang that it cannot keep whole."""
+    queue: QueueConfig = msgspec.field(default_factory=QueueConfig)
+    """Standing reservations, which keep freed capacity for items that have waited long."""
+    preemption: PreemptionConfig = msgspec.field(default_factory=PreemptionConfig)
+    """Whether Berth evicts, and its limits. Previews choose victims by these settings even if preemption is off."""
+    reservations: ReservationsConfig = msgspec.field(default_factory=ReservationsConfig)
+    """How much one authenticated caller may reserve, or wait for, without binding it."""
+    certificate_users: Mapping[str, CertificateUser] = msgspec.field(default_factory=dict)
+    """The Kubernetes user for each `NAME` in a client certificate."""

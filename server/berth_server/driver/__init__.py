@@ -1,6 +1,6 @@
 """The scheduling loop, which pops items and groups from the queue and places them. It calls only `api.ports`.
 
-`app.running` runs the driver inside the server, and `app.drive` in a process of its own.
+`app.serve` runs the driver inside the server, and `app.drive` in a process of its own.
 
 - `loop`: the driver.
 - `plan_order`: the lock that makes plans start in queue order.

@@ -8,7 +8,6 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from berth_server.config.file import PluginConfig
-from berth_server.framework.binding import Reserve
 from berth_server.framework.contracts import (
     AN_OBJECT,
     ArgumentError,
@@ -17,9 +16,10 @@ from berth_server.framework.contracts import (
     CustomFilter,
     Filter,
     Plugin,
+    Reserve,
     Score,
 )
-from berth_server.framework.protocol_checks import implements
+from berth_server.framework.fast_paths import implements
 
 _MAX_REASONS: Final = 254
 """A row's filter result, its code, must fit in one byte."""

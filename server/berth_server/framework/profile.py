@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from functools import cached_property, partial
 
 from berth_server.config.file import PluginConfig
-from berth_server.framework.binding import Releaser, Reserve
 from berth_server.framework.contracts import (
     CapacityFilter,
     Configurable,
@@ -23,6 +22,8 @@ from berth_server.framework.contracts import (
     PreferenceScore,
     QueueOrder,
     RefusingFilter,
+    Releaser,
+    Reserve,
     ResolvableFilter,
     Score,
     StartUpFilter,
@@ -39,8 +40,9 @@ from berth_server.framework.fast_paths import (
     RowFilter,
     RowScore,
     Skippable,
+    implementers_by_name,
+    implements,
 )
-from berth_server.framework.protocol_checks import implementers_by_name, implements
 from berth_server.objects.item import Item, Requests
 from berth_server.queue.events import QueueingHint, QueueingHints
 from berth_server.state.cluster import ClusterState

@@ -18,7 +18,7 @@ from berth_server.api.ports import Inspection, Lookup
 from berth_server.api.requests import ReadOptions
 from berth_server.api.server_info import ClusterInfo, ServerInfo
 from berth_server.config.file import Config
-from berth_server.inspection import scope
+from berth_server.inspection import server_info
 from berth_server.inspection.explain.explainer import Explainer
 from berth_server.inspection.explain.pending import PendingExplainer
 from berth_server.inspection.explain.queue_view import QueueView
@@ -97,8 +97,8 @@ class Inspector(Inspection):
         answer = await self._pending_explainer.explain_pending(request)
         answer = await self._reports.of_pending(request, answer)
 
-        blind_spots = list(scope.blind_spots(self._service, request.namespace, has_items=answer.selected > 0))
-        kinds = scope.listed_kinds(self._service)
+        blind_spots = list(server_info.blind_spots(self._service, request.namespace, has_items=answer.selected > 0))
+        kinds = server_info.listed_kinds(self._service)
         return replace(answer, notes=[*blind_spots, *answer.notes], kinds=kinds, incomplete=bool(blind_spots))
 
     @override
@@ -173,7 +173,7 @@ class Inspector(Inspection):
             counts=counts,
             brake=self._why_paused(),
             as_of=self._as_of,
-            cluster=replace(self._cluster(), uid=scope.cluster_uid(service)),
+            cluster=replace(self._cluster(), uid=server_info.cluster_uid(service)),
             revision=self._revision,
         )
 

@@ -6,35 +6,78 @@ the timeout and turns a failure into a KubeError.
 Writes are not retried here, because only the caller knows which other writes are in flight. If the connection closes
 during a write, the outcome is unknown and the caller must resolve it. One write has a second form: if the API
 server refuses an ExactPatch as invalid, the change is sent again as an update in protobuf.
+
+JOINED write_sender (WriteSender):
+Sends one write of the `KubernetesStore`, and turns a failure into the KubeError that says what may have happened.
+
+- No response, or a 5xx: the outcome is unknown. The error has the write's timeout, until which it may still land.
+- A 429: similar writes pause for as long as the API server asks.
+- A 403 from an API server that is starting and has not read Berth's roles: reported as throttling, with such a pause.
+- Another known code, such as 404, 409 or 422: nothing was written. `api_errors` has the list.
+
+Each write also affects later ones. `WriteTimeout` learns how long it took, so that later writes get more time while an
+admission webhook is slow. And it counts towards `is_busy`, which delays Kubernetes Events.
+
+JOINED protobuf_patch (patch_protobuf):
+Applies an ExactPatch to the bytes of an object in Kubernetes' protobuf encoding.
+
+An object in protobuf is four magic bytes and then an envelope, which has the object in one of its fields. A path lists
+the field numbers that lead from the envelope to a value.
 """
 
-from collections.abc import AsyncIterator, Mapping
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import replace
 from http import HTTPStatus
-from typing import Any, Final
+from math import inf
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from typing_extensions import override
 
-from berth_server.api.ports import Listing, ObjectRef, OutcomeUnknownError, RefusedError, Store, WatchEvent
-from berth_server.kube.client.api_errors import UnavailableError, read_failure
+from berth_server.api.ports import (
+    KubeError,
+    Listing,
+    ObjectRef,
+    OutcomeUnknownError,
+    RefusedError,
+    Store,
+    ThrottledError,
+    WatchEvent,
+)
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, STRATEGIC_PATCH, Connection
-from berth_server.kube.client.discovery import minor_version
+from berth_server.kube.client.discovery import Start, minor_version, read_start_state
+from berth_server.kube.client.errors import DEFAULT_RETRY_AFTER, UnavailableError, read_failure, write_failure
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import SILENCE_SECONDS, Informer
-from berth_server.kube.protobuf_patch import PROTOBUF_TYPE, patch_protobuf
 from berth_server.kube.scheme import Scheme
-from berth_server.kube.write_sender import WriteSender
-from berth_server.kube.write_timeout import WriteTimeout
+from berth_server.kube.write_timeout import SHORT_SECONDS, WriteTimeout
+from berth_server.objects import wire
 from berth_server.objects.clock import Clock
-from berth_server.objects.decode import DecodeError
-from berth_server.objects.repair import decode_served
+from berth_server.objects.decode import DecodeError, decode_served, unfolded
 from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.writes import CreateObject, DeleteObject, ExactPatch, ObjectWrite, PatchObject
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 
 _NO_SUBRESOURCE: Final = ""
+
+CLIENT_MARGIN_SECONDS: Final = 1.0
+"""How long the client waits beyond the timeout at which the API server aborts a write."""
+BUSY_WRITES: Final = 16
+BUSY_SECONDS: Final = 0.25
+"""With BUSY_WRITES writes in this time the store is busy, and the event recorder delays Kubernetes Events."""
+_SUCCESS_CODES: Final = (200, 201, 202)
+_LACKS_RIGHT: Final = 'is forbidden: User "'
+"""The words in a 403 from authorization. A 403 from admission, such as from a webhook, has other words."""
+
+PROTOBUF_TYPE: Final = "application/vnd.kubernetes.protobuf"
+_PROTOBUF_MAGIC: Final = b"k8s\0"
+_OBJECT_FIELD: Final = 2
+_METADATA_FIELD: Final = 1
+_UID_PATH: Final = (_OBJECT_FIELD, _METADATA_FIELD, 5)
+_RESOURCE_VERSION_PATH: Final = (_OBJECT_FIELD, _METADATA_FIELD, 6)
 
 
 class _Written(msgspec.Struct):
@@ -204,3 +247,140 @@ def _binding_manifest(ref: ObjectRef, target: str, **preconditions: str) -> dict
         "metadata": {"name": ref.name, "namespace": ref.namespace, "uid": ref.uid, **preconditions},
         "target": {"apiVersion": "v1", "kind": "Node", "name": target},
     }
+
+
+class _PauseScope(NamedTuple):
+    """The writes that one 429 pauses.
+
+    Other writes continue, because the 429 may come from a webhook that applies to only one namespace.
+    """
+
+    kind: str
+    namespace: str
+    subresource: str
+
+
+class WriteSender:
+    """Sends writes, and never retries one."""
+
+    def __init__(
+        self, connection: Connection, scheme: Scheme, write_timeout: WriteTimeout, monotonic: Callable[[], float]
+    ) -> None:
+        self._connection = connection
+        self._scheme = scheme
+        self._write_timeout = write_timeout
+        self._monotonic = monotonic
+        self._paused_until: dict[_PauseScope, float] = {}
+        self._recent_send_times = deque([-inf] * BUSY_WRITES, maxlen=BUSY_WRITES)
+        """When the last BUSY_WRITES writes were sent, oldest first, in monotonic seconds."""
+
+    def is_busy(self) -> bool:
+        """Whether BUSY_WRITES writes were sent within the last BUSY_SECONDS."""
+        oldest = self._recent_send_times[0]
+        return self._monotonic() < oldest + BUSY_SECONDS
+
+    async def send(
+        self, method: str, ref: ObjectRef, subresource: str, body: Any, content_type: str, *, dry_run: bool = False
+    ) -> Response:
+        """Send one write and return the successful response. `body` is bytes, or data for JSON. Raises a KubeError."""
+        scope = _PauseScope(ref.kind, ref.namespace, subresource)
+        if scope in self._paused_until:
+            await self._wait_for_end_of_pause(scope)
+
+        timeout = self._write_timeout.seconds()
+        began = self._monotonic()
+        self._recent_send_times.append(began)
+        try:
+            response = await self._connection.request(
+                method,
+                self._path_with_query(ref, subresource, timeout, dry_run=dry_run),
+                body=_encode_body(body),
+                content_type=content_type,
+                seconds=timeout + CLIENT_MARGIN_SECONDS,
+                # The Lease must also cover the time beyond the usual timeout.
+                extra_seconds=timeout - SHORT_SECONDS,
+            )
+        except UnavailableError as error:
+            self._record_missing_response(timeout, took=self._monotonic() - began)
+            unknown = OutcomeUnknownError(str(error))
+            unknown.timeout = timeout
+            raise unknown from None
+
+        took = self._monotonic() - began
+        is_server_error = response.code >= HTTPStatus.INTERNAL_SERVER_ERROR
+        retry_gets_more_time = self._write_timeout.record_write(timeout, took, failed=is_server_error)
+        if response.code in _SUCCESS_CODES:
+            return response
+
+        failure = await self._failure_of(response, timeout, retry_gets_more_time=retry_gets_more_time)
+        if isinstance(failure, ThrottledError):
+            self._pause(scope, failure.retry_after)
+        raise failure
+
+    def _path_with_query(self, ref: ObjectRef, subresource: str, timeout: int, *, dry_run: bool) -> str:
+        path = self._scheme.api(ref.kind).path(ref.namespace, ref.name)
+        if subresource:
+            path += f"/{subresource}"
+        query = f"timeout={timeout}s&fieldManager=berth"
+        if dry_run:
+            query += "&dryRun=All"
+        return f"{path}?{query}"
+
+    def _record_missing_response(self, timeout: int, took: float) -> None:
+        # At its timeout, the API server may close the connection instead of answering, so later writes may need more
+        # time. If the client's own timeout has passed, that proves nothing: this process may have been paused.
+        if took < timeout + CLIENT_MARGIN_SECONDS:
+            self._write_timeout.record_write(timeout, took, failed=True)
+
+    async def _failure_of(self, response: Response, timeout_seconds: int, *, retry_gets_more_time: bool) -> KubeError:
+        failure = write_failure(response.code, response.body, response.retry_after)
+        if await self._is_denied_while_starting(failure):
+            return ThrottledError(f"the API server is still starting: {failure}", retry_after=DEFAULT_RETRY_AFTER)
+
+        if isinstance(failure, OutcomeUnknownError):
+            # The 5xx may come from a proxy, while the API server still works on the write until the timeout.
+            failure.timeout = timeout_seconds
+            if retry_gets_more_time:
+                # `status` is set only for an answer that more time would not have changed.
+                failure.status = ""
+        return failure
+
+    async def _is_denied_while_starting(self, failure: KubeError) -> bool:
+        """Whether the API server has denied a write only because it is starting, and has not read Berth's roles yet.
+
+        Such a write can be repeated. Reporting it as refused would end a caller's reservation for good.
+        """
+        if not isinstance(failure, RefusedError) or _LACKS_RIGHT not in str(failure):
+            return False
+        try:
+            return await read_start_state(self._connection) is not Start.FINISHED
+        except KubeError:
+            return False
+
+    def _pause(self, scope: _PauseScope, seconds: float) -> None:
+        """Delay the writes of `scope` for at least `seconds`, and forget the pauses that have ended."""
+        now = self._monotonic()
+        self._paused_until = {paused: until for paused, until in self._paused_until.items() if until > now}
+        current_end = self._paused_until.get(scope, now)
+        self._paused_until[scope] = max(current_end, now + seconds)
+
+    async def _wait_for_end_of_pause(self, scope: _PauseScope) -> None:
+        seconds_left = self._paused_until[scope] - self._monotonic()
+        if seconds_left > 0:
+            await asyncio.sleep(seconds_left)
+
+
+def _encode_body(body: Any) -> bytes:
+    if isinstance(body, bytes):
+        return body
+    # `unfolded` restores the values that were wrapped on reading because msgspec cannot decode them.
+    return unfolded(msgspec.json.encode(body))
+
+
+def patch_protobuf(stored: bytes, write: ExactPatch) -> bytes:
+    """Return the stored object with the patch and its preconditions. All other bytes stay as they are."""
+    envelope = stored.removeprefix(_PROTOBUF_MAGIC)
+    envelope = wire.replaced(envelope, (_OBJECT_FIELD, *write.path), write.values)
+    envelope = wire.replaced(envelope, _UID_PATH, [write.uid.encode()])
+    envelope = wire.replaced(envelope, _RESOURCE_VERSION_PATH, [str(write.version).encode()])
+    return _PROTOBUF_MAGIC + envelope

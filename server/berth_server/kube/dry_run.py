@@ -11,7 +11,6 @@ from urllib.parse import quote
 
 import msgspec
 
-from berth_server.kube.client.about import decode_json_response
 from berth_server.kube.client.connection import (
     JSON_TYPE,
     MERGE_PATCH,
@@ -20,6 +19,7 @@ from berth_server.kube.client.connection import (
     STRATEGIC_PATCH,
     Connection,
 )
+from berth_server.kube.client.discovery import decode_json_response
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.patches import JSON, StrategicPatcher, merge_patch
 

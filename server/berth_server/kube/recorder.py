@@ -13,24 +13,33 @@ The way of an Event:
 
 For example, a Pod is rejected at 0 s, 20 s and 70 s. The first creates the Event, the second is only counted, and the
 third patches the Event's count to 3.
+
+JOINED event_sender (OutgoingEvent, EventSender):
+The requests that write one Kubernetes Event. `recorder` decides which Event is sent, and when.
+
+The first request creates the Event. If the same warning occurs again, later requests only patch the Event's count.
 """
 
 import asyncio
+import secrets
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from datetime import datetime
 from enum import IntEnum
 from math import inf
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
+import msgspec
 from typing_extensions import override
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError, ObjectRef, Recorder, RefusedError
-from berth_server.kube.client.connection import Connection
-from berth_server.kube.event_sender import EventSender, OutgoingEvent
-from berth_server.kube.scheme import Scheme
+from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, Connection
+from berth_server.kube.client.errors import write_failure
+from berth_server.kube.scheme import EVENTS, Scheme
 from berth_server.objects.conditions import without_counts
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.tasks import Tasks
+from berth_server.objects.timestamps import format_time
 from berth_server.observability.metrics import Metrics
 
 REPEAT_SECONDS: Final = 60.0
@@ -56,6 +65,13 @@ With the grace period of running calls, this fits into the 30 s that Kubernetes 
 _MAX_IN_FLIGHT: Final = 16
 _BATCH: Final = 8
 _POLL_SECONDS: Final = 0.05
+
+CONTROLLER: Final = "berth.dev/scheduler"
+DECISION_ANNOTATION: Final = "berth.dev/decision-id"
+_NOTE_BYTES: Final = 1024
+_TIMEOUT_SECONDS: Final = 5.0
+_NAME_CHARACTERS: Final = 220
+"""How much of the object's name goes into an Event's name. With the random suffix, that stays below 253 characters."""
 
 
 class _Queue(IntEnum):
@@ -143,7 +159,7 @@ class EventRecorder(Recorder):
             event.queued_at = now
             self._enqueue(event, queue)
 
-    def _count_in_series(self, occurrence: OutgoingEvent, now: float) -> OutgoingEvent:
+    def _count_in_series(self, occurrence: "OutgoingEvent", now: float) -> "OutgoingEvent":
         """Count an occurrence, and return the Event of its series. That is the occurrence itself if it is the first."""
         key = _SeriesKey(occurrence.regarding.uid, occurrence.reason, without_counts(occurrence.note))
         event = self._series.pop(key, None)
@@ -164,7 +180,7 @@ class EventRecorder(Recorder):
                 return
             self._series.popitem(last=False)
 
-    def _enqueue(self, event: OutgoingEvent, queue: _Queue) -> None:
+    def _enqueue(self, event: "OutgoingEvent", queue: _Queue) -> None:
         if len(self._queues[queue]) >= MAX_QUEUED:
             self._metrics.events["dropped"].inc()
             return
@@ -196,7 +212,7 @@ class EventRecorder(Recorder):
             # All Events must wait. Poll, so that a bind never has to wake this task.
             await asyncio.sleep(_POLL_SECONDS)
 
-    def _take_batch(self) -> list[OutgoingEvent]:
+    def _take_batch(self) -> "list[OutgoingEvent]":
         free_slots = _MAX_IN_FLIGHT - len(self._in_flight)
         batch = []
         for _ in range(min(_BATCH, free_slots)):
@@ -206,7 +222,7 @@ class EventRecorder(Recorder):
             batch.append(event)
         return batch
 
-    def _take_next(self) -> OutgoingEvent | None:
+    def _take_next(self) -> "OutgoingEvent | None":
         """Remove and return the next Event that may be sent now, or None if all must wait."""
         now = self._monotonic()
         is_busy = self._are_binds_busy()
@@ -221,7 +237,7 @@ class EventRecorder(Recorder):
             return events.popleft()
         return None
 
-    async def _deliver(self, event: OutgoingEvent) -> None:
+    async def _deliver(self, event: "OutgoingEvent") -> None:
         failure = await self._sender.send(event)
         now = self._monotonic()
         event.is_pending = False
@@ -255,7 +271,7 @@ class EventRecorder(Recorder):
         return any(events for queue, events in self._queues.items() if queue is not _Queue.RETRIES)
 
 
-def _needs_sending(event: OutgoingEvent, now: float) -> bool:
+def _needs_sending(event: "OutgoingEvent", now: float) -> bool:
     """Whether to queue the Event now. A series that the API server already has is updated only every REPEAT_SECONDS."""
     if event.is_pending:
         return False
@@ -264,11 +280,11 @@ def _needs_sending(event: OutgoingEvent, now: float) -> bool:
     return True
 
 
-def _has_series_ended(event: OutgoingEvent, now: float) -> bool:
+def _has_series_ended(event: "OutgoingEvent", now: float) -> bool:
     return now - event.last_seen > SERIES_SECONDS
 
 
-def _yields_to_binds(event: OutgoingEvent, queue: _Queue, now: float) -> bool:
+def _yields_to_binds(event: "OutgoingEvent", queue: _Queue, now: float) -> bool:
     """Whether the Event must wait while the binds are busy."""
     return queue is not _Queue.DISRUPTIONS and now < event.queued_at + YIELD_SECONDS
 
@@ -276,3 +292,97 @@ def _yields_to_binds(event: OutgoingEvent, queue: _Queue, now: float) -> bool:
 def _is_transient(failure: KubeError) -> bool:
     """Whether the same request may succeed later."""
     return failure.is_unreachable or not isinstance(failure, RefusedError | NotFoundError)
+
+
+class OutgoingEvent(Mutable):
+    """One Event and its occurrences. Its request is built when it is sent. Floats are monotonic seconds."""
+
+    regarding: ObjectRef
+    related: ObjectRef | None
+    reason: str
+    action: str
+    type: str
+    note: str
+    decision_id: str
+
+    first_time: datetime
+    last_seen: float
+    count: int = 1
+
+    name: str = ""
+    """Empty until the first request. Retries keep the name, so that they cannot create a duplicate."""
+    queued_at: float = -inf
+    retry_at: float = -inf
+    is_pending: bool = False
+    """Whether the Event is queued or in flight."""
+    is_created: bool = False
+    """Whether the API server has the Event, so that further occurrences only patch its count."""
+
+
+class EventSender:
+    """Writes Events to the API server. `instance` names this replica in them."""
+
+    def __init__(self, connection: Connection, scheme: Scheme, instance: str, now: Callable[[], datetime]) -> None:
+        self._connection = connection
+        self._scheme = scheme
+        self._instance = instance
+        self._now = now
+
+    async def send(self, event: OutgoingEvent) -> KubeError | None:
+        """Create the Event, or update its count. Return the failure, or None on success."""
+        namespace = event.regarding.namespace or "default"
+        if not event.name:
+            event.name = f"{event.regarding.name[:_NAME_CHARACTERS]}.{secrets.token_hex(8)}"
+
+        if event.is_created:
+            patch = {"series": {"count": event.count, "lastObservedTime": _format_micro_time(self._now())}}
+            return await self._request("PATCH", EVENTS.path(namespace, event.name), patch, MERGE_PATCH)
+        return await self._request("POST", EVENTS.path(namespace, ""), self._manifest(event, namespace), JSON_TYPE)
+
+    async def _request(self, method: str, path: str, body: dict[str, Any], content_type: str) -> KubeError | None:
+        try:
+            response = await self._connection.request(
+                method, path, body=msgspec.json.encode(body), content_type=content_type, seconds=_TIMEOUT_SECONDS
+            )
+        except KubeError as error:
+            return error
+        if response.code in {200, 201}:
+            return None
+        return write_failure(response.code, response.body)
+
+    def _manifest(self, event: OutgoingEvent, namespace: str) -> dict[str, Any]:
+        metadata: dict[str, Any] = {"namespace": namespace, "name": event.name}
+        if event.decision_id:
+            metadata["annotations"] = {DECISION_ANNOTATION: event.decision_id}
+
+        manifest = {
+            "apiVersion": "events.k8s.io/v1",
+            "kind": "Event",
+            "metadata": metadata,
+            "eventTime": _format_micro_time(event.first_time),
+            "reportingController": CONTROLLER,
+            "reportingInstance": self._instance,
+            "action": event.action,
+            "reason": event.reason,
+            "type": event.type,
+            "note": _truncate_note(event.note),
+            "regarding": self._object_reference(event.regarding),
+        }
+        if event.related is not None:
+            manifest["related"] = self._object_reference(event.related)
+        return manifest
+
+    def _object_reference(self, ref: ObjectRef) -> dict[str, str]:
+        api = self._scheme.api(ref.kind)
+        version = f"{api.group}/{api.version}" if api.group else api.version
+        return {"apiVersion": version, "kind": api.name, "namespace": ref.namespace, "name": ref.name, "uid": ref.uid}
+
+
+def _truncate_note(note: str) -> str:
+    """Cut the note to the size that the API server accepts, and drop a character that the cut has split."""
+    return note.encode()[:_NOTE_BYTES].decode(errors="ignore")
+
+
+def _format_micro_time(now: datetime) -> str:
+    """Format a MicroTime, which needs six decimals. `format_time` omits them on a whole second, so add 1 µs there."""
+    return format_time(now.replace(microsecond=now.microsecond or 1))

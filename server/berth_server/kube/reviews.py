@@ -8,9 +8,9 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from berth_server.kube.client.api_errors import UnavailableError, read_failure
 from berth_server.kube.client.connection import Connection
-from berth_server.kube.client.readiness import Start, read_start_state
+from berth_server.kube.client.discovery import Start, read_start_state
+from berth_server.kube.client.errors import UnavailableError, read_failure
 from berth_server.objects.access import Right, User
 from berth_server.objects.followed import Api
 

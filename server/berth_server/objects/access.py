@@ -4,8 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import field, replace
 from typing import Final
 
-from berth_server.objects.frozen import Frozen
-from berth_server.objects.read_only import read_only
+from berth_server.objects.frozen import Frozen, read_only
 
 API_GROUP: Final = "placement.berth.dev"
 """The API group of the virtual resources in Berth's RBAC rules. No API server serves it."""

@@ -1,7 +1,7 @@
 """What an explanation says, as plain values: why something waits, and which changes would end the wait.
 
 For a Pod that needs more cpu than any Node has free, the `Cause` says so, and a `Remedy` may be "1 more Node".
-`kinds.pod.advice` and `inspection` build these values, and `berth why` prints them.
+`inspection.advice` and `inspection` build these values, and `berth why` prints them.
 """
 
 from collections.abc import Mapping, Sequence
@@ -11,8 +11,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from berth_server.objects.frozen import Frozen
-from berth_server.objects.read_only import read_only
+from berth_server.objects.frozen import Frozen, read_only
 from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
 REFUSED: Final = "FailedCreate"

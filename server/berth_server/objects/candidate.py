@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from msgspec import Struct
 
-from berth_server.objects.read_only import read_only
+from berth_server.objects.frozen import read_only
 from berth_server.objects.sensitive import OMITTED
 
 

@@ -5,22 +5,94 @@ object. An invalid spec still decodes, and the adapter for Pods or Runs reports 
 
 One bad object must not hide the capacity that it uses. If an object from the API server has a field of the wrong type,
 the error therefore carries its `Remains`: the object decoded without that field.
+
+JOINED repair (decode_served, repaired, with_valid_text, unfolded):
+Repairs JSON that the API server serves and msgspec rejects.
+
+Most fields are decoded and encoded again by the API server, so they are plain JSON. A few are stored byte for byte:
+the opaque parameters and the device data of resource.k8s.io, and `managedFields` in any metadata, also that of a
+template. Go's parser accepts more in them than msgspec does:
+
+    a byte that is not UTF-8, or half a surrogate pair    becomes U+FFFD, which is also what Go reads
+    a number beyond float64, or very deep nesting         is *folded* into a string
+
+Folding loses nothing. Berth copies opaque parameters from a claim into its allocation, so `unfolded` restores them in
+the body of a write. A repair takes a pass in Python, so try it only after decoding has failed.
+
+JOINED nesting (is_too_deep, containers, without):
+Detects and truncates JSON that is nested too deeply to decode safely.
+
+An API server accepts 10,000 levels of nesting, while Python's limit varies by version. One deeply nested object must
+not make the list of a whole resource fail. Its bytes are therefore cut at a given level, without recursion, and only
+the outer levels are decoded. Truncation loses data: never write the result back.
+
+JOINED remains (Remains, salvage):
+Salvages an object that has fields of the wrong type, by removing those fields.
+
+One bad field must not hide the capacity that a Pod uses. msgspec names the first bad field in its error, as in
+``Expected `str`, got `int` - at `$.spec.containers[0].name` ``. That field is removed and the object is decoded again,
+until msgspec accepts the rest.
 """
 
+import math
+import re
 from collections.abc import Iterable
 from dataclasses import replace
+from itertools import accumulate
 from typing import Any, Final, Generic, Literal, TypeVar
 
 import msgspec
 
 from berth.manifests.metadata import non_string_entries
 from berth_server.objects.frozen import Frozen
-from berth_server.objects.nesting import MAX_DEPTH, containers, is_too_deep, without
-from berth_server.objects.remains import Remains, salvage
-from berth_server.objects.repair import REJECTED, repaired
 from berth_server.objects.resources import Identity, Resource, is_version
 
 ResourceT = TypeVar("ResourceT", bound=Resource)
+
+
+TOO_DEEP: Final = "it is nested too deeply to be read"
+_METADATA_LEVEL: Final = 2
+"""The nesting level of `metadata`. The object itself is level 1."""
+
+T = TypeVar("T")
+
+REJECTED: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
+"""What msgspec raises for input that it cannot decode."""
+_FOLD_PREFIX: Final = b"berth.dev/folded:"
+"""The prefix of a string that holds a folded value: `1e999` becomes `"berth.dev/folded:1e999"`."""
+_FOLDED_LEVEL: Final = 64
+"""The nesting level at which too deep an object is folded. Every field that Berth reads is far shallower."""
+# The escapes of the two halves of a UTF-16 surrogate pair.
+_HIGH: Final = rb"\\u[dD][89abAB][0-9a-fA-F]{2}"
+_LOW: Final = rb"\\u[dD][c-fC-F][0-9a-fA-F]{2}"
+# An escaped backslash and a whole pair are matched too, so that neither is mistaken for half a pair.
+_ESCAPES: Final = re.compile(rb"\\\\|%b%b|(?P<half>%b|%b)" % (_HIGH, _LOW, _HIGH, _LOW))
+_NUMBER: Final = rb"-?[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?"
+
+MAX_DEPTH: Final = 500
+"""The deepest nesting allowed, counting the object itself. It is far above any real API, and safe in every Python."""
+Span = tuple[int, int]
+"""The start and end offsets of a JSON object or array, brackets included."""
+
+STRING: Final = rb'"(?:[^"\\]|\\.)*(?:"|\Z)'
+"""The pattern of a JSON string. An unterminated string runs to the end."""
+# Matches brackets and whole strings, so that brackets in strings are skipped.
+_TOKENS: Final = re.compile(STRING + rb"|[\[\]{}]", re.DOTALL)
+_BRACKETS_TO_STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
+"""Maps each bracket to its change of depth, as a signed byte."""
+_OTHER_BYTES: Final = bytes(set(range(256)) - set(b'"[]{}'))
+"""All bytes except quotes and brackets."""
+
+_Path = list[str | int]
+"""The keys and indexes that lead to a field, such as ["spec", "containers", 0, "name"]."""
+_PATH_IN_ERROR: Final = re.compile(r" - at `\$(?P<path>\.[^`]*)`$")
+_PATH_STEP: Final = re.compile(r"\.(?P<field>\w+)|\[(?P<index>[0-9]+)\]")
+_MAX_REMOVALS: Final = 64
+"""Each removal costs one more decoding of the object."""
+_MAX_SINGLE_REMOVALS: Final = _MAX_REMOVALS // 2
+"""After this many fields, whole sections are removed. An object may have a fault in each of its 500 entries."""
+_SECTION_DEPTH: Final = 2
+"""The length of the path of a section, such as `spec.containers`."""
 
 
 class _Identified(msgspec.Struct):
@@ -31,10 +103,26 @@ class _AnyMetadata(msgspec.Struct):
     metadata: dict[str, Any]
 
 
-TOO_DEEP: Final = "it is nested too deeply to be read"
-_METADATA_LEVEL: Final = 2
-"""The nesting level of `metadata`. The object itself is level 1."""
 _identified: Final = msgspec.json.Decoder(_Identified)
+
+
+class Remains(Frozen):
+    """What can be read of an object that has fields of the wrong type."""
+
+    resource: Resource
+    """The object without those fields."""
+    lost: tuple[str, ...]
+    """The paths of the removed fields, without the indexes of lists, such as `spec.containers.name`."""
+
+    def lacks(self, *paths: str) -> bool:
+        """Whether one of these fields is lost, alone or with a field that contains it."""
+        return any(_is_within_any(path, self.lost) for path in paths)
+
+    def lacks_part_of(self, *paths: str) -> bool:
+        """Whether one of these fields is lost, or any field inside one."""
+        if self.lacks(*paths):
+            return True
+        return any(_is_within_any(lost_path, paths) for lost_path in self.lost)
 
 
 class Undecodable(Frozen):
@@ -174,3 +262,174 @@ def _decode_identity(data: bytes | msgspec.Raw) -> Identity:
         # Put null in place of the maps and lists inside `metadata`, `spec` and so on.
         whole = without(whole, containers(whole, _METADATA_LEVEL + 1))
     return _identified.decode(whole).metadata
+
+
+_SCALARS: Final = re.compile(rb"%b|(?P<number>%b)" % (STRING, _NUMBER), re.DOTALL)
+
+
+def decode_served(decoder: msgspec.json.Decoder[T], data: bytes | msgspec.Raw) -> T:
+    """Decode JSON from the API server, and repair it if necessary. Raises msgspec.DecodeError."""
+    try:
+        return decoder.decode(data)
+    except REJECTED:
+        return decoder.decode(repaired(bytes(data)))
+
+
+def repaired(data: bytes) -> bytes:
+    """Return JSON that msgspec accepts, if Go accepts `data`."""
+    readable = with_valid_text(data)
+    if is_too_deep(readable):
+        readable = _with_deep_values_folded(readable)
+    return _SCALARS.sub(_fold_if_out_of_range, readable)
+
+
+def with_valid_text(data: bytes) -> bytes:
+    """Replace what is not Unicode with U+FFFD. This is fast enough for a whole page of a list."""
+    valid = data.decode(errors="replace").encode()
+    return _ESCAPES.sub(lambda escape: rb"\ufffd" if escape["half"] else escape[0], valid)
+
+
+def unfolded(data: bytes) -> bytes:
+    """Restore the values that `repaired` has folded, in JSON that msgspec has encoded."""
+    return _SCALARS.sub(_unfold_scalar, data) if _FOLD_PREFIX in data else data
+
+
+def _with_deep_values_folded(data: bytes) -> bytes:
+    parts: list[bytes] = []
+    copied_up_to = 0
+    for start, end in containers(data, _FOLDED_LEVEL):
+        parts += (data[copied_up_to:start], _fold_into_string(data[start:end]))
+        copied_up_to = end
+    return b"".join((*parts, data[copied_up_to:]))
+
+
+def _fold_if_out_of_range(scalar: re.Match[bytes]) -> bytes:
+    number = scalar["number"]  # None if the scalar is a string
+    if number and math.isinf(float(number)):
+        return _fold_into_string(number)
+    return scalar.group()
+
+
+def _fold_into_string(value: bytes) -> bytes:
+    return msgspec.json.encode((_FOLD_PREFIX + value).decode())
+
+
+def _unfold_scalar(scalar: re.Match[bytes]) -> bytes:
+    token = scalar.group()
+    if not token.startswith(b'"' + _FOLD_PREFIX):
+        return token
+    text = msgspec.json.decode(token, type=str)
+    value = text.encode().removeprefix(_FOLD_PREFIX)
+    # A user can write the prefix too. Text such as `1},"results":[...` must not become a part of Berth's patch.
+    return value if _is_one_number_or_container(value) else token
+
+
+def _is_one_number_or_container(value: bytes) -> bool:
+    if re.fullmatch(_NUMBER, value):
+        return True
+    whole_span = (0, len(value))
+    return containers(value, level=1) == [whole_span]
+
+
+def is_too_deep(data: bytes, most: int = MAX_DEPTH) -> bool:
+    """Whether JSON is nested deeper than `most` levels. Input with at most `most` opening brackets is not scanned."""
+    # `replace` searches with memchr, which is twice as fast here as `count` or `translate`.
+    opening_brackets = len(data) - len(data.replace(b"{", b"").replace(b"[", b""))
+    if opening_brackets <= most:
+        return False
+
+    # Large objects with managedFields get here, so no step runs Python code for each token.
+    # Without these escapes, each remaining quote begins or ends a string.
+    unescaped = data.replace(b"\\\\", b"").replace(b'\\"', b"")
+    # Keep only the quotes, and a step of +1 or -1 for each bracket.
+    quotes_and_steps = unescaped.translate(_BRACKETS_TO_STEPS, _OTHER_BYTES)
+    # Every second part between quotes lies outside of strings.
+    parts_outside_strings = quotes_and_steps.split(b'"')[::2]
+    steps = memoryview(b"".join(parts_outside_strings)).cast("b")  # "b" reads signed bytes
+    depths = accumulate(steps)
+    return max(depths, default=0) > most
+
+
+def containers(data: bytes, level: int) -> list[Span]:
+    """Return the spans of the objects and arrays at `level`, in order and in linear time. The outermost level is 1.
+
+    If `data` is not valid JSON the result is meaningless, and decoding reports the error later.
+    """
+    spans: list[Span] = []
+    depth = start = 0
+    for token in _TOKENS.finditer(data):
+        match token[0]:
+            case b"{" | b"[":
+                depth += 1
+                if depth == level:
+                    start = token.start()
+            case b"}" | b"]":
+                if depth == level:
+                    spans.append((start, token.end()))
+                depth -= 1
+    return spans
+
+
+def without(data: bytes, spans: Iterable[Span]) -> bytes:
+    """Return the input with null in place of each span."""
+    parts: list[bytes] = []
+    copied_up_to = 0
+    for start, end in spans:
+        parts += (data[copied_up_to:start], b"null")
+        copied_up_to = end
+    parts.append(data[copied_up_to:])
+    return b"".join(parts)
+
+
+def _is_within_any(path: str, outer_paths: tuple[str, ...]) -> bool:
+    """Whether a dotted path is one of `outer_paths` or lies below one, as `spec.containers` lies below `spec`."""
+    return any(f"{path}.".startswith(f"{outer}.") for outer in outer_paths)
+
+
+def salvage(decoder: "msgspec.json.Decoder[Resource]", data: bytes) -> Remains | None:
+    """Remove each field that the decoder rejects, until it accepts the rest. Return None if it never does."""
+    content = msgspec.json.decode(data)
+    lost: list[str] = []
+    while len(lost) < _MAX_REMOVALS:
+        try:
+            resource = decoder.decode(msgspec.json.encode(content))
+            resource.detach()  # copies the raw fields out of the input buffer
+        except msgspec.ValidationError as error:
+            path = _path_of_rejected_field(str(error))
+        else:
+            return Remains(resource, tuple(lost))
+
+        if not path:
+            return None
+        if len(lost) >= _MAX_SINGLE_REMOVALS:
+            path = path[:_SECTION_DEPTH]
+        _remove_field(content, path)
+        lost.append(_format_without_indexes(path))
+    return None
+
+
+def _path_of_rejected_field(message: str) -> _Path:
+    """Return the path of the innermost field that an error message names. It is empty if the message names none."""
+    found = _PATH_IN_ERROR.search(message)
+    if found is None:
+        return []
+    # msgspec writes `[...]` for the key of a map, so the path ends at the map.
+    text, _, _inside_map = found["path"].partition("[...]")
+    path: _Path = [step["field"] or int(step["index"]) for step in _PATH_STEP.finditer(text)]
+
+    # A path that ends at an entry of a list is cut back to the field that has the list.
+    while path and isinstance(path[-1], int):
+        path.pop()
+    return path
+
+
+def _remove_field(content: Any, path: _Path) -> None:
+    *steps_to_parent, field = path
+    parent = content
+    for step in steps_to_parent:
+        parent = parent[step]
+    del parent[field]
+
+
+def _format_without_indexes(path: _Path) -> str:
+    return ".".join(step for step in path if isinstance(step, str))

@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from berth_server.objects.read_only import read_only
+from berth_server.objects.frozen import read_only
 from berth_server.objects.sensitive import PSEUDONYM
 
 _MESSAGE_BYTES: Final = 1024

@@ -2,18 +2,23 @@
 
 Python compiles six methods for each frozen dataclass, and hundreds of them would take a third of a short command's
 time. A msgspec struct compiles nothing, and its instances are faster to build and to compare.
+
+JOINED read_only (read_only):
+Dataclasses for the immutable records that cannot be `Frozen`, because they need options of `dataclasses.field`.
 """
 
-from dataclasses import Field, field, fields, make_dataclass
+from dataclasses import Field, dataclass, field, fields, make_dataclass
 from functools import cache
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Final, dataclass_transform
+from typing import TYPE_CHECKING, Any, Final, TypeVar, dataclass_transform
 
 import msgspec
 from msgspec import NODEFAULT, structs
 
 _DATACLASS_PARAMS: Final = SimpleNamespace(repr=False)
 """`pprint` reads this of every object that has dataclass fields."""
+
+T = TypeVar("T")
 
 
 @cache
@@ -59,3 +64,9 @@ class Mutable(msgspec.Struct):
     if not TYPE_CHECKING:
         __dataclass_fields__ = _DataclassFields()
         __dataclass_params__ = _DATACLASS_PARAMS
+
+
+@dataclass_transform(frozen_default=True, field_specifiers=(field,))
+def read_only(cls: type[T]) -> type[T]:
+    """Make a dataclass that is frozen for the type checker only. Building a frozen one takes five times as long."""
+    return dataclass(slots=True, unsafe_hash=True)(cls)

@@ -7,8 +7,7 @@ another project's PodGroup. Each such group stands for one gang run (see `groups
 from dataclasses import field
 from typing import Any, Final
 
-from berth_server.objects.frozen import Frozen
-from berth_server.objects.read_only import read_only
+from berth_server.objects.frozen import Frozen, read_only
 from berth_server.objects.sensitive import OMITTED
 
 POD_GROUP: Final = "PodGroup"

@@ -13,8 +13,8 @@ from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.declarations import Declaration
 from berth_server.objects.faults import Fault
+from berth_server.objects.frozen import read_only
 from berth_server.objects.group import Group
-from berth_server.objects.read_only import read_only
 from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
 Requests = tuple[tuple[str, int], ...]

@@ -10,8 +10,7 @@ from typing import Any, Final
 from berth_server.objects.advice import MissingReplicas
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.declarations import Declaration
-from berth_server.objects.frozen import Frozen
-from berth_server.objects.read_only import read_only
+from berth_server.objects.frozen import Frozen, read_only
 from berth_server.objects.sensitive import OMITTED
 
 RelatedKey = tuple[str, str, str, str]

@@ -13,8 +13,7 @@ from functools import lru_cache
 from typing import Final
 
 from berth_server.objects.faults import INVALID_AFFINITY, Faults, shown
-from berth_server.objects.frozen import Frozen
-from berth_server.objects.read_only import read_only
+from berth_server.objects.frozen import Frozen, read_only
 from berth_server.objects.sensitive import PSEUDONYM
 
 

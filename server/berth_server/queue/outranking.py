@@ -13,9 +13,9 @@ entries that never fit could keep all others waiting.
 from collections.abc import Callable
 
 from berth_server.queue.entry import EntryState, QueueEntry
-from berth_server.queue.hint_table import HintTable
 from berth_server.queue.record import EntryRecord
 from berth_server.queue.subqueues import SubQueues
+from berth_server.queue.unschedulable import HintTable
 from berth_server.queue.wait import FAILED, IMMEDIATE, Wait, WaitReason
 
 

@@ -28,18 +28,16 @@ from typing import Final
 
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
-from berth_server.queue.allowance import POSTPONED_WORK, REJECTED_WORK
-from berth_server.queue.backoff import Jitter
 from berth_server.queue.class_probe import ClassProbe, no_signature
 from berth_server.queue.entry import EntryState, PendingRow, Popped, QueueEntry
 from berth_server.queue.events import ClusterEvent, QueueingHint, QueueingHints
-from berth_server.queue.hint_table import HintTable
 from berth_server.queue.listing import ListedEntry, list_entries, pending_row
 from berth_server.queue.outranking import Outranking
+from berth_server.queue.precedence import POSTPONED_WORK, REJECTED_WORK
 from berth_server.queue.record import EntryRecord
 from berth_server.queue.subqueues import SubQueues
-from berth_server.queue.unschedulable import NO_HINTS, EntryClass, Signature
-from berth_server.queue.wait import NOT_TRIED, REJECTED, Wait, WaitReason
+from berth_server.queue.unschedulable import NO_HINTS, EntryClass, HintTable, Signature
+from berth_server.queue.wait import NOT_TRIED, REJECTED, Jitter, Wait, WaitReason
 
 _Brake = Callable[[QueueEntry], Wait | None]
 """Returns a wait for an entry that must not be tried now, because the binds of its workload fail."""

@@ -15,10 +15,20 @@ from dataclasses import replace
 from math import inf
 
 from berth_server.objects.frozen import Mutable
-from berth_server.queue.backoff import PREEMPTOR_BACKOFF, Jitter, backoff, limit_of
 from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.unschedulable import ClassId, Signature
-from berth_server.queue.wait import FAILED, IMMEDIATE, NOT_TRIED, REJECTED, Wait, WaitReason
+from berth_server.queue.wait import (
+    FAILED,
+    IMMEDIATE,
+    NOT_TRIED,
+    PREEMPTOR_BACKOFF,
+    REJECTED,
+    Jitter,
+    Wait,
+    WaitReason,
+    backoff,
+    limit_of,
+)
 
 
 class EntryRecord(Mutable, eq=False):
@@ -57,7 +67,7 @@ class EntryRecord(Mutable, eq=False):
     started_at: float = 0.0
     """When the latest attempt started."""
     work: int = 0
-    """The number of steps that the latest attempt has evaluated. See `queue.allowance`."""
+    """The number of steps that the latest attempt has evaluated. See `queue.precedence`."""
     has_cut_backoff: bool = False
     """Whether the latest attempt started during the backoff, so that no later entry could take the capacity first."""
     wait: Wait = NOT_TRIED

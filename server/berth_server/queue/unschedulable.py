@@ -10,6 +10,12 @@ then tries one member for all. The event costs the same whether ten items or a h
 `_WakeIndex` finds the classes of an event in three steps. For example, capacity is released in one pool:
 
     (type of change, kind, namespace) -> the pool's name, or any pool -> buckets of classes with equal pools and hints
+
+JOINED hint_table (HintTable):
+Looks up the queueing hints of rejection reasons: the events after which a rejected entry may fit.
+
+An item is often rejected for several reasons, such as a taint on some Nodes and too little CPU on the others. The end
+of any one reason may be enough, so `PendingQueue` lets the entry wait for the hints of all of them.
 """
 
 from collections import Counter
@@ -23,8 +29,8 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.entry import QueueEntry
-from berth_server.queue.events import ClusterEvent, EventIndexKey, QueueingHint, Scope, index_key
-from berth_server.queue.wait import NOT_TRIED, Wait
+from berth_server.queue.events import ClusterEvent, EventIndexKey, QueueingHint, QueueingHints, Scope, index_key
+from berth_server.queue.wait import NOT_TRIED, REJECTED, Wait
 
 NO_HINTS: Final[frozenset[QueueingHint]] = frozenset()
 NOBODY: Final = ""
@@ -250,3 +256,26 @@ class _WakeIndex:
 def _pool_name_for(hint: QueueingHint, pool: PoolKey) -> str | None:
     """Return the name under which a hint is indexed."""
     return pool.name if hint.scope is Scope.POOL else _ANY_POOL
+
+
+class HintTable:
+    """Maps a set of reasons to the union of their hints. There are few distinct sets, so each union is cached."""
+
+    __slots__ = ("_hints", "_of_reasons")
+
+    def __init__(self, hints: QueueingHints) -> None:
+        self._hints = hints
+        self._of_reasons: dict[frozenset[str], frozenset[QueueingHint]] = {}
+
+    def of_wait(self, wait: Wait) -> frozenset[QueueingHint]:
+        """Return the hints of the events that end a wait. Only the wait after a rejection has any."""
+        return self.of(wait.reasons) if wait.reason in REJECTED else NO_HINTS
+
+    def of(self, reasons: tuple[str, ...]) -> frozenset[QueueingHint]:
+        """Return the hints of these reasons. Raises KeyError for a reason that no plugin declared."""
+        distinct = frozenset(reasons)
+        hints = self._of_reasons.get(distinct)
+        if hints is None:
+            hints = NO_HINTS.union(*(self._hints[reason] for reason in distinct))
+            self._of_reasons[distinct] = hints
+        return hints

@@ -2,15 +2,35 @@
 
 This has nothing to do with the admission of Kubernetes. The limiter needs no lock, because there is no await between
 the check and the increment.
+
+JOINED expensive_calls (one_at_a_time):
+Keeps one caller's expensive calls, such as simulations, from slowing down the event loop.
+
+An expensive call works for 10 ms in every iteration of the event loop. A hundred of them at once would stretch each
+iteration to a second. So each caller's calls of one such method run one after another.
+
+JOINED long_lived_calls (LongLivedCalls):
+Ends streams and waiting calls when the server shuts down, because they would not end by themselves in time.
 """
 
+import asyncio
+from collections.abc import Awaitable, Callable
 from types import TracebackType
-from typing import Final, Self
+from typing import Any, Final, Self
+from weakref import WeakValueDictionary
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.auth.callers import known_caller
 
 DEFAULT_LIMIT: Final = 256
+
+EXPENSIVE_CALLS: Final = frozenset(
+    {"PlanBatch", "PlanGroup", "Explain", "ExplainPending", "Simulate", "PreviewPreemption", "GetServerInfo"}
+)
+"""The methods that can compute for a long time."""
+
+_GRACE_SECONDS: Final = 0.2
+"""How long a call continues after `drain`. This lets a health watcher see NOT_SERVING before its stream ends."""
 
 
 class CallLimiter:
@@ -98,3 +118,54 @@ class CallLimiter:
 def shutting_down() -> PlacementError:
     """Return the error that callers get from a draining server."""
     return PlacementError(Reason.SHUTTING_DOWN, "This server is shutting down: call another replica or try again.")
+
+
+def one_at_a_time(behaviour: Callable[[Any, Any], Awaitable[Any]]) -> Callable[[Any, Any], Awaitable[Any]]:
+    """Wrap a handler so that each caller's calls run one after another. Trusted callers bypass this."""
+    # The references are weak, so a caller's lock disappears with the caller's last call.
+    lock_by_caller: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+
+    async def run_under_lock(request: Any, context: Any) -> Any:
+        caller = known_caller()
+        is_trusted = not caller
+        if is_trusted:
+            return await behaviour(request, context)
+        async with lock_by_caller.setdefault(caller, asyncio.Lock()):
+            return await behaviour(request, context)
+
+    return run_under_lock
+
+
+class LongLivedCalls:
+    """The open streams and WaitForReservation calls.
+
+    Each call runs inside an `asyncio.timeout`, which has no expiry time until `drain` sets one.
+    """
+
+    def __init__(self) -> None:
+        self.is_draining = False
+        self._timeouts: set[asyncio.Timeout] = set()
+
+    async def run(self, call: Awaitable[Any]) -> Any:
+        """Await a call. Raises PlacementError SHUTTING_DOWN if the server drains first."""
+        timeout = asyncio.timeout(_GRACE_SECONDS if self.is_draining else None)
+        self._timeouts.add(timeout)
+        try:
+            async with timeout:
+                return await call
+        except TimeoutError:
+            if not timeout.expired():
+                raise  # the call itself has raised it
+            raise shutting_down() from None
+        finally:
+            self._timeouts.discard(timeout)
+
+    def drain(self) -> None:
+        """End all calls after a short grace period, including those that begin later."""
+        if self.is_draining:
+            return  # every timeout is set already, and one that is expiring cannot be rescheduled
+        self.is_draining = True
+
+        end = asyncio.get_running_loop().time() + _GRACE_SECONDS
+        for timeout in self._timeouts:
+            timeout.reschedule(end)

@@ -19,7 +19,7 @@ from grpc_status import rpc_status
 from berth_server.api.errors import PASSING, FieldViolation, PlacementError, Reason, is_passing, plugin_failed
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.objects.frozen import Frozen
-from berth_server.observability.host_log import StdlibLog
+from berth_server.observability.logging import StdlibLog
 
 DOMAIN: Final = "berth.dev"
 _MAX_MESSAGE_BYTES: Final = 1024

@@ -5,16 +5,24 @@ if the leader will see the same caller. All other calls keep their NOT_LEADER, a
 
 For example, a call with a bearer token is forwarded over TLS, and the leader checks the token itself. A call with a
 client certificate is not forwarded, because the standby does not have the client's key.
+
+JOINED leader_channel (LeaderChannel):
+A standby's connection to the leader, which also tracks whether the leader can be reached.
+
+If connecting fails, the standby must guess why. A leader that has died soon loses its Lease, so clients should retry. A
+leader that keeps its Lease is only cut off from this standby, so clients should call that leader themselves.
 """
 
+import asyncio
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Final
 
 import grpc
 import grpc.aio
-from grpc import StatusCode
+from grpc import ChannelConnectivity, StatusCode
 
+from berth.channel import KEEPALIVE, NAME_OVERRIDE
 from berth.errors import DETAILS_KEY
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.auth.callers import LOCAL_IDENTITY
@@ -22,10 +30,10 @@ from berth_server.config.addresses import parse_tcp_address
 from berth_server.objects.clock import Clock
 from berth_server.observability.logging import Log
 from berth_server.rpc.callers import Context, identity_of, token_of
+from berth_server.rpc.codec.by_name import MAX_RESPONSE_BYTES
 from berth_server.rpc.deadlines import time_remaining
-from berth_server.rpc.leader_channel import LeaderChannel
 from berth_server.rpc.response_writer import ResponseWriter
-from berth_server.rpc.tls import Certificates
+from berth_server.rpc.tls import Certificates, PeerTrust
 
 FORWARDED_KEY: Final = "berth-forwarded"
 """Marks a forwarded call, which is not forwarded again. It grants nothing, so a client gains nothing by setting it."""
@@ -33,6 +41,17 @@ CONNECT_SECONDS: Final = 2.0
 _KEYS_TO_PASS_ON: Final = frozenset({"authorization", "traceparent", "tracestate"})
 _CODES_OF_LOST_CONNECTION: Final = frozenset({StatusCode.UNAVAILABLE, StatusCode.CANCELLED, StatusCode.INTERNAL})
 """gRPC reports INTERNAL if the connection breaks during a write."""
+
+FAILOVER_SECONDS: Final = 60.0
+"""A leader that keeps its Lease for this long without being reachable is alive, and only cut off from this replica."""
+_UNREACHABLE: Final = "cannot forward calls: the leader is unreachable, or has another certificate"
+_OPTIONS: Final = (
+    ("grpc.max_receive_message_length", MAX_RESPONSE_BYTES),
+    ("grpc.enable_http_proxy", 0),  # a proxy in the environment is meant for the API server
+    ("grpc.use_local_subchannel_pool", 1),
+    ("grpc.max_reconnect_backoff_ms", 1000),
+    *KEEPALIVE,
+)
 
 
 class LeaderStatusError(Exception):
@@ -132,7 +151,7 @@ class Forwarder:
             return self._certificates is not None
         return address.is_loopback  # an anonymous caller is a process of this machine
 
-    def _channel_to_current_leader(self) -> LeaderChannel:
+    def _channel_to_current_leader(self) -> "LeaderChannel":
         """Return the current channel, after replacing it if it is out of date."""
         address = self._leader_address()
         trust = None if self._certificates is None else self._certificates.peer_trust()
@@ -140,7 +159,7 @@ class Forwarder:
             self._current = LeaderChannel(address, trust, self._clock, self._log)
         return self._current
 
-    async def _close_if_unused(self, leader: LeaderChannel | None) -> None:
+    async def _close_if_unused(self, leader: "LeaderChannel | None") -> None:
         """Close a channel if it has been replaced and its last call has ended."""
         if leader is None or leader is self._current:
             return
@@ -185,3 +204,72 @@ def _error_for_caller(error: grpc.aio.AioRpcError, address: str) -> Exception:
 
 def _no_leader_error(address: str) -> PlacementError:
     return PlacementError(Reason.NO_LEADER, f"the leader at {address} does not answer: try again shortly.")
+
+
+class LeaderChannel:
+    """The gRPC channel to one leader. It uses TLS unless `trust` is None."""
+
+    def __init__(self, address: str, trust: PeerTrust | None, clock: Clock, log: Log) -> None:
+        self.address = address
+        self.trust = trust
+        self.channel = _open_channel(address, trust)
+        self.calls_in_progress = 0
+        """The `Forwarder` counts its calls here, so that it closes the channel only after the last one."""
+
+        self._clock = clock
+        self._log = log
+        self._has_ever_connected = False
+        self._failing_since: float | None = None
+        """Since when connecting has failed, in monotonic seconds; None if the last try succeeded."""
+        self._has_warned = False
+
+    async def connect(self, timeout_seconds: float) -> bool:
+        """Wait for the channel to connect, and return whether it is ready. Log if it is not."""
+        state = await self._wait_while_connecting(timeout_seconds)
+        if state is not ChannelConnectivity.READY:
+            self._record_failure()
+            return False
+
+        self._has_ever_connected = True
+        self._failing_since = None
+        return True
+
+    def leader_seems_dead(self) -> bool:
+        """Whether the leader was reached before, and has been unreachable for less than FAILOVER_SECONDS.
+
+        A dead leader would have lost its Lease after that time, so one that still leads by then is only cut off.
+        """
+        if not self._has_ever_connected or self._failing_since is None:
+            return False
+        return self._clock.monotonic() < self._failing_since + FAILOVER_SECONDS
+
+    async def _wait_while_connecting(self, timeout_seconds: float) -> ChannelConnectivity:
+        """Return the channel's state once connecting has succeeded or failed, or the time is up."""
+        state = self.channel.get_state(try_to_connect=True)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_seconds):
+                while state in {ChannelConnectivity.IDLE, ChannelConnectivity.CONNECTING}:
+                    await self.channel.wait_for_state_change(state)
+                    state = self.channel.get_state(try_to_connect=True)
+        return state
+
+    def _record_failure(self) -> None:
+        """Log the first failure, which is normal while a leader shuts down. Warn once if the failures last."""
+        now = self._clock.monotonic()
+        if self._failing_since is None:
+            self._failing_since = now
+            self._has_warned = False
+            self._log.info(_UNREACHABLE, leader=self.address)
+        elif now >= self._failing_since + FAILOVER_SECONDS and not self._has_warned:
+            self._has_warned = True
+            self._log.warning(_UNREACHABLE, leader=self.address)
+
+
+def _open_channel(address: str, trust: PeerTrust | None) -> grpc.aio.Channel:
+    target = f"dns:///{address}"  # otherwise gRPC would read the host in `unix:50051` as a scheme
+    if trust is None:
+        return grpc.aio.insecure_channel(target, _OPTIONS)
+
+    credentials = grpc.ssl_channel_credentials(trust.certificates)
+    options = (*_OPTIONS, (NAME_OVERRIDE, trust.name))
+    return grpc.aio.secure_channel(target, credentials, options)

@@ -1,13 +1,20 @@
-"""Builds the gRPC server: services, health, reflection, options and listeners. `app` sets the health status."""
+"""Builds the gRPC server: services, health, reflection, options and listeners. `app` sets the health status.
+
+JOINED reflection (add_reflection):
+Serves gRPC reflection, so that grpcurl needs no proto files. It lists only the services that clients may call.
+"""
 
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final, cast
+from typing import Any, Final, cast
 
 import grpc
 import grpc.aio
+from google.protobuf import descriptor_pool
+from google.protobuf.descriptor import FileDescriptor
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
+from grpc_reflection.v1alpha import reflection, reflection_pb2, reflection_pb2_grpc
 
 from berth.v1 import group_service_pb2, inspection_service_pb2, placement_service_pb2, queue_service_pb2
 from berth.v1.group_service_pb2_grpc import add_GroupServiceServicer_to_server
@@ -25,14 +32,9 @@ from berth_server.rpc.admission import DEFAULT_LIMIT, CallLimiter
 from berth_server.rpc.codec.by_name import MAX_RESPONSE_BYTES
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.forwarding import Forwarder
-from berth_server.rpc.group_servicer import GroupServicer
-from berth_server.rpc.inspection_servicer import InspectionServicer
 from berth_server.rpc.listeners import check_addresses, open_address
 from berth_server.rpc.middleware import CallMiddleware
-from berth_server.rpc.placement_servicer import PlacementServicer
-from berth_server.rpc.queue_servicer import QueueServicer
-from berth_server.rpc.reflection import SERVICE_NAME as REFLECTION
-from berth_server.rpc.reflection import add_reflection
+from berth_server.rpc.servicers import GroupServicer, InspectionServicer, PlacementServicer, QueueServicer
 from berth_server.rpc.stream.rules import StreamRules
 from berth_server.rpc.tls import Certificates
 
@@ -67,6 +69,9 @@ OPTIONS: Final = (
     ("grpc.max_connection_age_ms", 30 * _MINUTE_MS),
     ("grpc.max_connection_age_grace_ms", _MINUTE_MS),
 )
+
+SERVICE_NAME: Final[str] = reflection.SERVICE_NAME
+_V1: Final = "grpc.reflection.v1.ServerReflection"
 
 
 class RpcServer:
@@ -199,7 +204,9 @@ def build_server(
         audit = _default_audit_log()
     _add_services(middleware, AuditedService(service, audit), inspection, metrics, deadlines, audit)
     if reflection_enabled:
-        add_reflection(_as_server(middleware), (PLACEMENT, GROUPS, INSPECTION, QUEUE, health.SERVICE_NAME, REFLECTION))
+        add_reflection(
+            _as_server(middleware), (PLACEMENT, GROUPS, INSPECTION, QUEUE, health.SERVICE_NAME, SERVICE_NAME)
+        )
 
     opened_addresses = [open_address(server, address, certificates) for address in addresses]
     return RpcServer(server, middleware, opened_addresses, health_address)
@@ -249,3 +256,37 @@ def _add_services(
 def _as_server(middleware: CallMiddleware) -> grpc.aio.Server:
     """Let the middleware stand in for the server. Generated code calls only the methods that add handlers."""
     return cast("grpc.aio.Server", middleware)
+
+
+class _Pool:
+    """Wraps the default descriptor pool so that symbol lookup also finds methods, which protobuf's lookup does not.
+
+    `grpcurl describe service.Method` needs this.
+    """
+
+    def __init__(self) -> None:
+        self._pool = descriptor_pool.Default()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._pool, name)
+
+    def FindFileContainingSymbol(self, symbol: str) -> FileDescriptor:  # noqa: N802 -- protobuf's name
+        """Return the file that defines a symbol or a method. Raises KeyError."""
+        try:
+            return self._pool.FindFileContainingSymbol(symbol)
+        except KeyError:
+            return self._pool.FindMethodByName(symbol).containing_service.file
+
+
+def add_reflection(server: grpc.aio.Server, services: Sequence[str]) -> None:
+    """Serve reflection as both v1alpha and v1. One handler serves both, because their wire format is the same."""
+    pool: Any = _Pool()
+    servicer: Any = reflection.aio.ReflectionServicer(services, pool)
+    reflection_pb2_grpc.add_ServerReflectionServicer_to_server(servicer, server)
+    handler = grpc.stream_stream_rpc_method_handler(
+        servicer.ServerReflectionInfo,
+        request_deserializer=reflection_pb2.ServerReflectionRequest.FromString,
+        response_serializer=reflection_pb2.ServerReflectionResponse.SerializeToString,
+    )
+    methods = {"ServerReflectionInfo": handler}
+    server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(_V1, methods),))

@@ -2,11 +2,19 @@
 
 gRPC fetches the certificate before each handshake, in its own thread. If the files are unusable, for example half
 written or briefly missing, the previous certificate stays in use. gRPC supports TLS 1.2 and 1.3.
+
+JOINED server_name (best_server_name):
+Chooses the name by which a standby verifies the leader's certificate, which all replicas share.
+
+A certificate can have many names. The most specific one is best, because a CA may have issued `localhost` or a short
+name to others as well.
 """
 
 import ssl
 import threading
+from functools import lru_cache
 from pathlib import Path
+from typing import Final
 
 import grpc
 
@@ -14,7 +22,9 @@ from berth.manifests.limits import problem_of, read_bytes
 from berth_server.config.settings import TlsFiles
 from berth_server.objects.frozen import Frozen
 from berth_server.observability.logging import Log
-from berth_server.rpc.server_name import best_server_name
+
+NO_NAME: Final = ""
+"""Without a name, a standby cannot forward calls, and redirects them."""
 
 
 class ListenerTlsError(Exception):
@@ -179,3 +189,44 @@ def _grpc_configuration(content: _PemContent) -> grpc.ServerCertificateConfigura
     return grpc.ssl_server_certificate_configuration(
         [(content.key, content.certificate)], root_certificates=content.client_ca
     )
+
+
+@lru_cache(maxsize=1)
+def best_server_name(chain: bytes) -> str:
+    """Return the name that best identifies the first certificate of a PEM chain, or NO_NAME.
+
+    DNS names come first, then IP addresses, and then the common name.
+    """
+    from cryptography import x509  # noqa: PLC0415 - a server without TLS need not load it
+
+    try:
+        certificate = x509.load_pem_x509_certificate(chain)
+        extensions = [extension.value for extension in certificate.extensions]
+    except ValueError:
+        return NO_NAME  # OpenSSL accepts more certificates than this parser does
+
+    names: list[str] = []
+    for extension in extensions:
+        if isinstance(extension, x509.SubjectAlternativeName):
+            names += _hosts_best_first(extension.get_values_for_type(x509.DNSName))
+            names += [str(address) for address in extension.get_values_for_type(x509.IPAddress)]
+    common_names = certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
+    names += [str(name.value) for name in common_names]
+    return names[0] if names else NO_NAME
+
+
+def _hosts_best_first(dns_names: list[str]) -> list[str]:
+    # The name to verify must be a concrete host, so `*.example.com` becomes `berth.example.com`.
+    hosts = [name.replace("*", "berth") for name in dns_names]
+    return sorted(hosts, key=_rank_of_host)
+
+
+def _rank_of_host(host: str) -> int:
+    """Return a lower number for a more specific name."""
+    if host.endswith(".svc"):  # the name of a Kubernetes Service
+        return 0
+    if "." in host:
+        return 1
+    if host != "localhost":
+        return 2
+    return 3

@@ -31,27 +31,27 @@ from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.related import DEVICE_CLASS, Related, RelatedKey
 from berth_server.objects.resources import BaseNode
 from berth_server.state.assumed import Assumed
-from berth_server.state.events import StateEvent, candidate_events, change_of_availability, kept_place_ended
-from berth_server.state.freshness import Pulse
-from berth_server.state.groups import Groups
-from berth_server.state.heartbeats import Heartbeats
-from berth_server.state.indexes import Indexes
-from berth_server.state.journal import Journal, Table
-from berth_server.state.kept_place_table import KeptPlaceTable
-from berth_server.state.kept_places import KEPT_PLACE_KINDS, NOMINATION, STANDING, Standing
-from berth_server.state.occupancy import Named, Occupancy, Presence
-from berth_server.state.overcommits import Overcommits
-from berth_server.state.pool import Pool
-from berth_server.state.referring import ReferenceIndex
-from berth_server.state.refusals import REFUSAL
-from berth_server.state.relevance import (
+from berth_server.state.events import (
+    StateEvent,
     affects_decisions,
     blocking_part,
+    candidate_events,
+    change_of_availability,
     changes_node_labels,
+    kept_place_ended,
     may_admit_more_items,
     may_help_waiting_items,
     requests_less,
 )
+from berth_server.state.groups import Groups
+from berth_server.state.heartbeats import Heartbeats, Pulse
+from berth_server.state.indexes import Indexes, ReferenceIndex
+from berth_server.state.journal import Journal, Table
+from berth_server.state.kept_place_table import KeptPlaceTable
+from berth_server.state.kept_places import KEPT_PLACE_KINDS, NOMINATION, STANDING, Standing
+from berth_server.state.occupancy import Named, Occupancy, Overcommits, Presence
+from berth_server.state.pool import Pool
+from berth_server.state.refusals import REFUSAL
 from berth_server.state.selecting import SelectorIndex
 from berth_server.state.view import View
 from berth_server.state.view_sources import SharedState

@@ -2,14 +2,28 @@
 
 An event names the affected pool, which is a set of Nodes or Runtime Pods. An update that cannot affect any decision
 emits no event.
+
+JOINED relevance (affects_decisions, may_help_waiting_items, changes_node_labels, requests_less, blocking_part, may_admit_more_items):
+Decides whether a change of an object matters to scheduling.
+
+Most updates do not: a Runtime Pod sends a heartbeat, or a controller writes its status. `ClusterState` asks these
+functions before it drops cached results or wakes waiting items.
 """
 
+from dataclasses import replace
 from typing import Final
 
 from msgspec import Struct
 
+from berth_server.objects.budget import Budget
 from berth_server.objects.candidate import Candidate, PoolKey, shared_pool
 from berth_server.objects.changes import ChangeKind
+from berth_server.objects.related import Related
+from berth_server.objects.resources import BaseNode
+from berth_server.objects.selectors import Selector
+from berth_server.state.kept_places import Standing
+from berth_server.state.occupancy import Presence
+from berth_server.state.refusals import REFUSAL
 
 AVAILABLE: Final = 0
 """The availability of a candidate that accepts items. Any other value is a code for the reason why it does not."""
@@ -64,3 +78,59 @@ def kept_place_ended(pool: PoolKey, subject: str = "") -> list[StateEvent]:
         StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, pool, subject),  # host ports and anti-affinity
         StateEvent.of_namespace(ChangeKind.RELATED_CHANGED, pool, subject),  # volumes and devices
     ]
+
+
+def affects_decisions(before: Candidate, after: Candidate) -> bool:
+    """Whether any field of a candidate that decisions read has changed, other than availability."""
+    return (
+        before.status != after.status  # includes the images
+        or before.capacity != after.capacity
+        or before.traits != after.traits  # the labels and taints
+        or before.tallied != after.tallied  # the amounts that are summed up, but have no capacity
+    )
+
+
+def may_help_waiting_items(before: Related | None, after: Related) -> bool:
+    """Whether a new or changed related object may let a waiting item be placed."""
+    if after.kind == REFUSAL:
+        return False  # a refusal only changes the order of the feasible candidates
+    if isinstance(after.value, Selector):
+        # The object is a controller, and its value is its label selector. A change of its status must wake no item.
+        return before is None or before.value != after.value
+    if isinstance(after.value, Budget):
+        # Only a budget that has become looser can help a waiting preemptor.
+        return before is not None and after.value.is_looser_than(before.value)
+    return True
+
+
+def changes_node_labels(before: Related | None, after: Related) -> bool:
+    """Whether the related object is a Node that is new or has other labels. The value of a Node is its labels."""
+    if after.kind != BaseNode.kind:
+        return False
+    return before is None or before.value != after.value
+
+
+def requests_less(before: Presence, after: Presence | None) -> bool:
+    """Whether an item on a candidate requests less of any resource than before. `after` is None if it has left."""
+    new_requests = dict(after.requests) if after is not None else {}
+    return any(new_requests.get(resource, 0) < old_amount for resource, old_amount in before.requests)
+
+
+def blocking_part(standing: Standing | None) -> Standing | None:
+    """Return the part of a standing reservation that filters read, or None if it blocks no item.
+
+    The other parts only steer items among their feasible candidates. A change there makes no item fit, and leaves the
+    cached results valid.
+    """
+    if standing is None or standing.is_soft:
+        return None
+    return replace(standing, gathered=())
+
+
+def may_admit_more_items(old: Standing, new: Standing | None) -> bool:
+    """Whether an item that a standing reservation has blocked may fit after its change. None means that it ended."""
+    if new is None:
+        return True
+    has_moved = new.kept != old.kept or new.assignments != old.assignments
+    allows_longer_backfill = new.window > old.window
+    return has_moved or allows_longer_backfill

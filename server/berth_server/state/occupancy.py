@@ -8,6 +8,21 @@ applies each difference to the ledger, the targets and the priorities, before it
 
 A Pod names its Node without a UID, and may be observed before that Node. Such an item counts on whichever candidate has
 the name, and `assigned_by_name` finds it again when that changes. Only `ClusterState` changes this data.
+
+JOINED ledger (Ledger):
+The resource usage ("use") of each candidate, by UID, in exact integers. Only `ClusterState` changes it.
+
+A candidate's usage is the sum of its charges, which are the requests of the items on it.
+
+Usage is kept for unknown UIDs too. A candidate that is observed after its items thus starts with the right usage, and a
+candidate that is recreated under the same name starts empty.
+
+JOINED overcommits (Overcommits):
+Tracks the Nodes and Runtime Pods whose resource usage exceeds their capacity, and counts how often that happens.
+
+Berth's own decisions never cause an overcommit. One can still occur if capacity shrinks, another scheduler assigns
+work, or a former leader's write lands late. An overcommit may last under a second, so polling would miss it. Only
+`ClusterState` changes this data.
 """
 
 from collections import defaultdict
@@ -17,10 +32,9 @@ from types import MappingProxyType
 
 from msgspec import Struct
 
+from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item, Requests
-from berth_server.state.catalog import TargetCatalog
-from berth_server.state.ledger import Ledger
-from berth_server.state.targets import LabelSet, Target, Targets
+from berth_server.state.targets import LabelSet, Target, TargetCatalog, Targets
 
 Scope = tuple[str, str]
 """The (kind, namespace) of items, which is the scope of a label selector."""
@@ -30,6 +44,8 @@ OnPresenceChange = Callable[[str, str, "Presence | None", "Presence | None"], No
 """Called with (candidate UID, item UID, before, after) when an item's presence on a candidate has changed."""
 
 _NOWHERE: Mapping[str, "Presence"] = MappingProxyType({})
+
+_EMPTY: Mapping[str, int] = MappingProxyType({})
 
 
 class Presence(Struct, frozen=True):
@@ -204,3 +220,122 @@ def _label_set(labels: tuple[tuple[str, str], ...]) -> LabelSet:
 def _assigned_name(item: Item) -> Named:
     """Return the name of the item's assigned candidate, with the candidate's namespace, which is empty for Nodes."""
     return item.kind, item.pool.namespace, item.assigned_name
+
+
+class Ledger:
+    """Maps candidate UID -> item UID -> requests, and keeps the sum for each candidate."""
+
+    __slots__ = ("_charges", "_sums")
+
+    def __init__(self) -> None:
+        self._charges: dict[str, dict[str, Requests]] = {}
+        self._sums: dict[str, dict[str, int]] = {}
+        """Candidate UID -> resource -> the sum of the charges. Zero sums are removed."""
+
+    def charge(self, candidate: str, item: str, requests: Requests) -> None:
+        """Charge `requests` to `candidate` for `item`, replacing the item's previous charge there."""
+        self.discharge(candidate, item)
+        if candidate not in self._charges:
+            self._charges[candidate] = {}
+            self._sums[candidate] = {}
+        self._charges[candidate][item] = requests
+        sums = self._sums[candidate]
+        for resource, amount in requests:
+            sums[resource] = sums.get(resource, 0) + amount
+
+    def discharge(self, candidate: str, item: str) -> None:
+        """Remove the charge of `item` from `candidate`, if there is one."""
+        charges = self._charges.get(candidate)
+        if charges is None or item not in charges:
+            return
+        sums = self._sums[candidate]
+        for resource, amount in charges.pop(item):
+            sums[resource] -= amount
+            if not sums[resource]:
+                del sums[resource]
+        if not charges:
+            del self._charges[candidate], self._sums[candidate]
+
+    def use(self, candidate: str) -> Mapping[str, int]:
+        """Return the usage of `candidate` by resource. The mapping changes with the ledger, so copy it to keep it."""
+        return self._sums.get(candidate, _EMPTY)
+
+    def own(self, candidate: str, item: str) -> Requests:
+        """Return the charge of `item` on `candidate`."""
+        return self._charges.get(candidate, {}).get(item, ())
+
+    def use_without(self, candidate: str, item: str) -> Mapping[str, int]:
+        """Return the usage of `candidate` without the charge of `item`."""
+        own = self.own(candidate, item)
+        if not own:
+            return self.use(candidate)
+        rest = dict(self.use(candidate))
+        for resource, amount in own:
+            rest[resource] -= amount
+        return rest
+
+    def charges(self, candidate: str) -> Iterator[Requests]:
+        """Yield the charge of each item on `candidate`."""
+        return iter(self._charges.get(candidate, {}).values())
+
+    def candidates(self) -> Iterator[str]:
+        """Yield the UIDs of the candidates that have any charge."""
+        return iter(self._charges)
+
+    def items_on(self, candidate: str) -> Iterator[str]:
+        """Yield the UIDs of the items that are charged to `candidate`."""
+        return iter(self._charges.get(candidate, ()))
+
+    def __len__(self) -> int:
+        return sum(len(charges) for charges in self._charges.values())
+
+
+class Overcommits:
+    """The UIDs of the overcommitted candidates.
+
+    During a relist, a candidate can look overcommitted because Berth has not yet seen that some of its work has
+    finished. A new overcommit is therefore counted only if it still exists when `settle` is called.
+    """
+
+    __slots__ = ("_counted", "_current", "_new")
+
+    def __init__(self) -> None:
+        self._current: dict[str, None] = {}
+        """The UIDs of the candidates that are overcommitted now, as an ordered set."""
+        self._new: set[str] = set()
+        """The overcommitted candidates that are not counted yet."""
+        self._counted = 0
+
+    def check(self, candidate: Candidate, use: Mapping[str, int]) -> None:
+        """Check a candidate whose usage or capacity may have changed. Only advertised resources are checked."""
+        for resource, amount in (candidate.capacity or {}).items():
+            if use.get(resource, 0) > amount:
+                if candidate.uid not in self._current:
+                    self._current[candidate.uid] = None
+                    self._new.add(candidate.uid)
+                return
+        self.forget(candidate.uid)  # every resource is within the capacity
+
+    def forget(self, uid: str) -> None:
+        """Record that a candidate was removed or is no longer overcommitted."""
+        if self._current:  # nearly always empty
+            self._current.pop(uid, None)
+            self._new.discard(uid)
+
+    def settle(self) -> None:
+        """Count the new overcommits. Call this when the state is consistent with the cluster."""
+        if self._new:
+            self._counted += len(self._new)
+            self._new.clear()
+
+    def take_count(self) -> int:
+        """Return and reset the count of overcommits."""
+        count = self._counted
+        self._counted = 0
+        return count
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._current)
+
+    def __len__(self) -> int:
+        return len(self._current)

@@ -14,8 +14,8 @@ from dataclasses import field
 from operator import attrgetter
 from typing import ClassVar, Final
 
+from berth_server.objects.frozen import read_only
 from berth_server.objects.item import Item
-from berth_server.objects.read_only import read_only
 from berth_server.objects.related import Related
 from berth_server.objects.sensitive import PSEUDONYM
 from berth_server.objects.workload import revision_name

@@ -37,8 +37,16 @@ from berth_server.objects.clock import ScheduleWakeup, ignored
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
-from berth_server.state.reservation_ids import new_id, new_prefix
-from berth_server.state.reservation_records import UNCHECKED, End, MemberAssignment, Reservation, State, TreeFields
+from berth_server.state.reservation_records import (
+    UNCHECKED,
+    End,
+    MemberAssignment,
+    Reservation,
+    State,
+    TreeFields,
+    new_id,
+    new_prefix,
+)
 
 Ended = Callable[[Reservation, End], None]
 

@@ -19,11 +19,10 @@ from numpy.typing import NDArray
 
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.selectors import Selector
-from berth_server.state.catalog import NamespacedEffect
 from berth_server.state.occupancy import Scope
 from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.row_counts import Having, Query, Selected, row_counts
-from berth_server.state.targets import Target, Targets
+from berth_server.state.targets import NamespacedEffect, Target, Targets
 from berth_server.state.view_sources import Overlay, SharedState
 
 # The counts of each source are cached under a name of their own.

@@ -13,11 +13,10 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.assumed import Assumed
 from berth_server.state.groups import Groups
-from berth_server.state.indexes import Indexes
+from berth_server.state.indexes import Indexes, ReferenceIndex
 from berth_server.state.kept_place_table import KeptPlaceTable
 from berth_server.state.occupancy import Named, Occupancy, Scope
 from berth_server.state.pool import Int64s
-from berth_server.state.referring import ReferenceIndex
 from berth_server.state.selecting import SelectorIndex
 from berth_server.state.targets import Target, Targets
 

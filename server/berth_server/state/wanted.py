@@ -25,8 +25,7 @@ from numpy.typing import NDArray
 from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.quantity import MAX_UNITS
-from berth_server.state.kept_amounts import sum_kept_capacity, sum_requests, zero_amounts
-from berth_server.state.kept_places import KeptRow, Standing, WaitingGang
+from berth_server.state.kept_places import KeptRow, Standing, WaitingGang, sum_kept_capacity, sum_requests, zero_amounts
 from berth_server.state.pool import Columns, Int64s, Pool
 
 DELAYS: Final = 1

@@ -6,12 +6,11 @@ Each history ends with one of them, on a Node of its own, beside whatever the hi
 from collections import Counter
 from typing import Final
 
-from berth_server.placement.binding.brake_backlogs import PROBE_SECONDS
-from berth_server.placement.binding.health import MOST_FAILURES
+from berth_server.placement.binding.failure_records import MOST_STALLED_OF_WORKLOAD
+from berth_server.placement.binding.health import MOST_FAILURES, PROBE_SECONDS
 from berth_server.placement.binding.retries import KEEP_SECONDS
-from berth_server.placement.binding.scope_records import MOST_STALLED_OF_WORKLOAD
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS
-from berth_server.queue.backoff import LIMIT
+from berth_server.queue.wait import LIMIT
 from testkit.machine.fault_rules import REFUSALS
 from testkit.machine.holds.world import HoldsWorld
 from testkit.machine.preemption.pods import is_terminating, node_of

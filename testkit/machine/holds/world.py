@@ -4,9 +4,8 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Final
 
-from berth_server.config.preemption import PreemptionConfig
-from berth_server.config.queue import QueueConfig
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.config.file import PreemptionConfig, QueueConfig
+from berth_server.kube.memory.edits import merge_patch
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.item import PLACED_BY
 from berth_server.objects.resources import Identity

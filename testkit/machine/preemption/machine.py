@@ -6,7 +6,7 @@ from typing import Final
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from hypothesis.strategies import booleans, integers, sampled_from
 
-from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.file import PreemptionConfig
 from testkit.builders import Json
 from testkit.groups.group_objects import pod_group
 from testkit.machine.cluster import uid_of

@@ -15,7 +15,7 @@ from math import log2
 from typing import Any
 
 from berth_server.api.decisions import Result
-from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.file import PreemptionConfig
 from berth_server.objects.writes import DeleteObject
 from testkit.builders import Json
 from testkit.fakes.gated_store import GatedStore

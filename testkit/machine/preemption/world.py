@@ -5,7 +5,7 @@ from itertools import count
 from typing import Any, Final
 
 from berth_server.api.ports import ConflictError, NotFoundError
-from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.file import PreemptionConfig
 from berth_server.objects.resources import Identity
 from berth_server.objects.writes import DeleteObject
 from testkit.builders import Json, ago

@@ -5,7 +5,7 @@ import pytest
 from berth_server.api.errors import PlacementError
 from berth_server.api.explanation import ExplainRequest
 from berth_server.app.kruntimes_scheduler import KruntimesSchedulerWatch
-from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.kube.client.errors import UnavailableError
 from berth_server.kube.election.election import LeaseRecord
 from testkit.builders import ago, run, runtime_pod
 from testkit.groups.group_objects import pod_group, stage

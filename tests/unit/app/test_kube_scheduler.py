@@ -14,7 +14,7 @@ from berth_server.app.kube_scheduler import (
     watch_kube_scheduler,
 )
 from berth_server.config.settings import Settings
-from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.kube.client.errors import UnavailableError
 from berth_server.kube.election.election import LeaseRecord
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog

@@ -8,10 +8,10 @@ import pytest
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import Listing, WatchEvent
-from berth_server.app import catch_up
+from berth_server.app import leadership
 from berth_server.app.leadership import Candidacy
-from berth_server.app.running import drive_while_leader
-from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.app.serve import drive_while_leader
+from berth_server.kube.client.errors import UnavailableError
 from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
 from berth_server.kube.election.elector import Elector
 from berth_server.objects.followed import Absence
@@ -28,7 +28,7 @@ from testkit.pods import stage
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the wait for a lagging watch, because the watches in these tests never deliver events."""
-    monkeypatch.setattr(catch_up, "PATIENCE_SECONDS", 0.05)
+    monkeypatch.setattr(leadership, "PATIENCE_SECONDS", 0.05)
 
 
 class Silent:
@@ -120,7 +120,7 @@ async def test_nothing_is_decided_on_a_view_that_is_behind() -> None:
 
 async def test_a_large_resource_is_listed_again_only_if_it_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
     """The write of the Lease raises the version of every list, also in a quiet cluster."""
-    monkeypatch.setattr(catch_up, "_LISTED_PER_SECOND", 1)
+    monkeypatch.setattr(leadership, "_LISTED_PER_SECOND", 1)
     harness, store = await started()
     async with candidate(harness, FakeLease(), store) as (_, led):
         await _until_led(harness, led)

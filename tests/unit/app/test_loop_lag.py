@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from berth_server.app.loop_lag import measure_lag
+from berth_server.app.serve import measure_lag
 from testkit.harness import Harness
 
 

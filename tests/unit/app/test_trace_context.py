@@ -21,14 +21,14 @@ from berth.v1.placement_service_pb2_grpc import PlacementServiceStub, add_Placem
 from berth_server.api.errors import PlacementError
 from berth_server.api.ports import OutcomeUnknownError, RefusedError
 from berth_server.api.results import BindOutcome
-from berth_server.app.traced import TracedEngine
+from berth_server.app.components import TracedEngine
 from berth_server.config.addresses import UnixAddress
 from berth_server.observability.tracing import OtelTracer
 from berth_server.rpc.admission import CallLimiter
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.middleware import CallMiddleware
-from berth_server.rpc.placement_servicer import PlacementServicer
 from berth_server.rpc.server import build_server
+from berth_server.rpc.servicers import PlacementServicer
 from testkit.builders import run, runtime_pod
 from testkit.fakes.placement_service import FakeService
 from testkit.harness import PROFILE, Harness, new_metrics

@@ -4,7 +4,7 @@ import pytest
 import yaml
 
 from berth.application.reader import of_manifests
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from testkit.cli import Cluster
 from testkit.groups.declared_gangs import LABEL, VOLCANO
 from testkit.paths import ROOT

@@ -17,11 +17,11 @@ from berth.cli.top.dashboard import Frame, lines_of
 from berth.v1 import inspection_service_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.kind import pod_kind
 from testkit.builders import run, runtime_pod
 from testkit.cli import Cluster, Terminal, berth
 from testkit.groups.group_objects import member_pod, pod_group
 from testkit.harness import new_metrics
+from testkit.kinds import pod_kind
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, node_json, pod_json
 from testkit.rpc.rig import serving
 from testkit.rpc.served_harness import served

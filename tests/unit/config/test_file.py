@@ -3,10 +3,8 @@
 import pytest
 
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import CertificateUser, Config, PluginConfig, ProfileConfig
+from berth_server.config.file import CertificateUser, Config, GroupsConfig, PluginConfig, PodsConfig, ProfileConfig
 from berth_server.config.file_parser import parse_config
-from berth_server.config.groups import GroupsConfig
-from berth_server.config.kinds import PodsConfig
 
 KNOWN_KEYS = (
     "profiles, kinds, groups, queue, preemption, reservations, "

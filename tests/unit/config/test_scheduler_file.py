@@ -8,10 +8,9 @@ from unittest import mock
 import pytest
 import yaml
 
-from berth_server.app.components import build_kinds, engines_of
+from berth_server.app.components import build_kinds, engines_of, filter_warnings
 from berth_server.app.errors import StartError
-from berth_server.app.plugins import filter_warnings
-from berth_server.config import scheduler_profile
+from berth_server.config import scheduler_file
 from berth_server.config.faults import ConfigError
 from berth_server.config.file_parser import parse_config
 from berth_server.config.loading import load_config
@@ -274,7 +273,7 @@ def test_coscheduling_is_built_in(write, plugins):
 def test_an_installed_plugin_of_the_same_name_runs():
     profile = {"plugins": {"score": on("Cost", weight=4)}} | with_arguments("Cost", currency="EUR")
     points = EntryPoints([EntryPoint("Cost", "m:Cost", "berth.plugins")])
-    with mock.patch.object(scheduler_profile, "entry_points", return_value=points):
+    with mock.patch.object(scheduler_file, "entry_points", return_value=points):
         imported = config_of(profile).profiles[1]
     cost = imported.plugins[-1]
     assert (cost.name, cost.filter, cost.score, cost.weight) == ("Cost", False, True, 4)

@@ -15,17 +15,14 @@ from berth_server.api.errors import Reason
 from berth_server.app.components import build_kinds, groups_of
 from berth_server.app.embedded import routing
 from berth_server.app.needs import needed_rights
-from berth_server.config.file import Config
+from berth_server.config.file import Config, GroupsConfig, PodsConfig, PreemptionConfig
 from berth_server.config.file_parser import parse_config
-from berth_server.config.groups import GroupsConfig
-from berth_server.config.kinds import PodsConfig
-from berth_server.config.preemption import PreemptionConfig
 from berth_server.config.settings import FILE_SETTINGS, Settings
 from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
-from berth_server.gate import rules as gate_rules
 from berth_server.inspection.explain.reason import FitReason
+from berth_server.inspection.gate import rules as gate_rules
 from berth_server.kinds.run.messages import INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE, MESSAGES
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.faults import INVALID_AFFINITY, UNSUPPORTED_FIELD

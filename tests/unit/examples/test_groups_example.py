@@ -5,12 +5,12 @@ from pathlib import Path
 from berth_server.api.group_results import GroupOutcome
 from berth_server.api.requests import GroupRef, PlanGroupRequest
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.scheme import Scheme
 from testkit.files.loading import whole
 from testkit.groups.group_objects import FOLLOWED, stage
+from testkit.kinds import pod_kind
 from testkit.pods import SCHEDULING
 
 EXAMPLE = Path(__file__).parents[3] / "examples/groups.yaml"

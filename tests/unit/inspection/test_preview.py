@@ -11,9 +11,8 @@ from berth.v1 import preemption_pb2 as pb
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 from berth.v1.simulation_pb2 import SimulateRequest, SimulateResponse
 from berth_server.auth.authorizing_inspection import AuthorizingInspection
-from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.file import PreemptionConfig
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.objects import steps
 from berth_server.objects.access import Right
 from berth_server.rpc.codec.decode_inspection import preview_request
@@ -24,6 +23,7 @@ from testkit.calls.simulating import observable
 from testkit.fakes.clock import no_pause
 from testkit.groups.group_objects import member_pod, pod_group, stage
 from testkit.harness import Harness, new_metrics
+from testkit.kinds import pod_kind
 from testkit.objects.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, budget_json, claim_json, node_json, pod_json, storage_json
 

@@ -3,10 +3,10 @@
 import pytest
 
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.changes import ChangeKind
 from testkit.harness import new_metrics
+from testkit.kinds import pod_kind
 
 
 @pytest.mark.parametrize("kind", [run_kind(), pod_kind(Ownership())], ids=["Run", "Pod"])

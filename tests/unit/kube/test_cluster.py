@@ -5,8 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from berth_server.api.ports import ObjectRef, ThrottledError
-from berth_server.kube.cluster import KubernetesStore
-from berth_server.kube.write_sender import BUSY_SECONDS, BUSY_WRITES
+from berth_server.kube.cluster import BUSY_SECONDS, BUSY_WRITES, KubernetesStore
 from testkit.builders import SCHEME
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.connection import FakeConnection

@@ -2,10 +2,9 @@
 
 import pytest
 
-from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.connection import Connection, RetryingConnection
 from berth_server.kube.client.credentials import Source
 from berth_server.kube.client.exchange import Response
-from berth_server.kube.client.retrying import RetryingConnection
 
 
 @pytest.mark.parametrize("method", ["POST", "PATCH"])

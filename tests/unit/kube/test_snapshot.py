@@ -5,13 +5,13 @@ from types import SimpleNamespace
 import pytest
 
 from berth_server.api.ports import KubeError
-from berth_server.kube.client import retrying
-from berth_server.kube.client.api_errors import DisconnectedError, UnavailableError
+from berth_server.kube.client import connection as connection_module
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
+from berth_server.kube.client.errors import DisconnectedError, UnavailableError
 from berth_server.kube.client.exchange import Response
-from berth_server.kube.lister import Lister
 from berth_server.kube.scheme import Scheme
+from berth_server.kube.snapshot import Lister
 from berth_server.objects.followed import Absence
 from testkit.victims.preempting import KINDS
 
@@ -46,8 +46,8 @@ async def test_what_is_retried_and_what_a_failure_ends(monkeypatch, kind, faults
         pauses.append(seconds)
 
     monkeypatch.setattr(Connection, "request", request)
-    monkeypatch.setattr(retrying, "asyncio", SimpleNamespace(sleep=sleep))
-    connection = retrying.RetryingConnection(Source("unused"), "berth-tests")
+    monkeypatch.setattr(connection_module, "asyncio", SimpleNamespace(sleep=sleep))
+    connection = connection_module.RetryingConnection(Source("unused"), "berth-tests")
     lister = Lister(connection, Scheme(KINDS.followed, KINDS.decoder), "", 10.0, lambda _: None)
     if kind == "Pod" and not want_listed:
         with pytest.raises(UnavailableError, match="cannot list pods"):

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from berth_server.api.ports import ObjectRef, OutcomeUnknownError
-from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.kube.client.errors import UnavailableError
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.cluster import KubernetesStore
 from berth_server.kube.scheme import Scheme

@@ -7,8 +7,7 @@ from random import Random
 import pytest
 import yaml
 
-from berth.manifests.block_lines import UnusualError
-from berth.manifests.block_yaml import block_value
+from berth.manifests.block_yaml import UnusualError, block_value
 from berth.manifests.faults import UnreadableError
 from berth.manifests.yaml_values import yaml_value
 from testkit.files import large_dump

@@ -6,8 +6,7 @@ from typing import Any
 
 import pytest
 
-from berth.manifests.documents import Document
-from berth.manifests.files import read
+from berth.manifests.documents import Document, read
 from berth.manifests.objects import objects
 
 

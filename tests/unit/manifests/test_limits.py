@@ -12,8 +12,8 @@ import pytest
 import yaml
 
 from berth.manifests import archives, documents, limits
+from berth.manifests.documents import read
 from berth.manifests.faults import Fault
-from berth.manifests.files import read
 from berth.manifests.settings_yaml import load_yaml
 from berth.manifests.sources import files
 from testkit.files.archives import problems, source, tar, tgz, zipped

@@ -7,7 +7,7 @@ import tracemalloc
 
 import pytest
 
-from berth.manifests import bounded_reads, limits
+from berth.manifests import limits, sources
 from berth.manifests.sources import File, files
 from testkit.files.archives import problems, source, tar, tgz, zipped
 
@@ -46,7 +46,7 @@ def test_another_compression():
 @pytest.mark.parametrize("inner", ["a.json", "a.json.gz"])
 def test_refusing_takes_little_memory(tmp_path, pack, inner, monkeypatch):
     monkeypatch.setattr(limits, "PIECE", 2**14)
-    monkeypatch.setattr(bounded_reads, "PIECE", 2**14)
+    monkeypatch.setattr(sources, "PIECE", 2**14)
     content = b"name" * 2**20
     path = source(tmp_path, pack, {inner: gzip.compress(content, 1) if inner.endswith("gz") else content})
     tracemalloc.start()
@@ -70,5 +70,5 @@ def test_endless_text_without_objects_is_refused_early(monkeypatch):
         def read(self, size):
             return b"# x\n" * (size // 4)
 
-    monkeypatch.setattr(bounded_reads, "_MAX_BYTES_WITHOUT_NAME", 2**20)
+    monkeypatch.setattr(sources, "_MAX_BYTES_WITHOUT_NAME", 2**20)
     assert problems("-", Endless()) == ["has no Kubernetes object in more than 1 MiB; check that it is the right file"]

@@ -8,8 +8,7 @@ import msgspec
 import pytest
 
 from berth_server.kinds.run.objects import PersistentWorkspace, Run
-from berth_server.objects.decode import DecodeError, version_of
-from berth_server.objects.nesting import MAX_DEPTH
+from berth_server.objects.decode import MAX_DEPTH, DecodeError, version_of
 from berth_server.objects.resources import BaseNode, BasePod, Identity
 from testkit.builders import KINDS
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from berth_server.objects.nesting import containers, without
+from berth_server.objects.decode import containers, without
 
 DEPTH = 20_000
 

@@ -4,16 +4,16 @@ import numpy as np
 import pytest
 
 from berth_server.api.ports import OutcomeUnknownError, RefusedError
-from berth_server.framework.binding import Await, Send
+from berth_server.framework.contracts import Await, Send
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
-from berth_server.kinds.pod.kind import pod_kind
-from berth_server.kinds.pod.plugins.flat import Flat
+from berth_server.kinds.pod.plugins.base import Flat
 from berth_server.objects.assumptions import Assumption
 from berth_server.objects.writes import PatchObject
 from berth_server.placement.binding.pre_bind import TIMEOUT_SECONDS
 from testkit.harness import Harness
+from testkit.kinds import pod_kind
 from testkit.pods import SCHEDULING, claim_json, class_json, condition_of, node_json, node_of, pod_json
 
 CLAIM = "PersistentVolumeClaim"

@@ -9,16 +9,15 @@ from berth.v1.simulation_pb2 import SimulateRequest
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import ExistingItem, ScoreRequest
 from berth_server.app.dump_records import RECORDS
-from berth_server.config.file import Config
-from berth_server.config.queue import QueueConfig
+from berth_server.config.file import Config, QueueConfig
 from berth_server.framework.standing import StandingReservations
 from berth_server.inspection.replay import dump
 from berth_server.inspection.replay.restore import load_dump
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.standing.rules import PERIOD_SECONDS
-from berth_server.queue.allowance import BURST_WORK
+from berth_server.queue.precedence import BURST_WORK
 from berth_server.rpc.codec.simulation import simulate_request
 from testkit.builders import ago, run, runtime_pod
 from testkit.fakes.clock import no_pause

@@ -6,10 +6,8 @@ import pytest
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ExistingItem, GroupRef, PlanRequest, ReserveGroupRequest
-from berth_server.config.preemption import PreemptionConfig
-from berth_server.config.queue import QueueConfig
+from berth_server.config.file import PreemptionConfig, QueueConfig
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.steps import ShortSteps
@@ -20,6 +18,7 @@ from testkit.builders import ago
 from testkit.groups.group_objects import FOLLOWED, composite, member_pod, pod_group
 from testkit.groups.members import Pods
 from testkit.harness import Harness, new_metrics
+from testkit.kinds import pod_kind
 from testkit.objects.devices import device_claim, uses
 from testkit.objects.volumes import free_volume, mounts
 from testkit.pods import ENGINES, POD_PROFILE, SCHEDULING, claim_json, node_json, pod_json

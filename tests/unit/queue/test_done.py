@@ -5,7 +5,7 @@ from math import inf
 import pytest
 
 from berth_server.objects.changes import ChangeKind
-from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_OTHER
+from berth_server.placement.context.attempts import CONFLICT, RESERVED_FOR_OTHER
 from berth_server.queue.entry import EntryState
 from berth_server.queue.events import ClusterEvent
 from berth_server.queue.wait import Wait

@@ -1,8 +1,8 @@
 """The log of events that in-flight attempts have not seen must be complete and stay small."""
 
 from berth_server.objects.changes import ChangeKind
-from berth_server.placement.context.cycle_result import CONFLICT
-from berth_server.queue.inflight import InFlightLog
+from berth_server.placement.context.attempts import CONFLICT
+from berth_server.queue.subqueues import InFlightLog
 from testkit.queueing.queue_entries import FOREIGN, FULL, HINTS, NOW, RELEASED, entry, event, fail, queue_of
 
 ADDED = event(ChangeKind.TARGET_ADDED, "ns/js")

@@ -4,7 +4,7 @@ from math import inf
 
 import pytest
 
-from berth_server.placement.context.cycle_result import CONFLICT
+from berth_server.placement.context.attempts import CONFLICT
 from berth_server.queue.entry import EntryState
 from testkit.queueing.queue_entries import (
     FULL,

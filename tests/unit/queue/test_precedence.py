@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from berth_server.queue.allowance import BURST_WORK, POSTPONED_WORK, WORK_PER_SECOND, Allowance
+from berth_server.queue.precedence import BURST_WORK, POSTPONED_WORK, WORK_PER_SECOND, Allowance
 from berth_server.queue.wait import Wait, WaitReason
 from testkit.queueing.queue_entries import FULL, NOW, RELEASED, attempt, drain, entry, fail, pool_of, queue_of
 from testkit.queueing.waits import failed

@@ -17,7 +17,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.auth import rights
 from berth_server.objects.access import User
 from berth_server.objects.clock import SystemClock
-from berth_server.rpc import leader_channel
+from berth_server.rpc import forwarding
 from berth_server.rpc.forwarding import Forwarder
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
@@ -151,7 +151,7 @@ async def test_a_lost_leader_is_worth_a_retry_for_as_long_as_a_failover_takes(re
     await leader.service.entered.wait()
     await leader.rig.server.stop(0)
     assert [await in_flight, await plan(standby)] == ["NO_LEADER", "NO_LEADER"]
-    monkeypatch.setattr(leader_channel, "FAILOVER_SECONDS", 0)
+    monkeypatch.setattr(forwarding, "FAILOVER_SECONDS", 0)
     assert await plan(standby) == "NOT_LEADER"
     standby.leader = (await replica()).address
     assert await plan(standby) == "OK"
@@ -166,7 +166,7 @@ async def test_each_outage_of_one_leader_gets_the_whole_time_of_a_failover(repli
             pass  # the channel connects again after its backoff
         await leader.rig.server.stop(0)
         assert [await plan(standby), await plan(standby)] == ["NO_LEADER", "NO_LEADER"]
-        clock.advance(leader_channel.FAILOVER_SECONDS)
+        clock.advance(forwarding.FAILOVER_SECONDS)
         leader = await replica(address=leader.rig.server.addresses[0])
 
 

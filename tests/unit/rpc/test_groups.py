@@ -9,7 +9,7 @@ import berth
 from berth import listing
 from berth.v1.inspection_service_pb2 import GROUP_STATE_PARTIALLY_BOUND
 from berth_server.api.ports import RefusedError
-from berth_server.placement.binding.hold_binder import AT_ONCE
+from berth_server.placement.binding.group_binder import AT_ONCE
 from testkit.groups.group_objects import RACK, composite, gang, pod_group, room, stage
 from testkit.groups.members import KINDS, Members
 from testkit.rpc.remote_driver import CHANNELS, drive, driver_on

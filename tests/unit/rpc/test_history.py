@@ -9,8 +9,8 @@ import pytest
 import berth
 from berth.v1 import history_pb2 as pb
 from berth_server.objects.access import Right
-from berth_server.placement.context import decision_ring
-from berth_server.rpc import inspection_servicer
+from berth_server.placement.context import decisions
+from berth_server.rpc import servicers
 from berth_server.rpc.codec import history
 from testkit.builders import run
 from testkit.fakes.log import NullLog
@@ -20,7 +20,7 @@ from testkit.rpc.wire import wire
 
 async def test_each_message_can_be_resumed_from(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """A gap comes first, then the decisions in batches."""
-    monkeypatch.setattr(decision_ring, "CAPACITY", 3)
+    monkeypatch.setattr(decisions, "CAPACITY", 3)
     monkeypatch.setattr(history, "BATCH", 2)
     async with wire(tmp_path) as running, berth.Client(str(running.server.addresses[0])) as client:
         running.harness.put(run("large", requests={"gpu": 1}))
@@ -39,7 +39,7 @@ async def test_each_message_can_be_resumed_from(monkeypatch: pytest.MonkeyPatch,
 
 async def test_watches_are_limited(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """A watch that has ended does not count against the limit."""
-    monkeypatch.setattr(inspection_servicer, "MAX_WATCHES", 1)
+    monkeypatch.setattr(servicers, "MAX_WATCHES", 1)
     async with wire(tmp_path) as running, berth.Client(str(running.server.addresses[0])) as client:
         assert [each.type async for each in client.watch_decisions(once=True)] == [pb.WATCH_EVENT_TYPE_HEARTBEAT]
         async with aclosing(client.watch_decisions()) as first:

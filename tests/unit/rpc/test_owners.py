@@ -4,8 +4,8 @@ from itertools import product
 
 import pytest
 
+from berth_server.rpc.codec.fields import Violations
 from berth_server.rpc.codec.parts import owner_of
-from berth_server.rpc.codec.violations import Violations
 
 
 def test_no_two_callers_are_the_same_owner():

@@ -15,15 +15,13 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import MAX_MEMBERS, MAX_VALUES
 from berth_server.inspection.simulate import limits, simulator
 from berth_server.objects.steps import STEP_SECONDS
-from berth_server.placement.context.manifests import ManifestItemBuilder
+from berth_server.placement.context.reader import ManifestItemBuilder
 from berth_server.rpc.codec import by_name, manifest
-from berth_server.rpc.codec.related_objects import MAX_DEVICES, MAX_SHARED
+from berth_server.rpc.codec.simulation import MAX_DEVICES, MAX_SHARED
 from berth_server.rpc.deadlines import CallDeadlines
-from berth_server.rpc.group_servicer import GroupServicer
-from berth_server.rpc.inspection_servicer import InspectionServicer
-from berth_server.rpc.placement_servicer import PlacementServicer
 from berth_server.rpc.read_throttle import ReadThrottle
 from berth_server.rpc.server import MAX_REQUEST_BYTES
+from berth_server.rpc.servicers import GroupServicer, InspectionServicer, PlacementServicer
 from berth_server.state.fork import Fork
 from testkit.groups.group_objects import stage
 from testkit.pods import node_json

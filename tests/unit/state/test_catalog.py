@@ -5,9 +5,8 @@ from random import Random
 
 from berth_server.kinds.pod.model.affinity import PlacedTerm, Term, TermRole
 from berth_server.objects.selectors import EVERYTHING, NOTHING, Operator, Requirement, Selector
-from berth_server.state.catalog import TargetCatalog
 from berth_server.state.row_counts import MAX_CACHED
-from berth_server.state.targets import Target, Targets
+from berth_server.state.targets import Target, TargetCatalog, Targets
 from testkit.builders import selector
 from testkit.pods import node_json, pod_json
 from testkit.victims.preemption import World

@@ -5,7 +5,7 @@ import math
 import pytest
 
 from berth_server.objects.clock import SECOND
-from berth_server.state.freshness import Heartbeat, Pulse, first_sight, judge, observe
+from berth_server.state.heartbeats import Heartbeat, Pulse, first_sight, judge, observe
 from testkit.builders import MONOTONIC, NOW
 
 FRESH, STALE, SKEWED = Pulse.FRESH, Pulse.STALE, Pulse.SKEWED

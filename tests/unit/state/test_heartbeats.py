@@ -6,8 +6,7 @@ from random import Random
 import pytest
 
 from berth_server.objects.clock import SECOND
-from berth_server.state.freshness import Pulse
-from berth_server.state.heartbeats import Heartbeats
+from berth_server.state.heartbeats import Heartbeats, Pulse
 from testkit.builders import MONOTONIC, NOW
 from testkit.fakes.clock import FakeClock
 

@@ -3,7 +3,7 @@
 from fractions import Fraction
 from random import Random
 
-from berth_server.state.ledger import Ledger
+from berth_server.state.occupancy import Ledger
 
 HUGE = 2**63 - 1
 

@@ -5,9 +5,8 @@ from typing import Any
 
 import pytest
 
-from berth.workload.codec import DecodeState, decode, encode
+from berth.workload.codec import DecodeState, decode, encode, format_time, parse_time
 from berth.workload.models import Condition, Model, ObjectMeta, Pod, PodGroupSpec, Workload, WorkloadSpec
-from berth.workload.times import format_time, parse_time
 from berth.workload.type_checks import DecodeError
 
 

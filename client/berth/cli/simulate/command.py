@@ -11,7 +11,7 @@ import click
 from berth.cli.arguments import inputs, options
 from berth.cli.connection.session import Session
 from berth.cli.output.printing import print_data, print_lines
-from berth.cli.simulate import candidate_specs as specs
+from berth.cli.simulate import cluster_changes as specs
 
 if TYPE_CHECKING:
     from berth.application import Application

@@ -15,10 +15,16 @@ Usually a scenario takes one Simulate call. There are further calls in these cas
 Each manifest that is sent is an *entry* of the `Application`, and has an *origin*: the object in the user's files that
 it was made from. The origin keeps the caveats about what the simulation has not evaluated. A report reads the caveats
 from its application only when it is formatted.
+
+JOINED fewest_added (find_fewest_added):
+Searches for the fewest Nodes or Runtime Pods to add so that everything fits, for `--add nodes=auto`.
+
+Each try is a Simulate call. The search doubles the number until everything fits, and then bisects. If 5 are needed, it
+tries 0, 1, 2, 4, 8, 6 and 5.
 """
 
 import math
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, Literal
 
@@ -32,10 +38,9 @@ from berth.cli.arguments.inputs import TOLERATE, warn_of_invalid_fields, with_fi
 from berth.cli.arguments.manifests import subjects_of
 from berth.cli.connection.session import Session
 from berth.cli.failures import is_not_watched
-from berth.cli.simulate.candidate_specs import CandidateSpec
-from berth.cli.simulate.cluster_changes import RequestedChanges, resolve_name
-from berth.cli.simulate.fewest_added import find_fewest_added
+from berth.cli.simulate.cluster_changes import CandidateSpec, RequestedChanges, resolve_name
 from berth.cli.simulate.simulation_report import SimulationReport
+from berth.cli.simulate.simulation_text import LIMIT_REACHED
 from berth.client import Client
 from berth.errors import InvalidArgumentError
 from berth.v1 import simulation_pb2 as pb
@@ -45,6 +50,9 @@ _MAX_ADDED: Final = 5000
 """The most candidates that a search for `auto` adds, counting those of the other --add options."""
 TAINT_CAVEAT: Final = f"ExtendedResourceToleration, with which it fits; if the cluster has this plugin, add {TOLERATE}"
 """Follows "Not evaluated: ". It names the admission plugin that lets Pods with GPUs tolerate the taint of GPU Nodes."""
+
+SimulateAdding = Callable[[int], Awaitable[SimulationReport]]
+"""Simulates with the given number of added candidates."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -334,3 +342,50 @@ def _add_caveat(workload: Workload, caveat: str) -> None:
 def _entries_of(workload: Workload) -> list[Entry]:
     """Return the entries of all steps of a workload."""
     return [entry for step_entries in workload.parts for entry in step_entries]
+
+
+async def find_fewest_added(simulate_adding: SimulateAdding, max_added: int, copies: int) -> SimulationReport:
+    """Return the report for the fewest added candidates. Its conclusion gives the number, or says why there is none.
+
+    `copies` is the value of --copies: how often the whole input must fit. The results of a report are about one copy.
+    """
+    report = await simulate_adding(0)
+    if report.answer.fits:
+        return replace(report, conclusion="nothing needs to be added")
+
+    # More than one candidate for each Pod or Run cannot help.
+    item_count = copies * sum(result.items_requested for result in report.results())
+    most_useful = min(max_added, item_count)
+    limit = max(most_useful, 1)
+
+    too_few = 0
+    added = 0
+    while not report.answer.fits:
+        if any(result.reason == LIMIT_REACHED for result in report.results()):
+            return replace(report, conclusion=f"the search reached a limit after adding {added}")
+        if added == limit:
+            return replace(report, conclusion=f"adding {added} like {_copied_candidate(report)} is not enough")
+        too_few = added
+        doubled = max(added * 2, 1)
+        added = min(doubled, limit)
+        report = await simulate_adding(added)
+    return await _bisect(simulate_adding, too_few, added, report)
+
+
+async def _bisect(
+    simulate_adding: SimulateAdding, too_few: int, enough: int, report_of_enough: SimulationReport
+) -> SimulationReport:
+    while enough - too_few > 1:
+        middle = (too_few + enough) // 2
+        report = await simulate_adding(middle)
+        if report.answer.fits:
+            enough = middle
+            report_of_enough = report
+        else:
+            too_few = middle
+    return replace(report_of_enough, conclusion=f"add {enough} like {_copied_candidate(report_of_enough)}")
+
+
+def _copied_candidate(report: SimulationReport) -> str:
+    """Return the name of the candidate that the server has copied for `auto`, which is the last of the additions."""
+    return report.answer.added[-1].like

@@ -16,6 +16,12 @@ The text has these parts:
    by one more line, which names the deciding object.
 
 The text for `--count max` ends after the third part.
+
+JOINED simulation_summary (format_fitting_copies, format_fitting_workloads, format_placed_items, format_stuck_changes, count_with_caveats, format_running_pods_note, format_new_workloads_note):
+Words the parts of a simulation's last line, which `simulation_report` joins.
+
+An example of that line is `2 of 3 workloads fit (7 of 9 Pods), but 1 rollout may get stuck, 1 with caveats`.
+The `results` that these functions take have one entry for each workload.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -28,8 +34,9 @@ from berth.application.values import mapping
 from berth.cli.output.lines import indented
 from berth.cli.output.printing import to_json_dict
 from berth.cli.output.table import Table, abridged_list, printable
-from berth.cli.simulate import simulation_summary, simulation_text
+from berth.cli.simulate import simulation_text
 from berth.cli.simulate.simulation_sums import caveats_of, failing_pod_sets, is_runs, sum_of_workload
+from berth.cli.simulate.simulation_text import LIMIT_REACHED, is_stuck, may_get_stuck
 from berth.cli.wording import advice_text
 from berth.cli.wording.group_text import counted
 from berth.cli.wording.verdicts import is_negative, verdict_of
@@ -252,13 +259,13 @@ class SimulationReport:
     def _totals(self, results: Sequence[pb.SimulationResult]) -> str:
         """Return the start of the last line, such as `2 of 3 workloads fit (7 of 9 Pods)`."""
         if self.repeats_input:
-            return simulation_summary.format_fitting_copies(self.answer.copies, results)
+            return format_fitting_copies(self.answer.copies, results)
         if self.is_update and not results:
             return "The upgrade changes no workload that Berth knows"
-        workloads = simulation_summary.format_fitting_workloads(results)
+        workloads = format_fitting_workloads(results)
         if self.is_count_max:
             return workloads
-        return f"{workloads} ({simulation_summary.format_placed_items(results)})"
+        return f"{workloads} ({format_placed_items(results)})"
 
     def _qualifications(self, sections: Sequence[_ReportSection]) -> Iterator[str]:
         """Yield the clauses about evictions, stuck rollouts, caveats, and objects that were not simulated."""
@@ -271,11 +278,11 @@ class SimulationReport:
             yield f"after {counted(victim_count, 'eviction')}"
 
         rollouts = [section.result for section in sections if section.change == "rollout"]
-        stuck_changes = simulation_summary.format_stuck_changes(rollouts, self.answer.evicted)
+        stuck_changes = format_stuck_changes(rollouts, self.answer.evicted)
         if stuck_changes:
             yield "but " + " and ".join(stuck_changes)
 
-        with_caveats = simulation_summary.count_with_caveats(results)
+        with_caveats = count_with_caveats(results)
         if with_caveats:
             yield f"{with_caveats} with caveats"
         if self.answer.refused:
@@ -287,10 +294,10 @@ class SimulationReport:
         """Yield how running Pods were counted, if that may surprise the user."""
         running_pods = sum(section.result.existing for section in sections)
         if self.adds_unasked and running_pods:
-            yield simulation_summary.format_running_pods_note(running_pods)
+            yield format_running_pods_note(running_pods)
         new_sections = [section for section in sections if section.is_new]
         if new_sections:
-            yield simulation_summary.format_new_workloads_note(len(new_sections))
+            yield format_new_workloads_note(len(new_sections))
 
 
 def _has_no_running_pods(result: pb.SimulationResult) -> bool:
@@ -366,3 +373,68 @@ def _section_as_json(section: _ReportSection) -> dict[str, Any]:
             for pod_set in section.failing_pod_sets
         ]
     return data
+
+
+def format_fitting_copies(copies: int, results: Sequence[pb.SimulationResult]) -> str:
+    """Format how often the whole input fits, such as `3 whole copies fit`."""
+    text = "1 whole copy fits" if copies == 1 else f"{copies} whole copies fit"
+    has_reached_limit = any(result.reason == LIMIT_REACHED for result in results)
+    return f"at least {text}" if has_reached_limit else text
+
+
+def format_fitting_workloads(results: Sequence[pb.SimulationResult]) -> str:
+    """Format how many workloads fit, such as `2 of 3 workloads fit`."""
+    fitting = [result for result in results if result.fits]
+    verb = "fits" if len(results) == 1 else "fit"
+    return f"{len(fitting)} of {counted(len(results), 'workload')} {verb}"
+
+
+def format_placed_items(results: Sequence[pb.SimulationResult]) -> str:
+    """Format how many items were placed, such as `7 of 9 Pods` or `3 of 3 Pods and Runs`."""
+    placed = sum(result.items_placed for result in results)
+    requested = sum(result.items_requested for result in results)
+
+    kinds = {"Run" if is_runs(result) else "Pod" for result in results}
+    nouns = sorted(kinds) or ["Pod"]
+    if requested != 1:
+        nouns = [f"{noun}s" for noun in nouns]
+    return f"{placed} of {requested} {' and '.join(nouns)}"
+
+
+def format_stuck_changes(rollouts: Sequence[pb.SimulationResult], drained: Sequence[pb.SimulationResult]) -> list[str]:
+    """Return clauses such as `2 rollouts would get stuck` and `the drain may get stuck`."""
+    clauses = []
+    stuck = [result for result in rollouts if is_stuck(result)]
+    if stuck:
+        clauses.append(f"{counted(len(stuck), 'rollout')} would get stuck")
+    uncertain = [result for result in rollouts if may_get_stuck(result)]
+    if uncertain:
+        clauses.append(f"{counted(len(uncertain), 'rollout')} may get stuck")
+
+    if any(is_stuck(result) for result in drained):
+        clauses.append("the drain would get stuck")
+    elif any(may_get_stuck(result) for result in drained):
+        clauses.append("the drain may get stuck")
+    return clauses
+
+
+def count_with_caveats(results: Sequence[pb.SimulationResult]) -> int:
+    """Return how many results have a caveat that the last line does not mention otherwise."""
+    count = 0
+    for result in results:
+        # What a forecast depends on is also among the caveats, but "may get stuck" has covered that.
+        if any(caveat != result.forecast.depends_on for caveat in caveats_of(result)):
+            count += 1
+    return count
+
+
+def format_running_pods_note(running_pods: int) -> str:
+    """Say that a workload was placed beside its running Pods, although the user may have meant to replace them."""
+    verb = "runs" if running_pods == 1 else "run"
+    return f"counted in addition to {counted(running_pods, 'Pod')} that already {verb}, see simulate --update"
+
+
+def format_new_workloads_note(new_workloads: int) -> str:
+    """Say that an update found nothing to replace for some workloads."""
+    verb = "counts" if new_workloads == 1 else "count"
+    return f"no running Pods were found for {counted(new_workloads, 'workload')}, which {verb} as new"

@@ -2,6 +2,12 @@
 
 The page stores nothing. A submitted form is redirected to a link that contains the whole form, with the manifest
 compressed in the parameter `m`, so that the result can be shared.
+
+JOINED what_if_maps (maps_of_simulation):
+Draws the result of a simulation on maps of the cluster, for the what-if page.
+
+Each pool that the simulation concerns gets a map. The map shows the use before the simulation, and marks where the new
+items would go, and which Nodes would be drained or added.
 """
 
 import asyncio
@@ -9,23 +15,28 @@ import os
 import re
 import zlib
 from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections import Counter
 from io import BytesIO
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import click
 
 from berth import application
 from berth.cli.arguments.inputs import default_kinds
 from berth.cli.failures import CliError, skip_if_unavailable
-from berth.cli.simulate import candidate_specs
-from berth.cli.simulate.candidate_specs import CandidateSpec
+from berth.cli.simulate import cluster_changes
+from berth.cli.simulate.cluster_changes import CandidateSpec
 from berth.cli.simulate.scenario import Scenario
+from berth.cli.simulate.simulation_report import SimulationReport
+from berth.cli.simulate.simulation_sums import is_runs
 from berth.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
+from berth.ui.cluster_map import Domain, Map, Tile, map_of
 from berth.ui.outline import outline
+from berth.ui.pages.cluster import inventory_of
 from berth.ui.pages.page import Page, Query
-from berth.ui.pages.what_if_maps import maps_of_simulation
 from berth.ui.rendering import url
 from berth.ui.source import Source
+from berth.v1.simulation_pb2 import SimulationResult
 
 MAX_MANIFEST_BYTES: Final = 2**20
 TOO_LARGE: Final = "The manifest is larger than 1 MiB. Use `berth simulate -f` for it."
@@ -138,7 +149,7 @@ def _parse_manifest(manifest: str, namespace: str) -> application.Application:
 
 def _nodes_to_drain(form: Query) -> list[CandidateSpec]:
     names = form["drain"].replace(",", " ").split()
-    return [candidate_specs.candidate(f"node/{name}") for name in names]
+    return [cluster_changes.candidate(f"node/{name}") for name in names]
 
 
 def _nodes_to_add(form: Query) -> list[CandidateSpec]:
@@ -148,3 +159,95 @@ def _nodes_to_add(form: Query) -> list[CandidateSpec]:
         raise CliError("Add Nodes: write a number up to 5000, or auto.")
     count = _AS_MANY_AS_NEEDED if form["add"] == "auto" else int(form["add"])
     return [CandidateSpec(is_node=True, name=form["like"], count=count, capacity={})]
+
+
+class _MappedPool(NamedTuple):
+    """The candidates on one map: those for items of a `kind`, in a `namespace`."""
+
+    kind: str
+    namespace: str
+
+
+_NODES: Final = _MappedPool("Pod", namespace="")
+
+
+async def maps_of_simulation(source: Source, report: SimulationReport, drained_nodes: set[str]) -> list[Map]:
+    """Return a map of the Nodes, and one of the Runtime Pods of each namespace that gets Runs."""
+    maps = []
+    for pool, results in _results_by_pool(report, drained_nodes).items():
+        reading = await inventory_of(source, pool.kind, pool.namespace)
+        layout = map_of(reading.value, resource=_first_lacking_resource(results), by=_first_topology_key(results))
+
+        if pool == _NODES:
+            _mark_drained_nodes(layout, drained_nodes)
+            _add_new_nodes(layout, report)
+        layout.mark_placements(_count_items_by_candidate(results))
+        layout.domains.sort(key=_is_unchanged)  # the domains in which something changes come first
+        maps.append(layout)
+    return maps
+
+
+def _results_by_pool(report: SimulationReport, drained_nodes: set[str]) -> dict[_MappedPool, list[SimulationResult]]:
+    results_by_pool: dict[_MappedPool, list[SimulationResult]] = {}
+    if drained_nodes or report.answer.added:  # changed Nodes get a map even if no Pod is placed
+        results_by_pool[_NODES] = []
+    for result in report.results():
+        results_by_pool.setdefault(_pool_of(result), []).append(result)
+    return results_by_pool
+
+
+def _pool_of(result: SimulationResult) -> _MappedPool:
+    if not is_runs(result):
+        return _NODES
+    return _MappedPool("Run", result.group.root.namespace or result.namespace)
+
+
+def _first_lacking_resource(results: list[SimulationResult]) -> str:
+    """Return the first resource that an item lacks, or "", which selects the map's default resource."""
+    for result in results:
+        for reason in result.diagnosis.reasons:
+            if reason.lacks:
+                return reason.lacks[0].resource
+    return ""
+
+
+def _first_topology_key(results: list[SimulationResult]) -> str:
+    """Return the first topology key of a group, or "", which selects the map's default grouping."""
+    for result in results:
+        if result.group.root.topology_key:
+            return result.group.root.topology_key
+    return ""
+
+
+def _mark_drained_nodes(layout: Map, drained_nodes: set[str]) -> None:
+    for tile in layout.whole.tiles:
+        if tile.name in drained_nodes:
+            tile.change = "drained"
+
+
+def _add_new_nodes(layout: Map, report: SimulationReport) -> None:
+    """Put each new Node into the domain of the Node that it copies."""
+    copy_counts = {addition.like: addition.count for addition in report.answer.added}
+    for domain in layout.domains:
+        new_tiles = []
+        for original in domain.tiles:
+            new_tiles += _empty_copies(original, copy_counts.get(original.name, 0))
+        domain.tiles += new_tiles
+
+
+def _empty_copies(original: Tile, count: int) -> list[Tile]:
+    return [
+        Tile(f"{original.name}-new-{number}", namespace="", capacity=original.capacity, used=0, change="new")
+        for number in range(1, count + 1)
+    ]
+
+
+def _count_items_by_candidate(results: list[SimulationResult]) -> Counter[str]:
+    item_counts = Counter[str]()
+    for result in results:
+        item_counts.update({placement.candidate: placement.count for placement in result.placements})
+    return item_counts
+
+
+def _is_unchanged(domain: Domain) -> bool:
+    return not any(tile.placed or tile.change for tile in domain.tiles)

@@ -8,7 +8,7 @@ immutable.
 
 from berth.workload.admission import Forbidden, PriorityClasses
 from berth.workload.builder.errors import BuilderError
-from berth.workload.validation.priority import PREEMPT_LOWER_PRIORITY
+from berth.workload.validation.scheduling import PREEMPT_LOWER_PRIORITY
 
 
 def agreed_policy(class_name: str, policy: str | None, classes: PriorityClasses | None) -> str | None:

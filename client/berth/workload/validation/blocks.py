@@ -11,8 +11,7 @@ from berth.workload.errors import FieldError, invalid
 from berth.workload.models import DisruptionMode, PodGroupResourceClaim, SchedulingConstraints
 from berth.workload.validation.case import CREATION, Errors
 from berth.workload.validation.claims import resource_claim
-from berth.workload.validation.placement import disruption_mode, topology
-from berth.workload.validation.policy import Policy, min_count
+from berth.workload.validation.scheduling import Policy, disruption_mode, min_count, topology
 from berth.workload.validation.shapes import exactly_one
 
 

@@ -11,8 +11,7 @@ from msgspec import Struct
 
 from berth.workload.errors import FieldError, invalid, required
 from berth.workload.gates import Gate
-from berth.workload.releases import NEWEST, Release
-from berth.workload.rules import Rules
+from berth.workload.releases import NEWEST, Release, Rules
 
 Errors: TypeAlias = Iterator[FieldError]
 Format: TypeAlias = Callable[[str], Iterator[str]]

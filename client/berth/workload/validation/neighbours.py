@@ -5,7 +5,7 @@ from berth.workload.models import Pod, PodSpec, PriorityClass
 from berth.workload.validation.case import Case, Errors, formatted
 from berth.workload.validation.formats import long_name
 from berth.workload.validation.metadata import changed_metadata, new_metadata
-from berth.workload.validation.priority import MAX_PRIORITY, PREEMPTION_POLICIES
+from berth.workload.validation.scheduling import MAX_PRIORITY, PREEMPTION_POLICIES
 
 _SYSTEM_PREFIX = "system-"
 

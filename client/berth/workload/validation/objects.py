@@ -2,32 +2,62 @@
 
 `old` is the stored object, or None on create. Most rules for single fields take a stored value in both cases, so on
 create `stored` is an empty spec.
+
+JOINED references (controller_ref, workload_ref, required_workload_ref, parent):
+Validates references: `controllerRef`, `workloadRef` and the parent. The referenced objects are not looked up.
+
+`old` is the stored value. `case.same` is true for an update that leaves the value unchanged, and `frozen` is the error
+"field is immutable".
+
+JOINED status (conditions):
+Validates the conditions of PodGroups and CompositePodGroups, as apimachinery's ValidateConditions does.
+
+Every status update validates all conditions, even unchanged ones. Any type and any transition, such as True to False,
+is allowed.
 """
 
-from berth.workload.errors import required
+import re
+from collections.abc import Sequence
+
+from berth.workload.errors import forbidden, frozen, invalid, not_supported, required, too_long
+from berth.workload.gates import Gate
 from berth.workload.models import (
     CompositePodGroup,
     CompositePodGroupSpec,
+    Condition,
     PodGroup,
     PodGroupSpec,
+    TypedLocalObjectReference,
     Workload,
+    WorkloadReference,
     WorkloadSpec,
 )
-from berth.workload.validation.case import Case, Errors
+from berth.workload.validation.case import Case, Errors, formatted, required_name
 from berth.workload.validation.claims import claim_statuses, resource_claims
-from berth.workload.validation.consistency import all_needs_gang, consistent_templates, one_priority
+from berth.workload.validation.formats import byte_length, label_key, long_name, path_segment, short_name
 from berth.workload.validation.metadata import changed_metadata, new_metadata
-from berth.workload.validation.placement import composite_constraints, disruption_mode, pod_group_constraints
-from berth.workload.validation.policy import composite_group_policy, scheduling_policy
-from berth.workload.validation.priority import preemption_policy, priority, priority_class_name
-from berth.workload.validation.references import controller_ref, parent, required_workload_ref, workload_ref
-from berth.workload.validation.shapes import exactly_one
-from berth.workload.validation.status import conditions
+from berth.workload.validation.scheduling import (
+    composite_constraints,
+    composite_group_policy,
+    disruption_mode,
+    pod_group_constraints,
+    preemption_policy,
+    priority,
+    priority_class_name,
+    scheduling_policy,
+)
+from berth.workload.validation.shapes import exactly_one, unique
 from berth.workload.validation.templates import composite_templates, leaf_templates
-from berth.workload.validation.tree import template_tree
+from berth.workload.validation.tree import all_needs_gang, consistent_templates, one_priority, template_tree
 
 _Object = Workload | PodGroup | CompositePodGroup
 _GroupSpec = PodGroupSpec | CompositePodGroupSpec
+
+MAX_REASON_BYTES = 1024
+MAX_MESSAGE_BYTES = 32768
+STATUSES = ("False", "True", "Unknown")
+
+_REASON = re.compile("[A-Za-z](?:[A-Za-z0-9_,:]*[A-Za-z0-9_])?")
 
 
 def workload(new: Workload, old: Workload | None, case: Case) -> Errors:
@@ -165,3 +195,92 @@ def _check_shared_fields(new: _GroupSpec, old: _GroupSpec, case: Case) -> Errors
     yield from priority(new.priority, old.priority, "spec.priority", case)
     yield from preemption_policy(new.preemption_policy, old.preemption_policy, "spec.preemptionPolicy", case)
     yield from all_needs_gang(new.scheduling_policy, new.disruption_mode, "spec", case)
+
+
+def controller_ref(
+    new: TypedLocalObjectReference | None, old: TypedLocalObjectReference | None, path: str, case: Case
+) -> Errors:
+    """Validate `controllerRef`. It is immutable, and its kind and name must be valid URL path segments.
+
+    An empty apiGroup means the core API group.
+    """
+    if case.same(new, old):
+        return
+    if case.update:
+        yield frozen(path)
+    elif new is not None:
+        if new.api_group:
+            yield from formatted(new.api_group, f"{path}.apiGroup", long_name)
+        yield from required_name(new.kind, f"{path}.kind", path_segment)
+        yield from required_name(new.name, f"{path}.name", path_segment)
+
+
+def workload_ref(new: WorkloadReference | None, old: WorkloadReference | None, path: str, case: Case) -> Errors:
+    """Validate `workloadRef`: immutable, and both names are required."""
+    if case.same(new, old):
+        return
+    if case.update:
+        yield frozen(path)
+    elif new is not None:
+        yield from required_name(new.workload_name, f"{path}.workloadName", long_name)
+        yield from required_name(new.template_name, f"{path}.templateName", short_name)
+
+
+def required_workload_ref(
+    new: WorkloadReference | None, old: WorkloadReference | None, path: str, case: Case
+) -> Errors:
+    """Validate a CompositePodGroup's required `workloadRef`. Removing it yields two errors: immutable and required."""
+    yield from workload_ref(new, old, path, case)
+    if new is None and not case.same(new, old):
+        yield required(path)
+
+
+def parent(new: str | None, old: str | None, path: str, case: Case, *, gated: bool) -> Errors:
+    """Validate `parentCompositePodGroupName`: an immutable DNS subdomain. A group may even name itself.
+
+    With `gated`, as in a PodGroup, the field is forbidden while the feature gate CompositePodGroup is disabled.
+    """
+    if case.same(new, old):
+        return
+    is_gated_off = gated and Gate.COMPOSITE not in case.gates and new is not None
+    if is_gated_off:
+        yield forbidden(path, f"may not be set while the feature gate {Gate.COMPOSITE} is disabled")
+    if case.update:
+        yield frozen(path)
+    elif new is not None and not is_gated_off:
+        yield from formatted(new, path, long_name)
+
+
+def conditions(new: Sequence[Condition], path: str) -> Errors:
+    """Require unique condition types, and validate each condition."""
+    yield from unique((item.type for item in new), path)
+    for index, item in enumerate(new):
+        yield from _condition(item, f"{path}[{index}]")
+
+
+def _condition(new: Condition, path: str) -> Errors:
+    yield from required_name(new.type, f"{path}.type", label_key)
+    if not new.status:
+        yield required(f"{path}.status")
+    elif new.status not in STATUSES:
+        yield not_supported(f"{path}.status", new.status, STATUSES)
+    if new.observed_generation < 0:
+        yield invalid(f"{path}.observedGeneration", new.observed_generation, "must not be negative")
+    if new.last_transition_time is None:
+        yield required(f"{path}.lastTransitionTime")
+    yield from _reason(new.reason, f"{path}.reason")
+    if byte_length(new.message) > MAX_MESSAGE_BYTES:
+        yield too_long(f"{path}.message", MAX_MESSAGE_BYTES)
+
+
+def _reason(reason: str, path: str) -> Errors:
+    """Require a CamelCase `reason`. Format and length are reported independently."""
+    if not reason:
+        yield required(path)
+        return
+    if not _REASON.fullmatch(reason):
+        yield invalid(
+            path, reason, "must be letters, digits, '_', ',' and ':', start with a letter, not end in ',' or ':'"
+        )
+    if byte_length(reason) > MAX_REASON_BYTES:
+        yield too_long(path, MAX_REASON_BYTES)

@@ -16,9 +16,15 @@ from berth.workload.models import CompositePodGroupTemplate, PodGroupTemplate
 from berth.workload.validation.case import Case, Errors, required_name
 from berth.workload.validation.claims import resource_claims
 from berth.workload.validation.formats import MAX_LABEL, short_name
-from berth.workload.validation.placement import composite_constraints, disruption_mode, leaf_template_constraints
-from berth.workload.validation.policy import scheduling_policy
-from berth.workload.validation.priority import preemption_policy, priority, priority_class_name
+from berth.workload.validation.scheduling import (
+    composite_constraints,
+    disruption_mode,
+    leaf_template_constraints,
+    preemption_policy,
+    priority,
+    priority_class_name,
+    scheduling_policy,
+)
 from berth.workload.validation.shapes import unique
 
 MAX_TEMPLATES = 8

@@ -23,15 +23,13 @@ from berth.manifests.limits import OUT_OF_MEMORY
 from berth.manifests.sources import File, files
 from berth_server.api.decisions import Result
 from berth_server.api.errors import PlacementError
-from berth_server.app.components import build_kinds, build_metrics, engines_of, groups_of
+from berth_server.app.components import build_kinds, build_metrics, engines_of, groups_of, observe_plugins, reads_in
 from berth_server.app.dump_records import RECORDS
 from berth_server.app.embedded.hosting import read_config
 from berth_server.app.errors import StartError
-from berth_server.app.plugins import observe_plugins, reads_in
 from berth_server.app.wiring import Parts
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import Config, ProfileConfig
-from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.file import Config, PreemptionConfig, ProfileConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.contracts import CustomPluginError, PluginError
 from berth_server.framework.kinds import Kinds
@@ -45,8 +43,7 @@ from berth_server.kube.writer import StatusWriter
 from berth_server.objects.clock import StoppedClock
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
-from berth_server.observability.host_log import StdlibLog
-from berth_server.observability.logging import Log
+from berth_server.observability.logging import Log, StdlibLog
 from berth_server.placement.context.parts import Dependencies
 from berth_server.placement.context.replica import Replica
 from berth_server.placement.service import PlacementService

@@ -7,12 +7,12 @@ from berth.application.helm_objects import TriedObject
 from berth_server.api.ports import KubeError
 from berth_server.app.embedded.kubernetes import USER_AGENT
 from berth_server.app.errors import StartError
-from berth_server.gate.history import HistoryError, check_new_revision, read_last_revision
-from berth_server.gate.pods import PodChecks
-from berth_server.gate.quotas import ObjectQuotas
-from berth_server.gate.upgrade import HelmUpgrade
+from berth_server.inspection.gate.history import HistoryError, check_new_revision, read_last_revision
+from berth_server.inspection.gate.pods import PodChecks
+from berth_server.inspection.gate.quotas import ObjectQuotas
+from berth_server.inspection.gate.upgrade import HelmUpgrade
+from berth_server.kube.client.connection import RetryingConnection
 from berth_server.kube.client.credentials import CredentialsError, Source
-from berth_server.kube.client.retrying import RetryingConnection
 from berth_server.kube.dry_run import DryRunClient
 
 

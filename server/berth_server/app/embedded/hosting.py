@@ -9,10 +9,9 @@ from berth_server.app.errors import StartError
 from berth_server.app.wiring import Parts
 from berth_server.config.addresses import UnixAddress
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import Config
-from berth_server.config.kinds import PodsConfig
+from berth_server.config.file import Config, PodsConfig
 from berth_server.config.loading import load_config
-from berth_server.observability.host_log import StdlibLog
+from berth_server.observability.logging import StdlibLog
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.server import RpcServer, build_server
 

@@ -18,35 +18,30 @@ from typing import Any, Final
 from berth_server.api.ports import KubeError, RefusedError
 from berth_server.api.server_info import ClusterInfo
 from berth_server.app.cluster_access import ClusterAccess
-from berth_server.app.components import build_kinds, groups_of
+from berth_server.app.components import build_kinds, filter_warnings, groups_of
 from berth_server.app.embedded.gaps import GapError, Gaps
 from berth_server.app.embedded.hosting import listening, read_config
 from berth_server.app.embedded.listing import start_on_all_namespaces, try_start_on_namespace
 from berth_server.app.embedded.question import Question
 from berth_server.app.embedded.routing import with_routing
 from berth_server.app.errors import StartError
-from berth_server.app.plugins import filter_warnings
 from berth_server.app.wiring import Parts, build_parts
-from berth_server.config.file import Config
-from berth_server.config.groups import OFF, VERSIONS, GroupsConfig
+from berth_server.config.file import OFF, VERSIONS, Config, GroupsConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import API_GROUP
 from berth_server.inspection.explain.reason import QueueSource
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kube.client.about import cluster_uid, version_and_clock
-from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.connection import Connection, RetryingConnection
 from berth_server.kube.client.credentials import CredentialsError, Source
-from berth_server.kube.client.discovery import serves
-from berth_server.kube.client.retrying import RetryingConnection
-from berth_server.kube.lister import Lister
+from berth_server.kube.client.discovery import cluster_uid, serves, version_and_clock
 from berth_server.kube.lookup import ClusterLookup
 from berth_server.kube.scheme import Scheme
-from berth_server.kube.snapshot import SnapshotStore
+from berth_server.kube.snapshot import Lister, SnapshotStore
 from berth_server.objects.followed import Absence, Api
 from berth_server.objects.related import CANDIDATES
 from berth_server.objects.timestamps import instant
-from berth_server.observability.host_log import StdlibLog
+from berth_server.observability.logging import StdlibLog
 from berth_server.placement.context.absence import mark_absence
 from berth_server.state.cluster import ClusterState
 

@@ -9,13 +9,12 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final, NamedTuple, Self
 
+from berth_server.inspection.advice.attached_volumes import may_wait_for_volume, volumes_of
 from berth_server.inspection.reports.owners import is_custom
-from berth_server.kinds.pod.advice.attached_volumes import may_wait_for_volume, volumes_of
 from berth_server.kinds.pod.devices.resources import device_resources
-from berth_server.kinds.pod.model.jobs import JOBS
-from berth_server.kinds.pod.model.objects import NODE, POD
+from berth_server.kinds.pod.model.controllers import JOBS
+from berth_server.kinds.pod.model.objects import NODE, POD, CSINode, PersistentVolume, PersistentVolumeClaim
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.model.volume_objects import CSINode, PersistentVolume, PersistentVolumeClaim
 from berth_server.kinds.pod.volumes.objects import STORAGE
 from berth_server.kinds.run.objects import RUN, PersistentWorkspace
 from berth_server.kube.snapshot import SnapshotStore

@@ -11,14 +11,13 @@ import msgspec
 
 from berth_server.api.ports import KubeError
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import Config
+from berth_server.config.file import Config, PreemptionConfig
 from berth_server.config.file_parser import parse_config
-from berth_server.config.preemption import PreemptionConfig
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.discovery import serves
 from berth_server.kube.informer.pages import page_of
+from berth_server.objects.decode import decode_served
 from berth_server.objects.followed import Api
-from berth_server.objects.repair import decode_served
 from berth_server.objects.template import at
 
 POLICIES: Final = Api("MutatingAdmissionPolicy", "admissionregistration.k8s.io", "v1", "mutatingadmissionpolicies")

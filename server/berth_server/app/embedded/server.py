@@ -11,12 +11,11 @@ from contextlib import asynccontextmanager
 
 from berth.manifests.faults import FileWarning
 from berth_server.app.cluster_access import ClusterAccess
-from berth_server.app.components import build_kinds, groups_of
+from berth_server.app.components import build_kinds, filter_warnings, groups_of
 from berth_server.app.embedded.cluster import EmbeddedCluster
 from berth_server.app.embedded.dumps import restored_parts
 from berth_server.app.embedded.hosting import listening, read_config
 from berth_server.app.errors import StartError
-from berth_server.app.plugins import filter_warnings
 from berth_server.app.wiring import Parts, build_parts
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.driver.loop import Driver
@@ -32,7 +31,7 @@ from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.foreign_podgroups import FOREIGN_GROUPS
-from berth_server.observability.host_log import StdlibLog
+from berth_server.observability.logging import StdlibLog
 
 
 @asynccontextmanager

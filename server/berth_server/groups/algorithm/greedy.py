@@ -18,25 +18,30 @@ capacity rules out, tries the others best first, and stops at one that no later 
 from dataclasses import replace
 from typing import Final
 
-from berth_server.groups.algorithm.best_region import RegionResult, choose_best_region, drawbacks_of, summarize_regions
 from berth_server.groups.algorithm.bounds import regions_worth_trying
 from berth_server.groups.algorithm.context import CHUNK, PlacementContext
-from berth_server.groups.algorithm.counting import CountingEvaluator
-from berth_server.groups.algorithm.domain_evaluator import DomainEvaluator, LeafInRegions
+from berth_server.groups.algorithm.evaluators import CountingEvaluator, DomainEvaluator, LeafInRegions, MixedEvaluator
 from berth_server.groups.algorithm.feasibility import (
     Prospect,
+    composite_failure,
+    failed_outcome,
     is_all_or_nothing,
     is_finished,
     is_unresolvable,
+    leaf_outcome,
     prospect,
 )
-from berth_server.groups.algorithm.filling import Explain, unexplained
+from berth_server.groups.algorithm.filling import Explain, fill_sharing, unexplained
 from berth_server.groups.algorithm.members import place_all
-from berth_server.groups.algorithm.mixed_evaluator import MixedEvaluator
-from berth_server.groups.algorithm.scores import load_of, rank_regions
+from berth_server.groups.algorithm.scores import (
+    RegionResult,
+    choose_best_region,
+    drawbacks_of,
+    load_of,
+    rank_regions,
+    summarize_regions,
+)
 from berth_server.groups.algorithm.shapes import shapes_of
-from berth_server.groups.algorithm.sharing import fill_sharing
-from berth_server.groups.algorithm.shortfall import composite_failure, failed_outcome, leaf_outcome
 from berth_server.groups.algorithm.sort_keys import IncomparableError
 from berth_server.groups.model.outcome import EVERYWHERE, Outcome, OutcomeCode, Region
 from berth_server.groups.model.tree import Composite, Leaf, Tree, pending_members

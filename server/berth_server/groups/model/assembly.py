@@ -11,22 +11,46 @@ Several gang runs, such as two Jobs of a CronJob, can overlap in one PodGroup. A
 The `Roster` has the members, sorted by their state, and gives that run's *wave*: the members that must start together.
 
 Every traversal has a depth limit, so a cycle of parents cannot cause an endless loop.
+
+JOINED roster (Roster):
+Sorts the members of a tree of groups by their state, before the tree is built.
+
+A member has ended, is scheduled (assigned or reserved), is pending, or is *aside*: left out of the tree, for example
+because it is terminating. Several gang runs, such as two Jobs of a CronJob, can overlap in one PodGroup. The roster
+also knows which of them the tree is built for.
+
+JOINED readiness (Count, UpperBound, describe_missing_members, describe_missing_task):
+Checks whether a tree of groups has enough members to be evaluated, and words what it waits for.
+
+For example, a PodGroup with the minimum 4 has 3 Pods so far. Its message says "has 3 of 4 members", and adds a fix if
+the fourth Pod may never come. A gang that has started does without its forgone members.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import Enum
 from operator import attrgetter
+from typing import Final, NamedTuple, Protocol
 
+import msgspec
+
+from berth_server.groups.model.declared import field_of_minimum
 from berth_server.groups.model.faults import MAX_DEPTH, fault_of
-from berth_server.groups.model.readiness import describe_missing_members, describe_missing_task
-from berth_server.groups.model.roster import Predicate, Roster
-from berth_server.groups.model.seats import seat_of
+from berth_server.groups.model.forgone import has_non_job_controller
+from berth_server.groups.model.seats import is_dropping_out, seat_of
 from berth_server.groups.model.tree import Composite, Leaf, Tree
-from berth_server.groups.model.wave import Wave, lacking_members_by_task, task_of
-from berth_server.objects.frozen import Frozen
+from berth_server.groups.model.waves import Wave, lacking_members_by_task, task_of, waves_of
+from berth_server.objects.declarations import TASK
+from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.group import POD_GROUP, Group
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, Stage, is_waiting
+from berth_server.objects.workload import owner_of
 from berth_server.state.cluster import ClusterState
+
+Predicate = Callable[[Item], bool]
+"""A predicate on one member."""
+
+_MAX_LABEL_VALUE_LENGTH: Final = 63
 
 
 class IncompleteReason(Enum):
@@ -102,7 +126,7 @@ def assemble(
     return assemble_from(state, root, roster)
 
 
-def assemble_from(state: ClusterState, root: Group, roster: Roster) -> ReadyTree | IncompleteTree | InvalidTree:
+def assemble_from(state: ClusterState, root: Group, roster: "Roster") -> ReadyTree | IncompleteTree | InvalidTree:
     """Build the tree below `root` from the current groups and the members in `roster`."""
     fault = fault_of(state, root)
     if fault:
@@ -117,7 +141,7 @@ def assemble_from(state: ClusterState, root: Group, roster: Roster) -> ReadyTree
     return ReadyTree(tree, objects, aside, roster.pending_of_overlapping_runs())
 
 
-def _check_enough_members(state: ClusterState, root: Group, roster: Roster) -> IncompleteTree | None:
+def _check_enough_members(state: ClusterState, root: Group, roster: "Roster") -> IncompleteTree | None:
     """Return what the tree waits for, or None if it has enough members."""
     message = describe_missing_members(state, root, roster.wave)
     if not message and root.tasks:  # only a declared gang has tasks, and such a group is always a root
@@ -130,7 +154,7 @@ def _check_enough_members(state: ClusterState, root: Group, roster: Roster) -> I
     return IncompleteTree(IncompleteReason.WAITING_FOR_MEMBERS, message)
 
 
-def _build_subtree(state: ClusterState, group: Group, roster: Roster) -> tuple[Tree, list[Item]]:
+def _build_subtree(state: ClusterState, group: Group, roster: "Roster") -> tuple[Tree, list[Item]]:
     """Return the subtree of a group, and the pending members that it leaves out because they belong to other runs."""
     if group.kind == POD_GROUP:
         return _build_leaf(state, group, roster)
@@ -143,7 +167,7 @@ def _build_subtree(state: ClusterState, group: Group, roster: Roster) -> tuple[T
     return Composite(group.name, group.minimum, tuple(children), group.key, group.uid), pending_of_other_runs
 
 
-def _build_leaf(state: ClusterState, group: Group, roster: Roster) -> tuple[Leaf, list[Item]]:
+def _build_leaf(state: ClusterState, group: Group, roster: "Roster") -> tuple[Leaf, list[Item]]:
     """Return the leaf for one run of a PodGroup, and the pending members of its other runs."""
     members = roster.groups[group.name]
     wave = roster.wave(group)
@@ -228,3 +252,184 @@ def groups_below(state: ClusterState, group: Group, depth: int = MAX_DEPTH) -> I
 def members_below(state: ClusterState, group: Group) -> list[str]:
     """Return the UIDs of the members of a group and its descendants, in any order."""
     return [uid for child in groups_below(state, group) for uid in state.groups.linked(child)]
+
+
+class _Members(Mutable):
+    """The members of one PodGroup, in no particular order."""
+
+    pending: list[Item] = msgspec.field(default_factory=list)
+    """The members that can be placed now."""
+    seats: list[str] = msgspec.field(default_factory=list)
+    """The UID of the candidate of each scheduled member."""
+    live: list[Item] = msgspec.field(default_factory=list)
+    """The members that count as scheduled or may be placed, now or after a delay."""
+    ended: list[Item] = msgspec.field(default_factory=list)
+    waves: list[Wave] = msgspec.field(default_factory=list)
+    """For each run, the members that must start together. `Roster.waves` fills this in on first use."""
+
+
+class Roster:
+    """The members of one tree. `add` can be called in portions, so that the caller can pause during a large tree."""
+
+    def __init__(self, state: ClusterState, *, takes_part: Predicate, is_gated: Predicate, member: str = "") -> None:
+        """`takes_part` checks that an unscheduled member can be placed now. `is_gated` checks for scheduling gates.
+
+        `member` is the UID of a member. If runs overlap, the tree is built for the run of that member, or else for the
+        run that is tried first.
+        """
+        self._state = state
+        self._member_uid = member
+        self._takes_part = takes_part
+        self._is_gated = is_gated
+        self.groups: defaultdict[str | None, _Members] = defaultdict(_Members)
+        """The members by the name of their PodGroup."""
+        self.aside: list[Item] = []
+        self.gated: list[Item] = []
+        """Those of the members in `aside` that have scheduling gates."""
+
+    def add(self, uids: Iterable[str]) -> None:
+        """Add the current versions of these members. Deleted members are skipped."""
+        for uid in uids:
+            item = self._state.items.get(uid)
+            if item is None:
+                continue
+            members = self.groups[item.group]
+            seat = seat_of(self._state, item)
+            if item.stage is Stage.TERMINAL:
+                members.ended.append(item)
+            elif is_dropping_out(self._state, item):
+                self.aside.append(item)
+            elif seat is not None:
+                members.live.append(item)
+                members.seats.append(seat)
+            elif self._is_gated(item):
+                self.aside.append(item)
+                self.gated.append(item)
+            elif self._takes_part(item):
+                members.live.append(item)
+                members.pending.append(item)
+            else:  # it counts as a member but cannot be placed now, as during a retry delay
+                members.live.append(item)
+                self.aside.append(item)
+
+    def waves(self, leaf: Group) -> list[Wave]:
+        """Return the wave of each run in a PodGroup, in the order of trying. Call this after the last `add`."""
+        members = self.groups[leaf.name]
+        if not members.waves:
+            members.waves = waves_of(self._state, leaf, members.live, members.ended)
+        return members.waves
+
+    def wave(self, leaf: Group) -> Wave:
+        """Return the wave of the run for which the tree is built. Call this after the last `add`."""
+        first_wave, *later_waves = self.waves(leaf)
+        for wave in later_waves:
+            if any(item.uid == self._member_uid for item in wave.live):
+                return wave
+        return first_wave
+
+    def pending_of_overlapping_runs(self) -> list[list[str]]:
+        """Return the UIDs of each run's pending members, for the PodGroups in which runs overlap."""
+        runs = []
+        for members in self.groups.values():
+            if len(members.waves) <= 1:
+                continue
+            pending_uids = {item.uid for item in members.pending}
+            for wave in members.waves:
+                pending_of_run = [item.uid for item in wave.live if item.uid in pending_uids]
+                if pending_of_run:
+                    runs.append(pending_of_run)
+        return runs
+
+
+class Count(Protocol):
+    """How much of a PodGroup's minimum is accounted for. A Wave and a Headcount both have these properties."""
+
+    @property
+    def size(self) -> int:
+        """The number of members that count, including the forgone ones."""
+
+    @property
+    def forgone(self) -> int:
+        """The number of members that nobody will create, and that a run that has started does without."""
+
+
+class UpperBound(NamedTuple):
+    """A Count that is only a number, and that may be too high if it was made without a pass over the members.
+
+    The count of a composite's ready children is one too: it is as exact as the counts of those children.
+    """
+
+    size: int
+    forgone: int = 0
+
+
+def describe_missing_members(state: ClusterState, root: Group, count_members: Callable[[Group], Count]) -> str:
+    """Describe what a valid tree is waiting for, or return "" if it is ready. `count_members` counts a PodGroup."""
+    count = _count_toward_minimum(state, root, count_members)
+    if count.size >= root.minimum:
+        return ""
+
+    what = "members" if root.kind == POD_GROUP else "child groups with enough members"
+    present = count.size - count.forgone
+    message = f"{root.title} has {present} of {root.minimum} {what}"
+    if count.forgone:
+        message += f", and needs {root.minimum - count.forgone} because it has started"
+
+    if root.hint:  # why the members may never come, with the fix
+        return f"{message}; {root.hint}"
+    field = _field_to_lower(state, root)
+    if field:
+        return f"{message}; if the missing {root.minimum - count.size} will not be created, lower {field} to {present}"
+    return message
+
+
+def _count_toward_minimum(state: ClusterState, group: Group, count_members: Callable[[Group], Count]) -> Count:
+    """Count the members of a PodGroup, or the children of a composite that have enough for their own minimum."""
+    # Not a closure: a recursive one is a reference cycle, which would keep the state of a simulation alive.
+    if group.kind == POD_GROUP:
+        return count_members(group)
+    ready_children = 0
+    for child in state.groups.children(group):
+        if _count_toward_minimum(state, child, count_members).size >= child.minimum:
+            ready_children += 1
+    return UpperBound(ready_children)
+
+
+def _field_to_lower(state: ClusterState, group: Group) -> str:
+    """Return the field in which a user can lower the minimum, for the message of a group that lacks members.
+
+    That advice is for controllers that may never create the rest, as after a scale-down and a restart. Return "" if a
+    waiting Pod has no controller, or belongs to a Job: a Job says for itself how many Pods it will create.
+    """
+    waiting = []
+    for uid in state.groups.linked(group):
+        item = state.items[uid]
+        if not is_waiting(item):
+            continue
+        if not has_non_job_controller(item):
+            return ""
+        waiting.append(item)
+    if not waiting:
+        return ""
+
+    if not group.is_declared_gang:
+        return "minCount in the PodGroup"
+    annotated_minimums = [item.declaration.minimum for item in waiting if item.declaration]
+    pod_by_controller = {item.owner_uid: item for item in waiting}
+    has_unwatched_controller = any(owner_of(pod).is_custom for pod in pod_by_controller.values())
+    return field_of_minimum(
+        group.source, group.minimum, annotated=max(annotated_minimums, default=0), is_custom=has_unwatched_controller
+    )
+
+
+def describe_missing_task(group: Group, wave: Wave) -> str:
+    """Describe the first task, such as "master", that has fewer members than its own minimum. "" if there is none."""
+    # Members that have succeeded make up for some of the lacking ones.
+    lacking_by_task = lacking_members_by_task(group, wave.live) - wave.excused_by_task
+    if not lacking_by_task:
+        return ""
+    task = next(iter(lacking_by_task))
+    wanted = dict(group.tasks)[task]
+    present = wanted - lacking_by_task[task]
+    label = f"{TASK}={task[:_MAX_LABEL_VALUE_LENGTH]}"
+    return f"{group.title} has {present} of the {wanted} members with {label} in minTaskMember or subGroupPolicy"

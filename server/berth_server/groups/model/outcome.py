@@ -10,9 +10,8 @@ from typing import Any, Final
 
 from berth_server.groups.model.tree import Tree
 from berth_server.objects.assumptions import Assumptions
-from berth_server.objects.frozen import Frozen
+from berth_server.objects.frozen import Frozen, read_only
 from berth_server.objects.item import Item
-from berth_server.objects.read_only import read_only
 
 NOBODY: Final = "no pods were schedulable"
 """kube-scheduler's message for a tree in which no member was placed."""

@@ -15,6 +15,9 @@ from berth.durations import span
 from berth_server.api.explanation import ExplainResult
 from berth_server.api.requests import ItemRef
 from berth_server.api.verdict import VerdictCode
+from berth_server.inspection.advice import attached_volumes, unready, wording
+from berth_server.inspection.controllers.census import OwnerKey, is_left_outdated
+from berth_server.inspection.controllers.kubelet import VolumeUse
 from berth_server.inspection.explain.causes import CauseFinder
 from berth_server.inspection.explain.explainer import ExplainedItem
 from berth_server.inspection.explain.reason import FitReason
@@ -22,9 +25,6 @@ from berth_server.inspection.explain.wait_cause import WaitCause
 from berth_server.inspection.remedies.pending import RemedyFinder
 from berth_server.inspection.remedies.pending_set import Goal
 from berth_server.inspection.remedies.search import Remedies
-from berth_server.kinds.pod.advice import attached_volumes, unready, wording
-from berth_server.kinds.pod.controllers.census import OwnerKey, is_left_outdated
-from berth_server.kinds.pod.controllers.kubelet import VolumeUse
 from berth_server.objects.advice import Cause, RemedyKind
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.timestamps import format_time, instant

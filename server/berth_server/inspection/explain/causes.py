@@ -13,31 +13,65 @@ The search starts from an evaluation, so it works for the items of every schedul
 A member's cause depends on its whole tree, and evaluating a tree takes awaits. But an item's `Evaluation` is valid only
 until the next await. So the tree is evaluated first, by `cache_tree_of`, and the synchronous steps read it from the
 cache. `shared_cause` does both. Before `full_cause`, the caller must await `cache_tree_of` for an item of the cluster.
+
+JOINED own_cause (cause_in_own_state, trouble_with_runtime_pod, cause_of_postponement):
+The causes that lie in the item itself, whatever the candidates are.
+
+The item may be assigned, reserved or invalid, or it may not be tried yet because of a scheduling gate or a retry delay.
+
+JOINED rejection_cause (cause_of_rejection):
+The cause of an item that fits nowhere by itself, because some filter rejects each candidate.
+
+`verdicts` is a table with a code for each filter and candidate. Code 0 is no rejection, and code n stands for
+`profile.reasons[n - 1]`.
+
+JOINED group_cause (EvaluatedTree, evaluate_tree_of, cause_of_surplus_member, gang_run_key):
+Finds out why a tree of groups is not placed, with a dry run of PlanGroup. All its members share the result.
+
+JOINED fitting_cause (FittingCauseFinder):
+The cause of an item that fits, and is pending all the same.
+
+It may wait for a volume, for another scheduler or for Berth's queue. Or it has a constraint that Berth cannot evaluate,
+so Berth leaves it unjudged and will not place it.
 """
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Mapping
 from dataclasses import replace
 
+import msgspec
+import numpy as np
+
 from berth.manifests.gangs import LEADER_READY_SPLITS
-from berth_server.api.requests import ReadOptions
-from berth_server.framework.contracts import CustomPluginError
-from berth_server.inspection.explain.fitting_cause import FittingCauseFinder
-from berth_server.inspection.explain.group_cause import (
-    EvaluatedTree,
-    cause_of_surplus_member,
-    evaluate_tree_of,
-    gang_run_key,
-)
-from berth_server.inspection.explain.own_cause import cause_in_own_state, cause_of_postponement
+from berth_server.api.errors import PlacementError
+from berth_server.api.group_results import PlanGroupResult
+from berth_server.api.requests import ExistingItem, PlanGroupRequest, ReadOptions
+from berth_server.api.verdict import FITS, Verdict
+from berth_server.framework.advice import Shortage
+from berth_server.framework.contracts import FEASIBLE, Codes, CustomPluginError
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid
+from berth_server.framework.kind import Kind
+from berth_server.inspection.advice import stalls, unready
 from berth_server.inspection.explain.queue_view import QueueView
-from berth_server.inspection.explain.rejection_cause import cause_of_rejection
+from berth_server.inspection.explain.reason import FitReason, QueueSource, report_of_scheduler
+from berth_server.inspection.explain.reserved import cause_of_kept_capacity, facts_of_reservations_in_way_of_group
 from berth_server.inspection.explain.wait_cause import WaitCause, cause_of_plugin_failure
+from berth_server.inspection.remedies.search import nearest_domain
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.objects.advice import Cause
+from berth_server.objects.clock import Clock
 from berth_server.objects.declarations import is_split_by_operator
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, is_waiting
+from berth_server.objects.workload import owner_of
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
+from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, is_left_to_caller
+from berth_server.placement.groups.planner import left_out
 from berth_server.placement.service import PlacementService
+from berth_server.queue.wait import FAILED, REJECTED
+from berth_server.state.reservations import Reservations
 
 
 class CauseFinder:
@@ -156,7 +190,7 @@ class CauseFinder:
             return wait.with_facts(f"It is no gang: {LEADER_READY_SPLITS}.")
         return wait
 
-    def _cause_of_member(self, evaluation: Evaluation, rejection: WaitCause | None, tree: EvaluatedTree) -> WaitCause:
+    def _cause_of_member(self, evaluation: Evaluation, rejection: WaitCause | None, tree: "EvaluatedTree") -> WaitCause:
         """Return a member's cause, which its tree decides. If it does not fit even alone, that is more exact."""
         item = evaluation.item
         surplus_verdict = tree.left_out.get((item.kind, item.name))
@@ -185,3 +219,303 @@ def _without_clause(wait: WaitCause) -> WaitCause:
 def _with_nearest_row(wait: WaitCause, rejection: WaitCause | None) -> WaitCause:
     """Add the candidate that comes nearest to fitting. There is none if the item fits, and so has no `rejection`."""
     return replace(wait, nearest_row=rejection.nearest_row if rejection else None)
+
+
+def cause_in_own_state(evaluation: Evaluation) -> WaitCause | None:
+    """Return the cause if the item's verdict does not depend on the candidates, or else None."""
+    verdict = evaluation.obstacle()
+    if verdict is None:
+        return None
+    return replace(_describe_own_state(evaluation), verdict=verdict)
+
+
+def _describe_own_state(evaluation: Evaluation) -> WaitCause:
+    match evaluation.kind.eligibility.settled(evaluation.item):
+        case AlreadyAssigned() if trouble := trouble_with_runtime_pod(evaluation):
+            return WaitCause((FitReason.ASSIGNED.value,), f"already assigned, but {trouble}")
+        case AlreadyAssigned():
+            wait = WaitCause((FitReason.ASSIGNED.value,), "already assigned; waiting for images, volumes or start-up")
+            return _with_stall_of_pod(wait, evaluation)
+        case Invalid(violations=[violation, *_]):
+            return WaitCause((violation.reason,), violation.message).with_clause(violation.message)
+        case Ineligible(why=IneligibleReason.UNSUPPORTED_FIELD as why, detail=detail):
+            return WaitCause((why.value,), detail).with_clause(detail)
+        case Ineligible(why=why, detail=detail):
+            return _with_stall_of_pod(WaitCause((why.value,), detail), evaluation)
+        case _:
+            wait = WaitCause((FitReason.RESERVED.value,), "reserved, and not bound yet")
+            return _with_stall_of_pod(wait, evaluation)
+
+
+def trouble_with_runtime_pod(evaluation: Evaluation) -> str:
+    """Return a clause if a Run is assigned, and its Runtime Pod may never claim it. Otherwise return ""."""
+    item = evaluation.item
+    if item.kind == POD or not evaluation.kind.eligibility.is_unstarted(item):
+        return ""
+
+    state = evaluation.reader.state
+    candidate = state.candidates.get(state.occupancy.assigned_to(item) or "")
+    if candidate is None:
+        return "its Runtime Pod is gone"
+    if candidate.final_phase:
+        return f"its Runtime Pod has ended with the phase {candidate.final_phase}"
+
+    columns = evaluation.cycle.view.columns
+    row = columns.row_of_uid.get(candidate.uid)
+    if row is None:
+        return ""  # the Pod has the label of another runtime now
+    reason = evaluation.kind.messages.unavailable[columns.availability[row]]
+    return f"its Runtime Pod is unavailable ({reason})" if reason else ""
+
+
+def _with_stall_of_pod(wait: WaitCause, evaluation: Evaluation) -> WaitCause:
+    """Make the cause more exact if a Pod is stuck, as in ImagePullBackOff or on a volume that is being provisioned."""
+    item = evaluation.item
+    if item.kind != POD:
+        return wait
+    if is_waiting(item):
+        stall = stalls.cause_of_provisioning(item, evaluation.cycle.view)
+    else:
+        stall = unready.cause_of(item, evaluation.cycle.view)
+    if stall is None:
+        return wait
+    return replace(wait, summary=stall.summary, cause=stall)
+
+
+def cause_of_postponement(kind: Kind, item: Item, clock: Clock, afterwards: WaitCause) -> WaitCause | None:
+    """Return the cause of an item with a retry delay or a gate, or None. `afterwards` is its cause without that."""
+    if kind.eligibility.delayed(item, wall=clock.wall(), monotonic=clock.monotonic()):
+        return WaitCause((IneligibleReason.RETRY_DELAY.value,), "waiting for the retry delay to end")
+    if item.gates:
+        return _cause_of_gates(item, afterwards)
+    return None
+
+
+def _cause_of_gates(item: Item, afterwards: WaitCause) -> WaitCause:
+    facts = ["No scheduler tries it until spec.schedulingGates is empty."]
+    if afterwards.unschedulable and afterwards.cause and not item.group:
+        facts.append(f"Then it would not fit: {afterwards.cause.message}.")
+
+    summary = f"held by the scheduling gate {', '.join(item.gates)}"
+    clause = f"it is {summary}"
+    wait = WaitCause((IneligibleReason.SCHEDULING_GATED.value,), summary)
+    return wait.with_clause(clause, *facts, public=clause)
+
+
+def cause_of_rejection(
+    reader: Reader, reservations: Reservations, evaluation: Evaluation, *, with_evidence: bool
+) -> WaitCause | None:
+    """Return why the item fits nowhere by itself, or None if it fits. Raises CustomPluginError.
+
+    `with_evidence` adds the facts that are costly to find, or that differ between the items of a class.
+    """
+    cycle = evaluation.cycle
+    advice = evaluation.kind.advice
+    verdict = evaluation.by_filters()
+    if not verdict.is_negative:
+        _raise_if_scoring_fails(evaluation)
+        return None
+    if len(cycle.view.columns) == 0:
+        return _cause_of_empty_pool(evaluation, verdict)
+
+    verdicts = cycle.verdicts()
+    cause, nearest_row = advice.obstacle(cycle, verdicts)
+    kept_capacity = cause_of_kept_capacity(reader, reservations, cycle)
+    if kept_capacity is not None:
+        cause = kept_capacity
+    elif with_evidence:
+        cause = advice.with_evidence(cause, Shortage(cycle, verdicts, reader.state), nearest_row)
+
+    return WaitCause(
+        reasons=_reasons_against_row(cycle, verdicts, nearest_row),
+        summary=cause.summary,
+        unschedulable=True,
+        message=verdict.message,
+        verdict=verdict,
+        cause=cause,
+        fits_no_empty_cluster=_fits_no_empty_cluster(cycle, verdicts),
+        nearest_row=nearest_row,
+    )
+
+
+def _raise_if_scoring_fails(evaluation: Evaluation) -> None:
+    """Score the candidates, because an item that fits waits too if a custom plugin fails to score it."""
+    if evaluation.cycle.profile.custom:
+        _ = evaluation.ranked
+
+
+def _cause_of_empty_pool(evaluation: Evaluation, verdict: Verdict) -> WaitCause:
+    messages = evaluation.kind.messages
+    summary = f"needs {messages.describe(evaluation.cycle.item.pool)}, and there is none"
+    wait = WaitCause((messages.none,), summary, unschedulable=True, message=verdict.message, verdict=verdict)
+    return wait.with_clause(f"it {summary}")
+
+
+def _reasons_against_row(cycle: Cycle, verdicts: Codes, row: int) -> tuple[str, ...]:
+    """Return the reasons of all filters that reject one candidate."""
+    reasons = []
+    for code in verdicts[:, row].tolist():
+        if code != FEASIBLE:
+            _plugin, reason = cycle.profile.reasons[code - 1]
+            reasons.append(reason)
+    return tuple(reasons)
+
+
+def _fits_no_empty_cluster(cycle: Cycle, verdicts: Codes) -> bool:
+    """Whether every candidate has a rejection that no eviction resolves, such as a taint."""
+    code_count = len(cycle.profile.reasons) + 1
+    is_resolvable_by_code = np.zeros(code_count, np.bool_)
+    is_resolvable_by_code[[FEASIBLE, *cycle.profile.resolvable]] = True
+
+    is_verdict_resolvable = is_resolvable_by_code[verdicts]
+    is_candidate_usable = is_verdict_resolvable.all(axis=0)
+    return not is_candidate_usable.any()
+
+
+class EvaluatedTree(Frozen):
+    """The evaluation of one tree."""
+
+    cause: WaitCause | None
+    """Why the tree is not placed, or None if it fits."""
+    verdict: Verdict
+    left_out: Mapping[tuple[str, str], Verdict] = msgspec.field(default_factory=dict)
+    """The verdict on each member without which the tree fits, by (kind, name)."""
+
+
+async def evaluate_tree_of(
+    member: Item, reader: Reader, service: PlacementService, read: ReadOptions
+) -> EvaluatedTree | None:
+    """Evaluate the member's tree. Return None if that is not possible."""
+    request = PlanGroupRequest(ExistingItem(member.kind, member.namespace, member.name), read)
+    try:
+        plan = await service.plan_group(request)
+        if plan.outcome.is_success:
+            return EvaluatedTree(None, plan.verdict, left_out(plan))
+        cause = _cause_of_failed_plan(member, plan)
+        facts = await facts_of_reservations_in_way_of_group(reader, service.reservations, member, read.profile)
+    except CustomPluginError as error:
+        failure = cause_of_plugin_failure(error)
+        return EvaluatedTree(failure, failure.verdict)
+    except PlacementError:  # the server does not watch groups, or the member was deleted meanwhile
+        return None
+    return EvaluatedTree(cause.with_facts(*facts), plan.verdict, left_out(plan))
+
+
+def _cause_of_failed_plan(member: Item, plan: PlanGroupResult) -> WaitCause:
+    group_name = plan.root.group.name if plan.root else member.group or ""
+    title = f"group {member.namespace}/{group_name}"
+    nearest_miss = plan.root.nearest_miss if plan.root else None
+    if nearest_miss:
+        lead = f"its {title} does not fit"
+        problem = nearest_miss.message
+    else:
+        lead = f"its {title} is not placed"
+        problem = plan.message
+
+    reason = plan.reason or plan.outcome.value
+    wait = WaitCause(
+        reasons=(FitReason.MEMBER_OF_GROUP.value, reason),
+        summary=f"{title}: {problem}",
+        unschedulable=True,
+        message=f"{title}: {reason}",
+        domain=nearest_domain(plan),
+    )
+    return wait.with_clause(f"{lead}: {problem.removesuffix('.')}", public=f"{lead} ({reason})")
+
+
+def cause_of_surplus_member(member: Item, verdict: Verdict) -> WaitCause:
+    """Return the cause of a member that gets no candidate although its tree fits."""
+    summary = f"group {member.namespace}/{member.group} fits, but without this member"
+    wait = WaitCause((verdict.reason,), summary, unschedulable=True, message=verdict.message)
+    return wait.with_clause(f"its {summary}")
+
+
+def gang_run_key(member: Item) -> Hashable:
+    """Return a key that is equal for the members that are evaluated together, which are those of one gang run.
+
+    Only a PodGroup of the Workload API can have several runs, so a member of a declared gang needs no run in its key.
+    """
+    run = None if member.declaration else owner_of(member).start
+    return member.namespace, member.group, run
+
+
+class FittingCauseFinder:
+    """Finds what holds back an item that fits."""
+
+    def __init__(self, reader: Reader, queue: QueueView) -> None:
+        self._reader = reader
+        self._queue = queue
+        self._queue_source = queue.source
+
+    def find(self, evaluation: Evaluation) -> WaitCause:
+        """Return the first cause that applies."""
+        item = evaluation.item
+        unjudged_verdict = evaluation.if_unjudged()
+        verdict = unjudged_verdict or FITS
+        ineligibility = self._reader.ineligibility(item)
+
+        stall = self._find_stall(evaluation)
+        if stall is not None:
+            reason = ineligibility.why if isinstance(ineligibility, Ineligible) else FitReason.PENDING_EVALUATION
+            return WaitCause((reason.value,), stall.summary, verdict=verdict, cause=stall)
+
+        # An evaluation is blind if Berth may not list the Nodes, or all Pods on them.
+        if item.kind == POD and unjudged_verdict and evaluation.is_blind:
+            cause = stalls.cause_without_listed_nodes(item, evaluation.cycle.view)
+            return WaitCause((cause.reason,), cause.summary, verdict=verdict, cause=cause)
+
+        if isinstance(ineligibility, Ineligible):
+            return _cause_of_ineligible(item, ineligibility, verdict)
+        if unjudged_verdict is not None:
+            return _cause_of_unjudged(evaluation, unjudged_verdict)
+        return self._cause_in_queue(item)
+
+    def _find_stall(self, evaluation: Evaluation) -> Cause | None:
+        """Return a cause if the item waits for another program: a volume provisioner, or its scheduler."""
+        item = evaluation.item
+        if item.kind == POD:
+            provisioning = stalls.cause_of_provisioning(item, evaluation.cycle.view)
+            if provisioning is not None:
+                return provisioning
+        return self.find_silent_scheduler(item)
+
+    def find_silent_scheduler(self, item: Item) -> Cause | None:
+        """Return a cause if the item's scheduler is another process, and that seems not to have looked at the item."""
+        if item.kind == POD and self._is_scheduled_by_another_process(item):
+            return stalls.cause_of_silent_scheduler(item)
+        return None
+
+    def _is_scheduled_by_another_process(self, item: Item) -> bool:
+        # Even for one of Berth's own Pods, the scheduler may be another process, such as the leader.
+        if self._queue_source is QueueSource.NONE and self._queue.wait_of(item) is None:
+            return True
+        return not self._reader.kind(item).eligibility.is_ours(item)
+
+    def _cause_in_queue(self, item: Item) -> WaitCause:
+        """Return the cause of an item that fits and that Berth may schedule."""
+        pending_evaluation = FitReason.PENDING_EVALUATION.value
+        wait = self._queue.wait_of(item)
+        if wait is not None and is_left_to_caller(wait):
+            return WaitCause((WAITING_FOR_CALLER,), f"fits, but {wait.message}")
+
+        # A rejection is outdated, because the item fits now. Any other wait in the queue is the cause.
+        if wait is None or not wait.message or wait.reason in REJECTED:
+            return WaitCause((pending_evaluation,), f"fits, {self._queue_source.state_of(item)}")
+        reasons = (pending_evaluation, wait.reason.value)
+        if wait.reason in FAILED:
+            # The text of an error is left out. It may name a candidate, and it differs from item to item.
+            return WaitCause(reasons, f"fits, but is in backoff ({wait.reason.value})")
+        return WaitCause(reasons, f"fits, but {wait.message}")
+
+
+def _cause_of_ineligible(item: Item, ineligible: Ineligible, verdict: Verdict) -> WaitCause:
+    # Another scheduler may have rules that Berth cannot see, and then only its own message names them.
+    obstacle = report_of_scheduler(item) if ineligible.scheduler else ineligible.detail
+    summary = f"fits, but {obstacle}"
+    return WaitCause((ineligible.why.value,), summary, verdict=verdict).with_clause(f"it {summary}")
+
+
+def _cause_of_unjudged(evaluation: Evaluation, verdict: Verdict) -> WaitCause:
+    cycle = evaluation.cycle
+    constraints = evaluation.kind.eligibility.blockers(evaluation.item, cycle.view, cycle.profile)
+    return WaitCause((verdict.reason,), f"Berth cannot evaluate {', '.join(constraints)}", verdict=verdict)

@@ -6,6 +6,9 @@ cluster, or a manifest in the request.
 The *reason* is the answer's headline: a word and a sentence, such as "fits on 0 of 3 Nodes: ...". The *cause* goes
 deeper, with a clause such as "it needs 3 cpu, more than is free". It is returned beside the answer, because an
 `Advisor` may find a root cause behind it. The `Advisor` then adds the cause and the remedies to the answer.
+
+JOINED matrix (build_matrix):
+Builds the matrix of Explain: a table with each plugin's result for each of the most relevant candidates.
 """
 
 from collections.abc import Callable, Sequence
@@ -14,20 +17,20 @@ from datetime import datetime
 from typing import NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
-from berth_server.api.explanation import ExplainRequest, ExplainResult, Matrix, NearestCandidate, QueuePlace
+from berth_server.api.explanation import ExplainRequest, ExplainResult, Matrix, MatrixRow, NearestCandidate, QueuePlace
 from berth_server.api.requests import ExistingItem
-from berth_server.api.results import Fits, PlanResult, Unschedulable
+from berth_server.api.results import Fits, PlanResult, ScoredCandidate, Unschedulable
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import IneligibleReason, Member
 from berth_server.framework.kind import Kind
+from berth_server.framework.steering import ranking
 from berth_server.groups.model.assembly import refusal_of
-from berth_server.inspection.explain.causes import CauseFinder
+from berth_server.inspection.explain.causes import CauseFinder, trouble_with_runtime_pod
 from berth_server.inspection.explain.expected_start import expected_start
-from berth_server.inspection.explain.matrix import build_matrix
-from berth_server.inspection.explain.own_cause import trouble_with_runtime_pod
 from berth_server.inspection.explain.queue_view import QueueView
 from berth_server.inspection.explain.reason import ItemStatus, ReasonText, reason_of, reason_of_fitting
 from berth_server.inspection.explain.reserved import RESERVED_FOR_ANOTHER
@@ -40,12 +43,11 @@ from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
+from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS, with_nearest_miss
 from berth_server.placement.cycle.dry_run import build_plan_result, dry_run
 from berth_server.placement.cycle.evaluation import RESERVED, Evaluation
 from berth_server.placement.cycle.left_to_callers import is_left_to_caller
-from berth_server.placement.cycle.nearest_miss import with_nearest_miss
-from berth_server.placement.cycle.rows import candidate_at
+from berth_server.placement.cycle.rows import best_rows, candidate_at, rejection_at
 from berth_server.state.reservations import Reservations
 
 
@@ -232,3 +234,30 @@ def _phase_of(item: Item) -> str:
 
 def _created_at(item: Item) -> datetime | None:
     return instant(item.arrival) if item.arrival else None
+
+
+def build_matrix(cycle: Cycle, limit: int) -> Matrix:
+    """Return each plugin's result for at most `limit` candidates: the best, then those with the fewest rejections."""
+    verdicts = cycle.verdicts()  # a code for each filter and candidate; 0 is no rejection
+    rejection_counts = np.count_nonzero(verdicts, axis=0)
+
+    feasible_rows = np.flatnonzero(rejection_counts == 0)
+    best = best_rows(cycle, ranking(cycle, feasible_rows), limit)
+    matrix_rows = [MatrixRow(scored) for scored in best]
+
+    rejected_rows = np.flatnonzero(rejection_counts)
+    fewest_rejections_first = np.argsort(rejection_counts[rejected_rows], kind="stable")
+    space_left = limit - len(matrix_rows)
+    shown_rows = rejected_rows[fewest_rejections_first[:space_left]]
+    matrix_rows += [_describe_rejected_row(cycle, verdicts, row) for row in shown_rows.tolist()]
+
+    filter_names = [plugin.NAME for plugin in cycle.profile.filters]
+    score_names = [plugin.NAME for plugin, _weight in cycle.profile.scores]
+    omitted_count = len(cycle.view.columns) - len(matrix_rows)
+    return Matrix(filter_names, score_names, matrix_rows, omitted_count)
+
+
+def _describe_rejected_row(cycle: Cycle, verdicts: NDArray[np.uint8], row: int) -> MatrixRow:
+    codes = verdicts[:, row].tolist()
+    rejections = [rejection_at(cycle, row, code) for code in codes if code != 0]
+    return MatrixRow(ScoredCandidate(candidate_at(cycle, row)), rejections)

@@ -11,12 +11,15 @@ stalled: workloads whose Pods were never created, and running Pods with a pendin
 
 Explain is step 3 alone, for one item. In both calls the `Explainer` builds an item's answer, and an `Advisor`, which
 lives for one call, adds the root cause and the remedies.
+
+JOINED grouping (WaitingItem, group_by_cause, summary_of_group):
+Groups items by cause, so that ExplainPending shows one entry for 200 Pods with "insufficient cpu".
 """
 
-from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.explanation import (
@@ -31,28 +34,32 @@ from berth_server.api.requests import ExistingItem, ReadOptions
 from berth_server.api.results import PendingItem, PendingState
 from berth_server.api.verdict import worst
 from berth_server.framework.contracts import CustomPluginError
+from berth_server.inspection.advice import stalls, unready
 from berth_server.inspection.explain.advisor import Advisor
 from berth_server.inspection.explain.causes import CauseFinder
 from berth_server.inspection.explain.explainer import ExplainedItem, Explainer
-from berth_server.inspection.explain.grouping import CauseGroup, WaitingItem, group_by_cause, summary_of_group
+from berth_server.inspection.explain.reason import FitReason
 from berth_server.inspection.explain.stalled import find_stalled
 from berth_server.inspection.explain.wait_cause import WaitCause
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.pending import RemedyFinder
+from berth_server.inspection.reports.kueue import ADMISSION_GATE
 from berth_server.inspection.reports.owners import owned_by
 from berth_server.inspection.reports.step import ReportStep
 from berth_server.inspection.simulate.simulator import Simulator
-from berth_server.kinds.pod.advice import unready
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.objects.steps import ShortSteps
-from berth_server.objects.workload import controller_name
+from berth_server.objects.workload import controller_name, revision_name
 from berth_server.placement.service import PlacementService
 
 _RECENT_RESTART: Final = 3600 * SECOND
 """An overview shows restarts for as long as Events live. After a Node's reboot they must not fill it for months."""
 _BEGINNING_OF_TIME: Final = 0
+
+MAX_CAUSES: Final = 50
 
 
 class PendingExplainer:
@@ -141,7 +148,7 @@ class PendingExplainer:
 
     async def _find_causes(
         self, items: Sequence[Item], is_wanted: Callable[[Item], bool], cause_of: Callable[[Item], Awaitable[WaitCause]]
-    ) -> list[WaitingItem]:
+    ) -> "list[WaitingItem]":
         """Return the wanted items with their causes, oldest first."""
         pause = ShortSteps(self._reader.clock)
         wanted = await pause.filtered(items, is_wanted)
@@ -155,7 +162,7 @@ class PendingExplainer:
         return waiting_items
 
     async def _describe_causes(
-        self, waiting_items: Sequence[WaitingItem], request: ExplainPendingRequest, advisor: Advisor
+        self, waiting_items: "Sequence[WaitingItem]", request: ExplainPendingRequest, advisor: Advisor
     ) -> list[PendingCause]:
         causes = []
         for group in group_by_cause(waiting_items):
@@ -165,7 +172,7 @@ class PendingExplainer:
         return causes
 
     async def _describe_cause(
-        self, group: CauseGroup, request: ExplainPendingRequest, advisor: Advisor
+        self, group: "CauseGroup", request: ExplainPendingRequest, advisor: Advisor
     ) -> PendingCause | None:
         """Describe one cause, with its oldest item as the example. Return None if all items were deleted meanwhile."""
         for index, example in enumerate(group):
@@ -187,7 +194,7 @@ class PendingExplainer:
         return None
 
     async def _explain_example(
-        self, example: WaitingItem, read: ReadOptions, causes: CauseFinder
+        self, example: "WaitingItem", read: ReadOptions, causes: CauseFinder
     ) -> ExplainedItem | None:
         """Explain one item in full. Return None if it was deleted meanwhile."""
         item = example.item
@@ -279,3 +286,100 @@ def _largest_workloads(items: Sequence[Item], limit: int) -> list[PendingWorkloa
         kind, _, name = title.partition("/")
         workloads.append(PendingWorkload(namespace, kind, name, count))
     return workloads
+
+
+class WaitingItem(NamedTuple):
+    """An item with its cause."""
+
+    item: Item
+    wait: WaitCause
+
+
+CauseGroup = list[WaitingItem]
+"""Items with the same cause, oldest first. It is never empty."""
+
+
+def group_by_cause(waiting_items: Sequence[WaitingItem]) -> Iterator[CauseGroup]:
+    """Yield at most MAX_CAUSES groups, the most urgent first. `waiting_items` must have the oldest first."""
+    groups: defaultdict[tuple[object, ...], CauseGroup] = defaultdict(list)
+    for waiting in waiting_items:
+        # A caller may have the right to see one pool and not another. So a cause that describes candidates must not
+        # span pools.
+        scope = waiting.item.pool if waiting.wait.unschedulable else waiting.item.kind
+        groups[scope, _group_with_own_remedies(waiting), waiting.wait.grouping_key].append(waiting)
+    most_urgent = sorted(groups.values(), key=_most_urgent_first)[:MAX_CAUSES]
+
+    spare_entries = MAX_CAUSES - len(most_urgent)
+    for group in most_urgent:
+        if _waits_for_another_program(group[0]):
+            parts = _split_by_workload(group, spare_entries)
+            spare_entries -= len(parts) - 1  # the group had one entry already
+            yield from parts
+        else:
+            yield group
+
+
+def _group_with_own_remedies(waiting: WaitingItem) -> tuple[str, str] | None:
+    """A gang of three needs three Nodes where a lone Pod needs one, so the two share no entry."""
+    item, wait = waiting
+    is_cause_of_whole_tree = FitReason.MEMBER_OF_GROUP.value in wait.reasons  # then the summary names the tree
+    if item.group and wait.unschedulable and not is_cause_of_whole_tree:
+        return item.namespace, item.group
+    return None
+
+
+def _most_urgent_first(group: CauseGroup) -> tuple[bool, bool, int]:
+    """Order causes: items that do not fit first, and then by number.
+
+    Failed Pods come last, because they stay long after they were replaced.
+    """
+    item, wait = group[0]
+    has_ended = item.stage is Stage.TERMINAL
+    return not wait.unschedulable, has_ended, -len(group)
+
+
+def _waits_for_another_program(waiting: WaitingItem) -> bool:
+    """Whether a Pod waits for a kubelet, Kueue, a provisioner or another scheduler."""
+    item, wait = waiting
+    if item.kind != POD:
+        return False
+    if item.assigned or ADMISSION_GATE in item.gates:
+        return True
+    return wait.cause is not None and wait.cause.reason in (stalls.PROVISIONING, stalls.SCHEDULER_SILENT)
+
+
+def _split_by_workload(group: CauseGroup, max_workloads: int) -> list[CauseGroup]:
+    """Give each of the largest workloads a group of its own. The items of the other workloads stay together.
+
+    Two Deployments may both be in ContainerCreating, one for a volume and one for its network. Only Events show that,
+    and those are read for one example of each group.
+    """
+    item_counts = Counter(_workload_key(waiting.item) for waiting in group)
+    part_by_workload: dict[tuple[str, str], CauseGroup] = {}
+    for workload, _count in item_counts.most_common(max_workloads):
+        part_by_workload[workload] = []
+
+    rest: CauseGroup = []
+    for waiting in group:
+        part = part_by_workload.get(_workload_key(waiting.item), rest)
+        part.append(waiting)
+
+    parts = list(part_by_workload.values())
+    if rest:
+        parts.append(rest)
+    return parts
+
+
+def _workload_key(item: Item) -> tuple[str, str]:
+    """Return the item's namespace, and its direct owner. An item without an owner has its group or itself instead."""
+    if item.group and not item.owners:
+        return item.namespace, item.group
+    return item.namespace, revision_name(item)
+
+
+def summary_of_group(group: CauseGroup, default: str) -> str:
+    """Return the `Cause.detail` if all items have the same, because that is more exact. Else return `default`."""
+    details = {wait.cause.detail if wait.cause else "" for _item, wait in group}
+    if len(details) > 1:
+        return default
+    return details.pop() or default

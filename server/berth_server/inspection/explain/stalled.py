@@ -12,8 +12,8 @@ import msgspec
 from berth_server.api.errors import PlacementError
 from berth_server.api.explanation import ExplainPendingRequest, Stalled
 from berth_server.api.verdict import Verdict
+from berth_server.inspection.advice import stalls, unready
 from berth_server.inspection.simulate.forecast.templates import pod_manifest
-from berth_server.kinds.pod.advice import stalls, unready
 from berth_server.kinds.pod.model.controllers import NOT_CREATED
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.stored import StoredController

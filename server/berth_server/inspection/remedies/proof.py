@@ -22,10 +22,9 @@ from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.pending_set import PendingSet, PendingSetFinder, as_gang, is_manifest
-from berth_server.inspection.remedies.rehearsals import rehearse_proposal
+from berth_server.inspection.remedies.rehearsals import add_steps_without_rehearsal, rehearse_proposal
 from berth_server.inspection.remedies.rollouts import CurrentRollout
 from berth_server.inspection.remedies.simulated import apply_to_fork, candidates_to_add
-from berth_server.inspection.remedies.user_steps import add_steps_without_rehearsal
 from berth_server.inspection.simulate.limits import LimitReachedError
 from berth_server.inspection.simulate.simulator import Simulation, Simulator
 from berth_server.objects.advice import Remedy
@@ -34,7 +33,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.workload import controller_name, revision_name
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.groups.verdict import find_not_judged_verdict
+from berth_server.placement.groups.planner import find_not_judged_verdict
 from berth_server.state.trial import Trial
 
 

@@ -7,12 +7,11 @@ strategy is read from the API server.
 import asyncio
 from collections.abc import Callable
 
+from berth_server.inspection.controllers.census import Census, OwnerKey, take_census
 from berth_server.inspection.remedies.pending_set import is_manifest
 from berth_server.inspection.remedies.rollouts import CurrentRollout
 from berth_server.inspection.reports.reading import Reading
 from berth_server.inspection.reports.workloads import policy_of
-from berth_server.kinds.pod.controllers.census import Census, OwnerKey
-from berth_server.kinds.pod.controllers.census_taker import take_census
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader

@@ -10,9 +10,9 @@ from typing import Final, Self
 
 from berth_server.framework.advice import Ladder, Proposal
 from berth_server.framework.contracts import CustomPluginError
+from berth_server.inspection.controllers.base import ControllerModel, OwnedPod
+from berth_server.inspection.controllers.census import Census
 from berth_server.inspection.simulate.forecast.templates import pod_manifest
-from berth_server.kinds.pod.controllers.base import ControllerModel, OwnedPod
-from berth_server.kinds.pod.controllers.census import Census
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.simulation.admission.values import objects_in_list
 from berth_server.objects.advice import Remedy, RemedyKind

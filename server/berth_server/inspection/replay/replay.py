@@ -31,12 +31,12 @@ from berth_server.inspection.replay.restore import StateRewinder, load_dump
 from berth_server.objects.clock import StoppedClock
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
-from berth_server.placement.context import decision_results
+from berth_server.placement.context import decisions
 from berth_server.placement.cycle.diagnosis import summarize
 from berth_server.placement.cycle.rows import rejection_at
 from berth_server.placement.groups.rejections import Rejections
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.preemption.plan_fit import departed_for, misfit
+from berth_server.placement.preemption.validity import departed_for, misfit
 from berth_server.placement.service import PlacementService
 from berth_server.state.journal import Table
 
@@ -194,7 +194,7 @@ def _decide_item(service: PlacementService, decision: Decision) -> Result:
     diagnosis = summarize(cycle, candidates_by_code, kind)
     top_scoring = cycle.choose(codes)
     row = choose_final_row(cycle, top_scoring)  # applies what overrides the scores, such as a nomination
-    return decision_results.of_cycle(cycle, row, diagnosis)
+    return decisions.of_cycle(cycle, row, diagnosis)
 
 
 async def _decide_group(service: PlacementService, root: Group, decision: Decision) -> Result:
@@ -208,7 +208,7 @@ async def _decide_group(service: PlacementService, root: Group, decision: Decisi
     runs = [run async for run in trees.each_run(ready)]
     for run in runs or [ready]:
         outcome = await evaluate(trees.context(decision.profile), run.tree, Rejections(service.kinds))
-        results.append(decision_results.of_group(service.state, outcome))
+        results.append(decisions.of_group(service.state, outcome))
     for result in results:
         if _is_recorded_result(result, decision):
             return result

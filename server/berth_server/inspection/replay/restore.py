@@ -9,7 +9,7 @@ from berth_server.inspection.replay.dump import Dump
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.placement.service import PlacementService
-from berth_server.state.freshness import Pulse
+from berth_server.state.heartbeats import Pulse
 from berth_server.state.journal import Table
 
 

@@ -8,22 +8,31 @@ Who else is asked depends on what the answer is about:
 - A Pod with Kueue's scheduling gate: Kueue's Workload says why it is not admitted.
 - Any other waiting Pod: another scheduler may have refused it in an Event, or an autoscaler may be adding a Node.
 - A workload that lacks Pods: Kueue may hold it, or its controller's Events say why it cannot create them.
+
+JOINED causes (of_kueue_gate, with_coming_node, of_failed_create, with_scheduler_refusal, scheduler_writes_only_events):
+Replaces the cause of an answer where another program knows better than Berth. `answers` calls it.
+
+For example, Berth sees only that a Pod has a scheduling gate, while Kueue says that its queue lacks quota. The other
+cases are a Node that an autoscaler is adding, a controller's latest refusal, and the message of a scheduler that writes
+only Events.
 """
 
+import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from berth_server.api.explanation import ExplainResult, PendingCause, Report, Stalled
+from berth_server.api.explanation import ExplainResult, PendingCause, Report, ReportMeaning, Stalled
 from berth_server.api.requests import ExistingItem
 from berth_server.api.results import Unschedulable
-from berth_server.inspection.reports import autoscalers, causes, events, kueue, subjects
-from berth_server.inspection.reports.namespace_reading import NamespaceReading
-from berth_server.kinds.pod.advice import unready
+from berth_server.api.verdict import VerdictCode
+from berth_server.inspection.advice import stalls, unready, volumes
+from berth_server.inspection.reports import autoscalers, events, kueue, subjects
+from berth_server.inspection.reports.reading import NamespaceReading
 from berth_server.kinds.pod.model.controllers import NOT_CREATED, SUSPENDED
-from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.model.volume_objects import PersistentVolumeClaim
-from berth_server.objects.advice import REFUSED, Cause
+from berth_server.kinds.pod.model.objects import POD, PersistentVolumeClaim
+from berth_server.kinds.pod.model.pod import routing_of
+from berth_server.objects.advice import REFUSED, Cause, RemedyKind
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.reports import CORE_EVENTS, Event
 from berth_server.state.cluster import ClusterState
@@ -35,6 +44,13 @@ _BERTH_PROGRAM: Final = "berth.dev/scheduler"
 """The program that Berth's own Events name as their writer."""
 _PULL_FAILURES: Final = ("ErrImagePull", "ImagePullBackOff")
 """A kubelet alternates between these two states, and announces each with its bare name."""
+
+NODE_COMING: Final = "NodeComing"
+"""The reason of the cause "a Node is coming"."""
+_NEEDLESS_REMEDIES: Final = (RemedyKind.REQUESTS, RemedyKind.SELECTOR, RemedyKind.TOLERATION, RemedyKind.ADD)
+"""The remedies that are not shown while a Node is coming."""
+_DELETED_CLAIM: Final = re.compile(r"pvc ([a-z0-9][a-z0-9.-]{0,252}) is being deleted")
+"""Only a valid name matches, because it goes into a command and anybody can write an Event."""
 
 
 class NamespaceReports:
@@ -75,12 +91,12 @@ class NamespaceReports:
 
         if answer.cause and kueue.ADMISSION_GATE in pod.gates:
             if unadmitted := await kueue.find_why_unadmitted(self._reading, pod_subjects, pod.labels):
-                answer = replace(answer, cause=causes.of_kueue_gate(unadmitted, answer.cause, pod))
+                answer = replace(answer, cause=of_kueue_gate(unadmitted, answer.cause, pod))
                 reports = [*unadmitted.reports, *reports]
         elif is_waiting(pod):
-            answer = causes.with_scheduler_refusal(answer, pod, reports)
+            answer = with_scheduler_refusal(answer, pod, reports)
             decisions = await self._autoscaler_decisions(pod, own_events=events_of_each[0])
-            answer, reports = causes.with_coming_node(answer, pod, [*decisions, *reports])
+            answer, reports = with_coming_node(answer, pod, [*decisions, *reports])
         return replace(answer, reports=self._within_limit(reports))
 
     def _quote_events(
@@ -140,7 +156,7 @@ class NamespaceReports:
         refusals = [report for report in reports if report.reason == REFUSED]
         if refusals and cause.reason in (NOT_CREATED, REFUSED):
             # A ReplicaSet's condition keeps the first refusal, while its Events have the latest.
-            cause = causes.of_failed_create(refusals[0], entry.namespace, self._state)
+            cause = of_failed_create(refusals[0], entry.namespace, self._state)
         return replace(entry, cause=cause, reports=self._within_limit(reports))
 
     def _controllers_of(self, entry: Stalled) -> list[subjects.ReportSubject]:
@@ -181,7 +197,7 @@ def _updated_summary(pending: PendingCause, new_cause: Cause | None) -> str:
     example_name = pending.items[0].name
     is_single_pod = pending.count == 1
 
-    if new_cause.reason == causes.NODE_COMING:
+    if new_cause.reason == NODE_COMING:
         whom = "" if is_single_pod else f" for pod/{example_name}"
         return f"a Node is coming{whom} ({pending.summary})"
     if old_cause and new_cause.message != old_cause.message:
@@ -207,7 +223,7 @@ def _explains_refusal(answer: ExplainResult, pod: Item) -> bool:
     """Whether the answer has the scheduler's last word from the Pod's condition, or a finding of Berth's own."""
     if pod.message:
         return True
-    return isinstance(answer.plan.result, Unschedulable) and not causes.scheduler_writes_only_events(pod)
+    return isinstance(answer.plan.result, Unschedulable) and not scheduler_writes_only_events(pod)
 
 
 def _repeats_cause(event: Event, cause: Cause) -> bool:
@@ -217,3 +233,87 @@ def _repeats_cause(event: Event, cause: Cause) -> bool:
     if text in _PULL_FAILURES and cause.reason in _PULL_FAILURES:
         return True
     return any(text in sentence for sentence in (cause.message, *cause.facts))
+
+
+def of_kueue_gate(unadmitted: kueue.Unadmitted, cause: Cause, pod: Item) -> Cause:
+    """Put Kueue's reason in place of the cause "it has a scheduling gate", which becomes a fact."""
+    facts = [*unadmitted.facts, f"It has the scheduling gate {', '.join(pod.gates)}.", *cause.facts]
+    # `public` is the message for callers who may not list Nodes. It changes too, if the cause has one.
+    public = unadmitted.message if cause.public else cause.public
+    return replace(cause, message=unadmitted.message, facts=facts, public=public)
+
+
+def with_coming_node(answer: ExplainResult, pod: Item, reports: list[Report]) -> tuple[ExplainResult, list[Report]]:
+    """Lead with a Node that an autoscaler is adding for the Pod, or drop that report if the Pod needs no new Node."""
+    if not _needs_new_node(answer, pod):
+        about_new_node = (ReportMeaning.NODE_COMING, ReportMeaning.NODE_ARRIVED)
+        return answer, [report for report in reports if report.meaning not in about_new_node]
+
+    is_node_coming = any(report.meaning is ReportMeaning.NODE_COMING for report in reports)
+    if answer.cause and is_node_coming:
+        whom = "its group" if pod.group else "it"
+        return _led_by_coming_node(answer, answer.cause, whom), reports
+    return answer, reports
+
+
+def _led_by_coming_node(answer: ExplainResult, cause: Cause, whom: str) -> ExplainResult:
+    """Make the coming Node the cause, and drop the remedies that it makes needless. `whom` is "it" or "its group"."""
+    clause = f"a Node is coming for {whom}"
+    # `public` is the message for callers who may not list Nodes. None means that nothing needs hiding.
+    public = None if cause.public is None else f"{clause}; for now, {cause.public}"
+    remedies = [remedy for remedy in answer.remedies if remedy.kind not in _NEEDLESS_REMEDIES]
+    return replace(
+        answer,
+        cause=replace(cause, reason=NODE_COMING, message=clause, facts=cause.as_facts("For now"), public=public),
+        remedies=remedies,
+        would_fit_if=[remedy.phrase for remedy in remedies],
+        remedies_incomplete=False,
+        expected_start=None,
+    )
+
+
+def _needs_new_node(answer: ExplainResult, pod: Item) -> bool:
+    """Whether a Pod still needs a new Node. Once the Pod or its group fits, the Node has come."""
+    if pod.message and not routing_of(pod).is_ours:
+        return True  # another scheduler has refused the Pod, and may have rules that Berth cannot see
+    if isinstance(answer.plan.result, Unschedulable) or answer.plan.verdict.code is VerdictCode.NOT_JUDGED:
+        return True
+    return answer.cause is not None and answer.cause.reason == "MemberOfGroup"
+
+
+def of_failed_create(refusal: Report, namespace: str, state: ClusterState) -> Cause:
+    """Return the cause for a controller's FailedCreate Event.
+
+    Usually the API server has refused a Pod. But the StatefulSet controller uses the same reason when it waits for a
+    deleted claim to go away, without asking the API server.
+    """
+    deleted_claim = _DELETED_CLAIM.search(refusal.message)
+    if deleted_claim is None:
+        return Cause(REFUSED, f"the API server refuses them: {refusal.message}")
+
+    name = deleted_claim[1]
+    stored = state.related.get((POD, PersistentVolumeClaim.kind, namespace, name))
+    facts_about_finalizers = volumes.describe_deleted_claim(name, stored.value if stored else None)
+    command = f"kubectl get pvc/{name} -n {namespace} -o yaml"
+    advice = f"The claim is created again once its metadata.finalizers are empty: see `{command}`."
+    return Cause(NOT_CREATED, f"claim {name} is being deleted", [*facts_about_finalizers, advice])
+
+
+def with_scheduler_refusal(answer: ExplainResult, pod: Item, reports: Sequence[Report]) -> ExplainResult:
+    """Replace Berth's finding with the refusal of a scheduler that had seemed silent."""
+    for report in reports:
+        is_refusal = report.source == pod.scheduler and report.reason == events.FAILED_SCHEDULING
+        if is_refusal and scheduler_writes_only_events(pod):
+            cause = Cause(stalls.SCHEDULER_MESSAGE, f"{report.source} reports: {report.message}")
+            return replace(answer, cause=cause, remedies=(), would_fit_if=(), remedies_incomplete=False)
+    return answer
+
+
+def scheduler_writes_only_events(pod: Item) -> bool:
+    """Whether the Pod has another scheduler, which has written no condition.
+
+    Some schedulers, such as that of Fargate, write only Events. Their rules are not those that Berth evaluates.
+    """
+    if routing_of(pod).is_ours or pod.gates:
+        return False  # Berth is its scheduler, or no scheduler has tried it yet
+    return stalls.cause_of_silent_scheduler(pod) is not None

@@ -9,8 +9,7 @@ from typing import Final, NamedTuple
 
 from berth_server.api.explanation import Report, ReportMeaning
 from berth_server.inspection.reports.events import plain_text
-from berth_server.inspection.reports.namespace_reading import NamespaceReading
-from berth_server.inspection.reports.reading import field_selector
+from berth_server.inspection.reports.reading import NamespaceReading, field_selector
 from berth_server.inspection.reports.subjects import ReportSubject
 from berth_server.objects.reports import KueueWorkload
 

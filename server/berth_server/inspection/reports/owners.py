@@ -13,9 +13,9 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from berth_server.inspection.advice.unready import has_trouble
 from berth_server.inspection.reports.events import plain_text
 from berth_server.inspection.reports.reading import Reading
-from berth_server.kinds.pod.advice.unready import has_trouble
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.plugins.culprits import join_first_few
 from berth_server.objects.reports import INTERMEDIATE_APIS, WORKLOAD_APIS, Conditioned

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from berth_server.api.explanation import WorkloadState
+from berth_server.inspection.controllers.census import OwnerKey
 from berth_server.inspection.reports.events import plain_text
 from berth_server.inspection.reports.reading import Reading
-from berth_server.kinds.pod.controllers.census import OwnerKey
 from berth_server.kinds.pod.model.controllers import NOT_CREATED
 from berth_server.objects.advice import Cause
 from berth_server.objects.reports import WORKLOAD_APIS, WorkloadObject

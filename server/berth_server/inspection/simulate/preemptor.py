@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING
 from berth_server.api.preemption import PreviewOutcome, PreviewResult
 from berth_server.api.results import SnapshotInfo
 from berth_server.api.simulation import StepResult
-from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.file import PreemptionConfig
 from berth_server.framework.engine import Engine
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate

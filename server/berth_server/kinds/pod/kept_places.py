@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 import numpy as np
 
-from berth_server.kinds.pod.model.node_masks import Mask
+from berth_server.kinds.pod.model.node_selectors import Mask
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
 from berth_server.objects.item import Item

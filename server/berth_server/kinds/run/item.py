@@ -9,8 +9,8 @@ from berth_server.kinds.run.messages import WAITING_SUFFIX
 from berth_server.kinds.run.objects import GROUP_ANNOTATION, RUN, Run, RunSpec, RunStatus
 from berth_server.kinds.run.spec import ParsedSpec, parse_spec, parsed
 from berth_server.objects.candidate import shared_pool
+from berth_server.objects.frozen import read_only
 from berth_server.objects.item import Item, Stage
-from berth_server.objects.read_only import read_only
 from berth_server.objects.resources import Condition
 from berth_server.objects.timestamps import micros
 

@@ -11,9 +11,8 @@ from typing import Final
 import msgspec
 from typing_extensions import override
 
-from berth_server.framework.kind import Kind, KindDecoding, Seen
-from berth_server.framework.plain_advice import PlainAdvice
-from berth_server.framework.simulation import KindSimulation
+from berth_server.framework.advice import PlainAdvice
+from berth_server.framework.kind import Kind, KindDecoding, KindSimulation, Seen
 from berth_server.kinds.run.candidate import candidate_of
 from berth_server.kinds.run.eligibility import RunEligibility
 from berth_server.kinds.run.item import item_of

@@ -5,26 +5,54 @@ invalid value fails the Run, but an unsupported value does not. If a spec has bo
 value, because an older scheduler must never fail the Runs of a newer cluster.
 
 The parser does not raise, but collects the problems in `faults`. `eligibility` decides what follows from a fault.
+
+JOINED spec_requests (parse_requests):
+Parses `spec.resources` of a Run. Runs request whole units, such as `gpu: 1` or `memory: 2Gi`, but never `500m`.
+
+Nothing here raises. A problem is added to `faults`, either as unsupported (the value may come from a newer CRD) or as
+invalid (a user's mistake).
+
+JOINED spec_affinity (RunAffinityTerms, compile_run_affinity):
+Compiles `runAffinity` and `runAntiAffinity` of a Run's spec to label selectors.
+
+The terms look like those of a Pod's affinity, but the only topology is the Runtime Pod. Nothing here raises. A problem
+is added to `faults`, either as unsupported (the value may come from a newer CRD) or as invalid (a user's mistake).
+
+JOINED spec_fields (typed_field, duration_field):
+Reads single fields of a Run's spec, whose JSON may have any type.
+
+Each function takes a `raw` JSON value and the `path` of its field. It does not raise, but adds any problem to `faults`.
 """
 
 import dataclasses
+from collections.abc import Callable
+from fractions import Fraction
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple, TypeVar
 
-from berth_server.kinds.run.messages import INVALID_WORKSPACE_REFERENCE
-from berth_server.kinds.run.objects import RunSpec
-from berth_server.kinds.run.spec_affinity import WeightedSelector, compile_run_affinity
-from berth_server.kinds.run.spec_fields import duration_field, typed_field
-from berth_server.kinds.run.spec_requests import parse_requests
-from berth_server.objects.faults import Fault, Faults
+from berth.durations import parse_duration
+from berth_server.kinds.run.messages import INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE
+from berth_server.kinds.run.objects import RUNS, TOPOLOGY_KEY, RunSpec
+from berth_server.objects.faults import INVALID_AFFINITY, Fault, Faults, shown
+from berth_server.objects.frozen import read_only
 from berth_server.objects.item import Item
-from berth_server.objects.read_only import read_only
-from berth_server.objects.selectors import Selector
+from berth_server.objects.quantity import MAX_REQUEST, parse_quantity
+from berth_server.objects.selectors import Selector, compile_selector
 from berth_server.objects.sensitive import PSEUDONYM
 
 DEFAULT_BACKOFF_SECONDS: Final = 1.0
 
 _SUPPORTED_WORKSPACE_TYPE: Final = {"kind": "PersistentWorkspace", "apiGroup": "kruntimes.io/v1alpha1"}
+
+DEFAULT_REQUESTS: Final = ((RUNS, 1),)
+
+T = TypeVar("T")
+WeightedSelector = tuple[int, Selector]
+
+_REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
+_PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
+_MAX_TERMS: Final = 32
+_MAX_WEIGHT: Final = 100
 
 
 @read_only
@@ -124,3 +152,155 @@ def _parse_retry_backoff(raw: object, faults: Faults) -> float:
 def _intern(spec: ParsedSpec) -> ParsedSpec:
     """Return an equal spec from the cache if there is one. Thousands of Runs often differ only in name."""
     return spec
+
+
+def parse_requests(raw_resources: object, faults: Faults) -> tuple[tuple[str, int], ...]:
+    """Return the nonzero requests, sorted by name. They include `runs`, which is 1 unless the Run requests more.
+
+    If any request is malformed, the result is DEFAULT_REQUESTS, so that the Run still occupies one of `runs`.
+    """
+    resources = typed_field(dict, raw_resources, "spec.resources", faults)
+    if resources is None:
+        return DEFAULT_REQUESTS
+    raw_requests = typed_field(dict, resources.get("requests"), "spec.resources.requests", faults) or {}
+
+    requests: dict[str, int] = dict(DEFAULT_REQUESTS)
+    has_malformed_request = False
+    for name, raw_amount in raw_requests.items():
+        units = _parse_units(raw_amount, f"spec.resources.requests.{name}", faults)
+        if units is None:
+            has_malformed_request = True  # go on, so that `faults` learns of every problem
+        elif units > 0:
+            requests[name] = units
+
+    if has_malformed_request:
+        return DEFAULT_REQUESTS
+    return tuple(sorted(requests.items()))
+
+
+def _parse_units(raw: object, path: str, faults: Faults) -> int | None:
+    """Parse a request into whole units, or report a problem and return None."""
+    if raw is None:
+        return 0
+    if isinstance(raw, bool | dict | list):
+        faults.unsupported(path, raw)
+        return None
+
+    amount = _parse_amount(raw)
+    if isinstance(amount, int) and 0 <= amount <= MAX_REQUEST:
+        return amount
+    faults.invalid(INVALID_RESOURCES, path, f"{shown(raw)} {_describe_problem(amount)}")
+    return None
+
+
+def _parse_amount(raw: object) -> int | Fraction | None:
+    """Parse a JSON string or number. The result is a Fraction for an amount such as 500m, and None if malformed."""
+    if isinstance(raw, str):
+        return parse_quantity(raw)
+    if isinstance(raw, int):
+        return raw
+    return parse_quantity(repr(raw))  # a float is parsed as its text
+
+
+def _describe_problem(amount: int | Fraction | None) -> str:
+    if amount is None:
+        return "is not a quantity; write a whole number such as 1, 4k or 2Ki"
+    if amount < 0:
+        return "is negative; write 0 or more"
+    if amount > MAX_REQUEST:
+        return f"is larger than the maximum of {MAX_REQUEST}"
+    return "is not a whole number; Run resources are counted in whole units"
+
+
+class RunAffinityTerms(NamedTuple):
+    """The terms of runAffinity or of runAntiAffinity that compile."""
+
+    required: tuple[Selector, ...] = ()
+    preferred: tuple[WeightedSelector, ...] = ()
+    malformed_required_count: int = 0
+    """The number of required terms that were left out because they do not compile."""
+
+
+def compile_run_affinity(affinity: dict[str, object], field_name: str, faults: Faults) -> RunAffinityTerms:
+    """Compile one field of `spec.affinity`. `field_name` is "runAffinity" or "runAntiAffinity"."""
+    if not affinity:
+        return RunAffinityTerms()
+    path = f"spec.affinity.{field_name}"
+    raw_terms = typed_field(dict, affinity.get(field_name), path, faults) or {}
+
+    required = _compile_each(_compile_term, raw_terms.get(_REQUIRED), f"{path}.{_REQUIRED}", faults)
+    preferred = _compile_each(_compile_weighted_term, raw_terms.get(_PREFERRED), f"{path}.{_PREFERRED}", faults)
+    return RunAffinityTerms(
+        required=tuple(term for term in required if term is not None),
+        preferred=tuple(term for term in preferred if term is not None),
+        malformed_required_count=required.count(None),
+    )
+
+
+def _compile_each(compile_term: Callable[[object, str, Faults], T], raw: object, path: str, faults: Faults) -> list[T]:
+    terms = typed_field(list, raw, path, faults) or []
+    if len(terms) > _MAX_TERMS:
+        faults.unsupported(path, f"{len(terms)} terms, more than {_MAX_TERMS}")
+    return [compile_term(term, f"{path}[{index}]", faults) for index, term in enumerate(terms)]
+
+
+def _compile_term(raw: object, path: str, faults: Faults) -> Selector | None:
+    """Compile one affinity term, or return None if it cannot be used."""
+    if not isinstance(raw, dict):
+        faults.unsupported(path, raw)
+        return None
+
+    selector = compile_selector(raw.get("labelSelector"), f"{path}.labelSelector", faults)
+    topology_key = raw.get("topologyKey")
+    if topology_key != TOPOLOGY_KEY:
+        faults.unsupported(f"{path}.topologyKey", topology_key)
+        return None
+    return selector
+
+
+def _compile_weighted_term(raw: object, path: str, faults: Faults) -> WeightedSelector | None:
+    """Compile one preferred term, or return None if it cannot be used."""
+    if not isinstance(raw, dict):
+        faults.unsupported(path, raw)
+        return None
+
+    weight = _parse_weight(raw.get("weight"), f"{path}.weight", faults)
+    raw_term = raw.get("runAffinityTerm")
+    if raw_term is None:
+        faults.invalid(INVALID_AFFINITY, path, "a preferred term needs a runAffinityTerm")
+        return None
+
+    selector = _compile_term(raw_term, f"{path}.runAffinityTerm", faults)
+    if weight is None or selector is None:
+        return None
+    return weight, selector
+
+
+def _parse_weight(raw: object, path: str, faults: Faults) -> int | None:
+    # In Python a bool is an int, but `true` is no weight.
+    if isinstance(raw, bool) or not isinstance(raw, int | None):
+        faults.unsupported(path, raw)
+        return None
+    if raw is None or not 1 <= raw <= _MAX_WEIGHT:
+        faults.invalid(INVALID_AFFINITY, path, f"a weight is a whole number from 1 to {_MAX_WEIGHT}")
+        return None
+    return raw
+
+
+def typed_field(expected_type: type[T], raw: object, path: str, faults: Faults) -> T | None:
+    """Return `raw` if it has this type. Otherwise return None, and report a non-null value as unsupported."""
+    if raw is None or isinstance(raw, expected_type):
+        return raw
+    faults.unsupported(path, raw)
+    return None
+
+
+def duration_field(raw: object, path: str, faults: Faults) -> float | None:
+    """Parse a duration in seconds. A malformed or negative duration counts as absent and is not an error."""
+    text = typed_field(str, raw, path, faults)
+    if text is None:
+        return None
+    seconds = parse_duration(text)
+    if seconds is None or seconds < 0:
+        return None
+    return seconds

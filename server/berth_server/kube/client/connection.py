@@ -12,6 +12,11 @@ Three things can interrupt a request:
 - This process no longer leads. The *fence* checks that before each write, and raises FencedError.
 - The request times out. The other connections may be dead too, so new requests get new pools, and watches that have
   been silent for half of that timeout are aborted.
+
+JOINED retrying (RetryingConnection):
+A connection that retries as kubectl does, for the commands that run without a Berth server.
+
+Such a command reads the cluster only once, so a single lost connection or a busy API server would make it fail.
 """
 
 import asyncio
@@ -19,18 +24,19 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import lru_cache, partial
 from http import HTTPStatus
-from typing import Final, Self, TypeVar
+from typing import Any, Final, Self, TypeVar
 from urllib.parse import urlencode
 
 import aiohttp
 from aiohttp.http import HttpProcessingError
+from typing_extensions import override
 from yarl import URL
 
 from berth.io_log import IO_LOG
 from berth_server.api.ports import FencedError, KubeError, RefusedError
 from berth_server.kube.client.credentials import Source
+from berth_server.kube.client.errors import DisconnectedError, UnavailableError, outage, read_failure
 from berth_server.kube.client.exchange import Response, abort
-from berth_server.kube.client.outages import outage
 from berth_server.kube.client.sessions import HttpSession, SessionKeeper
 from berth_server.objects.frozen import Frozen, Mutable
 
@@ -59,6 +65,10 @@ _PAST_DEADLINE: Final = 0.0
 """A time of the event loop that has passed. A timeout that is moved there expires at once."""
 _UNAUTHORIZED: Final = HTTPStatus.UNAUTHORIZED.value
 _NETWORK_ERRORS: Final = (aiohttp.ClientError, HttpProcessingError, OSError)
+
+_RETRIES: Final = 10
+_RETRY_SECONDS: Final = 1.0
+"""The pause after a lost connection. This pause and the number of retries are the same as in client-go."""
 
 
 class _PreparedRequest(Frozen):
@@ -365,3 +375,45 @@ def _request_timeouts(seconds: float, *, is_fenced: bool) -> aiohttp.ClientTimeo
 
 def _skip_fence() -> None:
     """Allow a request that needs no leadership."""
+
+
+class RetryingConnection(Connection):
+    """Repeats a read or a dry run after a lost connection, and when a busy API server sends Retry-After."""
+
+    @override
+    async def request(self, method: str, path: str, **options: Any) -> Response:
+        if not _stores_nothing(method, options.get("params")):
+            return await super().request(method, path, **options)
+
+        for _ in range(_RETRIES):
+            try:
+                response = await super().request(method, path, **options)
+            except DisconnectedError:
+                await asyncio.sleep(_RETRY_SECONDS)
+                continue
+            pause = _requested_pause(response)
+            if pause is None:
+                return response
+            await asyncio.sleep(pause)
+
+        # The caller gets the outcome of the last try, whatever it is.
+        return await super().request(method, path, **options)
+
+
+def _stores_nothing(method: str, params: Mapping[str, str] | None) -> bool:
+    if method == "GET":
+        return True
+    return params is not None and "dryRun" in params
+
+
+def _requested_pause(response: Response) -> float | None:
+    """Return the pause in seconds if the API server asks for a retry, otherwise None."""
+    if response.code < HTTPStatus.TOO_MANY_REQUESTS:
+        return None
+    failure = read_failure(response.code, response.body, response.retry_after)
+    if not isinstance(failure, UnavailableError):
+        return None
+
+    # `failure.retry_after` is 0 both without the header and for `Retry-After: 0`, which does ask for a retry.
+    asks_for_retry = failure.retry_after > 0 or response.retry_after == "0"
+    return failure.retry_after if asks_for_retry else None

@@ -1,15 +1,39 @@
-"""API discovery: whether an API server serves a resource, and in which version. Every authenticated user may ask."""
+"""API discovery: whether an API server serves a resource, and in which version. Every authenticated user may ask.
+
+JOINED about (version_and_clock, cluster_uid, decode_json_response):
+Which cluster an API server belongs to, and its version and clock. Every function may raise a KubeError.
+
+JOINED readiness (Start, read_start_state):
+Tells whether the API server is still starting.
+
+An API server serves requests before it has read its roles and keys, and denies them all in those seconds. A denial
+would end a caller's hold, so Berth checks whether the API server has finished starting before it trusts a denial.
+"""
 
 import re
 from dataclasses import replace
-from typing import TypeVar
+from email.utils import parsedate_to_datetime
+from enum import Enum, auto
+from http import HTTPStatus
+from typing import Any, Final, TypeVar
 
 import msgspec
 
 from berth_server.api.ports import KubeError, NotFoundError, RefusedError
-from berth_server.kube.client.api_errors import UnavailableError, read_failure
 from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.errors import UnavailableError, read_failure
+from berth_server.kube.client.exchange import Response
+from berth_server.objects.decode import decode_served
 from berth_server.objects.followed import Absence, Api, Followed, OlderApi
+from berth_server.objects.timestamps import micros
+
+_T = TypeVar("_T")
+
+_SECONDS: Final = 5.0
+
+_READY_SECONDS: Final = 3.0
+_CHECKS_OF_A_START: Final = (b"[-]informer-sync", b"[-]poststarthook/")
+"""How /readyz lists the checks that fail during a start. Other checks, such as etcd, do not affect denials."""
 
 
 class _Resource(msgspec.Struct):
@@ -31,9 +55,6 @@ class _Group(msgspec.Struct):
 class _Release(msgspec.Struct, rename="camel"):
     minor: str = ""
     emulation_minor: str = ""
-
-
-_T = TypeVar("_T")
 
 
 async def serves(connection: Connection, api: Api) -> bool:
@@ -134,3 +155,45 @@ async def absence(connection: Connection, followed: Followed, api: Api, error: K
     if followed.optional and is_forbidden:
         return Absence.FORBIDDEN
     return None
+
+
+async def version_and_clock(connection: Connection) -> tuple[str, int | None]:
+    """Return the API server's version, and its wall clock in microseconds or None if it sends no Date header."""
+    answer = await connection.request("GET", "/version", seconds=_SECONDS)
+    version = str(decode_json_response(answer).get("gitVersion"))
+    if answer.date is None:
+        return version, None
+    return version, micros(parsedate_to_datetime(answer.date).isoformat())
+
+
+async def cluster_uid(connection: Connection) -> str:
+    """Return the UID of the namespace kube-system, which identifies the cluster."""
+    answer = await connection.request("GET", "/api/v1/namespaces/kube-system", seconds=_SECONDS)
+    return str(decode_json_response(answer)["metadata"]["uid"])
+
+
+def decode_json_response(answer: Response) -> dict[str, Any]:
+    """Return the body of a successful response."""
+    if answer.code not in {200, 201}:
+        raise read_failure(answer.code, answer.body, answer.retry_after)
+    try:
+        return decode_served(msgspec.json.Decoder(dict[str, Any]), answer.body)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise UnavailableError(f"the response is not from an API server: {error}") from None
+
+
+class Start(Enum):
+    """What /readyz says about the start of the API server."""
+
+    FINISHED = auto()
+    IN_PROGRESS = auto()
+    FORBIDDEN = auto()
+    """/readyz was denied, which the default roles never do. So the roles are not read yet, or they were removed."""
+
+
+async def read_start_state(connection: Connection) -> Start:
+    """Ask the API server whether it has finished starting. Raises a KubeError if it does not answer."""
+    answer = await connection.request("GET", "/readyz", accept="*/*", seconds=_READY_SECONDS)
+    if answer.code == HTTPStatus.FORBIDDEN:
+        return Start.FORBIDDEN
+    return Start.IN_PROGRESS if any(check in answer.body for check in _CHECKS_OF_A_START) else Start.FINISHED

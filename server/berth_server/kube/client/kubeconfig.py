@@ -2,6 +2,9 @@
 
 If several files set `current-context`, or define a cluster, user or context with the same name, the first file wins.
 Entries are never merged field by field. Relative paths are resolved against the file that defines the entry.
+
+JOINED kubeconfig_format (Extension, Cluster, Variable, Exec, AuthProvider, KubeconfigUser, ContextEntry, KubeconfigFile):
+The fields of a kubeconfig file that Berth reads, as msgspec decodes them. `kubeconfig` reads and merges files.
 """
 
 import base64
@@ -10,14 +13,15 @@ import stat
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Literal
+from urllib.parse import SplitResult, urlsplit
 
 import msgspec
 import yaml
+from msgspec import Struct, field
 
 from berth.manifests.limits import problem_of, read_utf8
 from berth.manifests.settings_yaml import load_yaml
-from berth_server.kube.client.kubeconfig_format import Cluster, ContextEntry, KubeconfigFile, KubeconfigUser
 from berth_server.objects.frozen import Frozen
 
 _SHORTEST_SECRET: Final = 256
@@ -42,12 +46,92 @@ class UserEntry(Frozen):
     file: Path
     name: str
 
-    def read(self) -> KubeconfigUser:
+    def read(self) -> "KubeconfigUser":
         """Return the user as the file has it now, or an empty user if the entry is gone. Raises KubeconfigError."""
         for named in _read_file(self.file).users:
             if named.name == self.name:
                 return named.user
         return KubeconfigUser()
+
+
+class Extension(Struct):
+    """Free-form data of a cluster, for example for an exec plugin."""
+
+    name: str = ""
+    extension: Any = None
+
+
+class Cluster(Struct, rename="kebab"):
+    """An entry of `clusters`. The `_data` fields are base64."""
+
+    server: str = ""
+    tls_server_name: str = ""
+    insecure_skip_tls_verify: bool = False
+    certificate_authority: str = ""
+    certificate_authority_data: str = ""
+    proxy_url: str = ""
+    disable_compression: bool = False
+    extensions: tuple[Extension, ...] = ()
+
+    @property
+    def has_scheme(self) -> bool:
+        """Whether `server` is a URL, and not only a host with an optional port."""
+        return "://" in self.server
+
+    @property
+    def url(self) -> SplitResult:
+        """The parts of `server`. As in kubectl, the default scheme is http, even with a CA. Raises ValueError."""
+        return urlsplit(self.server if self.has_scheme else f"http://{self.server}")
+
+
+class AuthProvider(Struct):
+    """The older way to get a token, which exec plugins replace."""
+
+    name: str = ""
+    config: dict[str, Any] = {}
+
+    @property
+    def settings(self) -> dict[str, str]:
+        """`config` as text. YAML reads an unquoted `expiry` as a time."""
+        return {key: str(value) for key, value in self.config.items()}
+
+
+class Variable(Struct):
+    """An environment variable of an exec plugin."""
+
+    name: str
+    value: str = ""
+
+
+class Exec(Struct, rename="camel"):
+    """The command that prints a user's credentials."""
+
+    command: str = ""
+    api_version: str = ""
+    args: tuple[str, ...] = ()
+    env: tuple[Variable, ...] = ()
+    install_hint: str = ""
+    provide_cluster_info: bool = False
+    interactive_mode: Literal["", "Never", "IfAvailable", "Always"] = ""
+
+
+class KubeconfigUser(Struct, rename="kebab"):
+    """An entry of `users`. The `_data` fields are base64."""
+
+    token: str = ""
+    token_file: str = field(default="", name="tokenFile")
+    client_certificate: str = ""
+    client_certificate_data: str = ""
+    client_key: str = ""
+    client_key_data: str = ""
+    username: str = ""
+    password: str = ""
+    as_user: str = field(default="", name="as")
+    as_uid: str = ""
+    as_groups: tuple[str, ...] = ()
+    as_user_extra: dict[str, tuple[str, ...]] = {}
+    auth_provider: AuthProvider = field(default_factory=AuthProvider)
+    exec: Exec | None = None
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -81,14 +165,14 @@ def load_context(paths: Iterable[Path], name: str = "") -> Context:
     return Context(context_name, context.namespace, cluster, user, user_entry)
 
 
-def _current_context_name(files: Sequence[KubeconfigFile]) -> str:
+def _current_context_name(files: "Sequence[KubeconfigFile]") -> str:
     for file in files:
         if file.current_context:
             return file.current_context
     return ""
 
 
-def _find_context(files: Sequence[KubeconfigFile], name: str) -> ContextEntry:
+def _find_context(files: "Sequence[KubeconfigFile]", name: str) -> "ContextEntry":
     """Return the first context with that name. Raises a KubeconfigError that lists the names to choose from."""
     contexts: dict[str, ContextEntry] = {}
     for file in files:
@@ -104,7 +188,7 @@ def _find_context(files: Sequence[KubeconfigFile], name: str) -> ContextEntry:
     raise NoClusterError(f"current-context is not set: {fix}")
 
 
-def _find_cluster(files: Sequence[KubeconfigFile], name: str) -> Cluster | None:
+def _find_cluster(files: "Sequence[KubeconfigFile]", name: str) -> Cluster | None:
     for file in files:
         for named in file.clusters:
             if named.name == name:
@@ -112,7 +196,7 @@ def _find_cluster(files: Sequence[KubeconfigFile], name: str) -> Cluster | None:
     return None
 
 
-def _find_user(files_by_path: Mapping[Path, KubeconfigFile], name: str) -> tuple[KubeconfigUser, UserEntry | None]:
+def _find_user(files_by_path: "Mapping[Path, KubeconfigFile]", name: str) -> tuple[KubeconfigUser, UserEntry | None]:
     """Return the first user with that name, and where it is defined. Without such a user, requests are anonymous."""
     for path, file in files_by_path.items():
         for named in file.users:
@@ -183,7 +267,7 @@ def _looks_like_path(text: str) -> bool:
     return text.isprintable() and len(text) < _SHORTEST_SECRET
 
 
-def _read_file(path: Path) -> KubeconfigFile:
+def _read_file(path: Path) -> "KubeconfigFile":
     try:
         if path.is_fifo():
             raise KubeconfigError(f"cannot read {path}: it is a pipe, which can be read only once; save it in a file")
@@ -223,7 +307,7 @@ def _without_nulls(value: Any) -> Any:
     return fields
 
 
-def _resolve_paths(file: KubeconfigFile, folder: Path) -> None:
+def _resolve_paths(file: "KubeconfigFile", folder: Path) -> None:
     """Make the paths in the file absolute, in place. `folder` is where the file is."""
 
     def resolve(path: str) -> str:
@@ -241,3 +325,35 @@ def _resolve_paths(file: KubeconfigFile, folder: Path) -> None:
         # A bare command name is looked up on the PATH.
         if user.exec is not None and os.sep in user.exec.command:
             user.exec.command = resolve(user.exec.command)
+
+
+class ContextEntry(Struct):
+    """An entry of `contexts`. It refers to a cluster and a user by their names."""
+
+    cluster: str = ""
+    user: str = ""
+    namespace: str = ""
+
+
+class _NamedCluster(Struct):
+    name: str = ""
+    cluster: Cluster = field(default_factory=Cluster)
+
+
+class _NamedUser(Struct):
+    name: str = ""
+    user: KubeconfigUser = field(default_factory=KubeconfigUser)
+
+
+class _NamedContext(Struct):
+    name: str = ""
+    context: ContextEntry = field(default_factory=ContextEntry)
+
+
+class KubeconfigFile(Struct, rename="kebab"):
+    """A whole kubeconfig file."""
+
+    current_context: str = ""
+    clusters: tuple[_NamedCluster, ...] = ()
+    users: tuple[_NamedUser, ...] = ()
+    contexts: tuple[_NamedContext, ...] = ()

@@ -3,22 +3,35 @@
 Many issuers accept each refresh token only once, and return a new refresh token with the new ID token. If Berth lost
 the new refresh token, kubectl would be logged out too. So everything that can fail is checked before the old refresh
 token is spent, and no cancellation interrupts the steps from that request to the saved file.
+
+JOINED oidc_issuer (RefreshRefusedError, Issuer):
+Exchanges a refresh token at an OpenID Connect issuer, with the requests that kubectl sends.
+
+An issuer may repeat a token in its response, so no error quotes a response.
 """
 
 import asyncio
 import base64
 import logging
-from collections.abc import Coroutine
-from dataclasses import dataclass
+from collections.abc import Coroutine, Mapping
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
-from typing import Any, Final
+from http import HTTPStatus
+from typing import Any, Final, TypeVar
+from urllib.parse import quote_plus
 
+import aiohttp
 import msgspec
+from aiohttp.http import HttpProcessingError
 from yarl import URL
 
+from berth.manifests.limits import SETTINGS_LIMIT
+from berth_server.api.ports import RefusedError
 from berth_server.kube.client import kubeconfig_writer
-from berth_server.kube.client.kubeconfig import KubeconfigError, UserEntry
-from berth_server.kube.client.oidc_issuer import Issuer, RefreshRefusedError
+from berth_server.kube.client.errors import outage
+from berth_server.kube.client.kubeconfig import KubeconfigError, UserEntry, basic_authorization, read_field
+from berth_server.kube.client.proxies import proxy_of
+from berth_server.kube.client.tls import Tls, TlsError
 
 _EXPIRES_AHEAD: Final = timedelta(seconds=10)
 """How long before its expiry a token is refreshed. This is the same as in client-go."""
@@ -28,6 +41,15 @@ _log: Final = logging.getLogger(__name__)
 
 Settings = dict[str, str]
 """The `config` of an auth provider."""
+
+_REQUEST_SECONDS: Final = 15.0
+"""A refresh takes up to three requests, and must end within the minute that a reload of credentials has."""
+_ERROR_CODES: Final = frozenset(
+    {"invalid_request", "invalid_client", "invalid_grant", "unauthorized_client", "unsupported_grant_type"}
+)
+"""The error codes of RFC 6749 for a refresh. They are the only part of a response that is safe to print."""
+_CHECK_URL: Final = "check idp-issuer-url"
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -102,7 +124,7 @@ class Login:
         return _parse_id_token(tokens["id-token"])
 
     async def _exchange_and_save(
-        self, issuer: Issuer, endpoint: URL, entry: UserEntry, stored_refresh_token: str
+        self, issuer: "Issuer", endpoint: URL, entry: UserEntry, stored_refresh_token: str
     ) -> Settings:
         """Spend the refresh token, and save what the issuer returns. If saving fails, keep it in memory."""
         tokens = await issuer.refresh(endpoint)
@@ -148,3 +170,170 @@ def _parse_id_token(token: str) -> IdToken:
         return IdToken(token, refresh_at=datetime.fromtimestamp(expiry_seconds, UTC) - _EXPIRES_AHEAD)
     except (ValueError, msgspec.DecodeError):
         raise KubeconfigError("the id-token is not a JWT: log in again") from None
+
+
+class RefreshRefusedError(KubeconfigError):
+    """The issuer did not accept the refresh token or the client."""
+
+
+class _Discovery(msgspec.Struct):
+    token_endpoint: str = ""
+
+
+class _Grant(msgspec.Struct):
+    """The JSON that the token endpoint returns."""
+
+    id_token: str | None = None
+    refresh_token: str | None = None
+    error: str | None = None
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class _TokenResponse:
+    """The HTTP status and the body of a response of the token endpoint."""
+
+    status: int
+    grant: _Grant
+
+    @property
+    def is_refusal(self) -> bool:
+        # Any status from 300 up is a refusal. Some issuers also send an error with 200.
+        return self.status >= HTTPStatus.MULTIPLE_CHOICES or bool(self.grant.error)
+
+    def describe_refusal(self, endpoint: URL) -> str:
+        answer = str(self.status)
+        if self.grant.error in _ERROR_CODES:
+            answer += f" {self.grant.error}"
+        fix = "try again later" if self.status >= HTTPStatus.INTERNAL_SERVER_ERROR else "log in again"
+        return f"{endpoint.origin()} answers {answer} to the refresh-token: {fix}"
+
+
+@dataclass(frozen=True, slots=True)
+class Issuer:
+    """The issuer of an `oidc` auth provider, whose settings are `config`. Its methods raise KubeconfigError."""
+
+    config: Mapping[str, str] = field(repr=False)
+
+    async def token_endpoint(self) -> URL:
+        """Return the URL that exchanges refresh tokens."""
+        for name in ("idp-issuer-url", "client-id"):
+            if not self.config.get(name):
+                raise KubeconfigError(f"set {name} in auth-provider.config")
+
+        issuer = self.config["idp-issuer-url"].removesuffix("/")
+        url = _parse_url("idp-issuer-url", f"{issuer}/.well-known/openid-configuration")
+        status, body = await self._request(url)
+        discovery = _decode_or_empty(body, _Discovery)
+        if status != HTTPStatus.OK or not discovery.token_endpoint:
+            raise KubeconfigError(f"{url.with_user(None)} answers {status} without a token_endpoint: {_CHECK_URL}")
+
+        endpoint = _parse_url("the issuer's token_endpoint", discovery.token_endpoint)
+        _check_no_downgrade(url, endpoint)
+        return endpoint
+
+    async def refresh(self, endpoint: URL) -> dict[str, str]:
+        """Spend the refresh token, and return the settings that replace it: `id-token`, `refresh-token`, or both."""
+        response = await self._request_tokens(endpoint)
+        if response.is_refusal:
+            raise RefreshRefusedError(response.describe_refusal(endpoint))
+        tokens = {"id-token": response.grant.id_token, "refresh-token": response.grant.refresh_token}
+        return {name: token for name, token in tokens.items() if token}
+
+    async def _request_tokens(self, endpoint: URL) -> _TokenResponse:
+        """Send the refresh token with the client's ID and secret.
+
+        Some issuers want the client in a header and others in the form, so try both in the order of kubectl.
+        """
+        client_id = self.config["client-id"]
+        secret = self.config.get("client-secret", "")
+        form = {"grant_type": "refresh_token", "refresh_token": self.config["refresh-token"]}
+
+        authorization = basic_authorization(quote_plus(client_id), quote_plus(secret))
+        response = await self._post(endpoint, form, headers={"Authorization": authorization})
+        if not response.is_refusal:
+            return response
+
+        form_with_client = {**form, "client_id": client_id}
+        if secret:
+            form_with_client["client_secret"] = secret
+        return await self._post(endpoint, form_with_client, headers={})
+
+    async def _post(self, url: URL, form: Mapping[str, str], headers: Mapping[str, str]) -> _TokenResponse:
+        status, body = await self._request(url, form, headers)
+        return _TokenResponse(status, _decode_or_empty(body, _Grant))
+
+    async def _request(
+        self, url: URL, form: Mapping[str, str] | None = None, headers: Mapping[str, str] | None = None
+    ) -> tuple[int, bytes]:
+        """Send a GET, or a POST of `form`, and return the status and the body."""
+        origin = str(url.origin())
+        proxy = proxy_of(str(url), configured=None)
+        trusted_by, authority = self._read_authority()
+        try:
+            async with (
+                aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(_REQUEST_SECONDS), auto_decompress=False) as http,
+                http.request(
+                    "GET" if form is None else "POST",
+                    url,
+                    data=form,
+                    # Without compression, the limit on the body also limits memory.
+                    headers={"Accept-Encoding": "identity", **(headers or {})},
+                    ssl=Tls(authority).context(),
+                    proxy=proxy,
+                    allow_redirects=form is None,  # secrets go only to the endpoint that was checked
+                ) as response,
+            ):
+                for step in (*response.history, response):
+                    _check_no_downgrade(url, step.url)
+                return response.status, await _read_body(response)
+        except TlsError as error:
+            raise KubeconfigError(f"{trusted_by}: {error}") from None
+        except (aiohttp.ClientError, HttpProcessingError, OSError) as error:
+            failure = outage(error, origin, trusted_by, proxy)
+            # A RefusedError means that no connection was made. Any other failure may quote the response, so it is
+            # hidden.
+            problem = failure if isinstance(failure, RefusedError) else f"no complete answer from {origin}"
+            raise KubeconfigError(f"{problem}; {_CHECK_URL} and idp-certificate-authority") from None
+
+    def _read_authority(self) -> tuple[str, bytes | None]:
+        """Return the name and the content of the issuer's CA bundle."""
+        # As in kubectl, this one path is relative to the working directory, and not to the kubeconfig.
+        name = "idp-certificate-authority"
+        authority = read_field(name, self.config.get(name, ""), self.config.get(f"{name}-data", ""))
+        if authority is None:
+            return "this system", None
+        return name, authority
+
+
+def _parse_url(name: str, text: str) -> URL:
+    try:
+        url = URL(text)
+    except ValueError:
+        url = URL()
+    if url.scheme not in {"https", "http"} or not url.host:
+        raise KubeconfigError(f"{name} is not a URL such as https://example.com: {_CHECK_URL}")
+    return url
+
+
+def _check_no_downgrade(issuer: URL, url: URL) -> None:
+    """Raise KubeconfigError if an issuer with TLS refers to a URL without TLS."""
+    if issuer.scheme == "https" and url.scheme != "https":
+        raise KubeconfigError(f"{issuer.origin()} refers to {url.origin()}, which has no TLS: correct the issuer")
+
+
+async def _read_body(response: aiohttp.ClientResponse) -> bytes:
+    body = bytearray()
+    async for chunk in response.content.iter_any():
+        body += chunk
+        if len(body) > SETTINGS_LIMIT:
+            problem = f"sent more than the limit of {SETTINGS_LIMIT >> 20} MiB"
+            raise KubeconfigError(f"{response.url.origin()} {problem}: {_CHECK_URL}")
+    return bytes(body)
+
+
+def _decode_or_empty(body: bytes, shape: type[_T]) -> _T:
+    """Return the JSON body as `shape`, with no field set if it is something else, such as an error page."""
+    try:
+        return msgspec.json.decode(body, type=shape)
+    except (msgspec.DecodeError, UnicodeError):
+        return shape()

@@ -22,7 +22,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final, Protocol, TypeVar
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
-from berth_server.kube.client.api_errors import UnavailableError, is_outage
+from berth_server.kube.client.errors import UnavailableError, is_outage
 from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
 from berth_server.objects.clock import Clock
 from berth_server.objects.timestamps import instant

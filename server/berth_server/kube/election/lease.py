@@ -12,14 +12,14 @@ from typing import Any, Final
 import msgspec
 
 from berth_server.api.ports import NotFoundError, RefusedError
-from berth_server.kube.client.api_errors import UnavailableError, read_failure, write_failure
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, Connection
+from berth_server.kube.client.errors import UnavailableError, read_failure, write_failure
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.informer.pages import page_of
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
+from berth_server.objects.decode import decode_served
 from berth_server.objects.followed import Api
-from berth_server.objects.repair import decode_served
 
 LEASES: Final = Api("Lease", "coordination.k8s.io", plural="leases")
 ADDRESS_ANNOTATION: Final = "berth.dev/leader-address"

@@ -14,9 +14,9 @@ from urllib.parse import quote
 import aiohttp
 
 from berth_server.api.ports import KubeError, WatchEvent
-from berth_server.kube.client.api_errors import read_failure
 from berth_server.kube.client.connection import JSON_TYPE, METADATA_LIST, METADATA_ONLY, Connection
 from berth_server.kube.client.discovery import absence, older_api
+from berth_server.kube.client.errors import read_failure
 from berth_server.kube.informer.health import ResourceHealth
 from berth_server.kube.informer.pages import ListPage, page_of
 from berth_server.kube.informer.watchlines import LineSplitter, event_of

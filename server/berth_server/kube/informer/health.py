@@ -18,7 +18,7 @@ empty because it is absent.
 from typing import Final
 
 from berth_server.api.ports import KubeError, NotFoundError, RefusedError
-from berth_server.kube.client.api_errors import is_outage
+from berth_server.kube.client.errors import is_outage
 from berth_server.kube.informer.backoff import CAP_SECONDS
 from berth_server.objects.clock import Clock
 from berth_server.objects.followed import Absence, Api, Followed, Role

@@ -27,8 +27,8 @@ from dataclasses import replace
 from typing import Final
 
 from berth_server.api.ports import EventType, GoneError, KubeError, Listing, NotFoundError, WatchEvent
-from berth_server.kube.client.api_errors import DisconnectedError, UnavailableError
 from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.errors import DisconnectedError, UnavailableError
 from berth_server.kube.informer.backoff import SHORT_WATCH_SECONDS, RequestBackoff, random_chance
 from berth_server.kube.informer.endpoint import ResourceEndpoint
 from berth_server.kube.informer.health import ResourceHealth

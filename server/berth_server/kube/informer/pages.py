@@ -12,11 +12,9 @@ from typing import Final
 import msgspec
 
 from berth_server.api.ports import Listing
-from berth_server.kube.client.api_errors import UnavailableError, read_failure
+from berth_server.kube.client.errors import UnavailableError, read_failure
 from berth_server.kube.client.exchange import Response
-from berth_server.objects.decode import TOO_DEEP, Decoder
-from berth_server.objects.nesting import containers, without
-from berth_server.objects.repair import REJECTED, with_valid_text
+from berth_server.objects.decode import REJECTED, TOO_DEEP, Decoder, containers, with_valid_text, without
 from berth_server.objects.resources import is_version
 
 PART: Final = 100

@@ -11,10 +11,18 @@ from typing import Final, Literal
 import msgspec
 
 from berth_server.api.ports import EventType, GoneError, KubeError, WatchEvent
-from berth_server.kube.client.api_errors import UnavailableError, status_of
-from berth_server.objects.decode import TOO_DEEP, DecodeError, Decoder, version_of
-from berth_server.objects.nesting import MAX_DEPTH, containers, is_too_deep, without
-from berth_server.objects.repair import with_valid_text
+from berth_server.kube.client.errors import UnavailableError, status_of
+from berth_server.objects.decode import (
+    MAX_DEPTH,
+    TOO_DEEP,
+    DecodeError,
+    Decoder,
+    containers,
+    is_too_deep,
+    version_of,
+    with_valid_text,
+    without,
+)
 from berth_server.objects.resources import is_version
 
 MAX_LINE_BYTES: Final = 32 * 2**20

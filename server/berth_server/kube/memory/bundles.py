@@ -10,13 +10,22 @@ parser. `Unpacker` then finds the objects in each document. Where objects omit t
 
 The search for files, the `Unpacker` and this module all add what they skip to one `_Skipped`, which is reported at the
 end of each source.
+
+JOINED cluster_info (without_logs, is_partial_cluster_info):
+Handles the peculiarities of `kubectl cluster-info dump`: it prints logs, and by default omits most namespaces.
+
+JOINED implied_kinds (type_implied_by_path, with_list_kind):
+Infers the kind of objects that do not state it.
+
+Older support bundles and older versions of `kubectl cluster-info dump` omit `kind`. Only the path of the file, or a
+link in the list, then says what the objects are.
 """
 
 import codecs
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from pathlib import PurePath
+from pathlib import PurePath, PurePosixPath
 from typing import Any, BinaryIO, Final
 
 from berth.manifests.documents import decoded, documents
@@ -24,21 +33,35 @@ from berth.manifests.faults import Fault, shown
 from berth.manifests.limits import OUT_OF_MEMORY
 from berth.manifests.sources import File, files
 from berth.manifests.yaml_values import AliasBudget
-from berth_server.kube.memory.cluster_info import is_partial_cluster_info, without_logs
 from berth_server.kube.memory.damage import Damage, LostContent
 from berth_server.kube.memory.errors import IsDumpError, ManifestError
-from berth_server.kube.memory.implied_kinds import type_implied_by_path, with_list_kind
 from berth_server.kube.memory.manifest_object import JSON, ManifestObject
 from berth_server.kube.memory.split import split
 from berth_server.kube.memory.unpack import Unpacker
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.frozen import Frozen
+from berth_server.objects.reports import CORE_EVENTS
 
 _DUMP: Final = re.compile(rb'\s*\{\s*"(?:berthDump|assumed|header|shared)"')
 """The start of a file from `berth dump`, also after a tool such as `jq -S` has reordered its keys."""
 _MAX_NAMES_IN_NOTE: Final = 3
 _PROGRESS_EVERY: Final = 1000
 """The number of objects between two lines of progress."""
+
+_LOG_START: Final = b"\n==== START logs for "
+_LOGS: Final = re.compile(
+    # Logs without an end match the rest of the file. Otherwise each further start would search it again.
+    rb"^==== START logs for (.*) ====\r?$(?:(?s:.*?)(?P<end>==== END logs for \1 ====\r?$)|(?s:.*))",
+    re.MULTILINE,
+)
+_CLOSING_LINE: Final = re.compile(rb"^Cluster info dumped to .*\s*\Z", re.MULTILINE)
+"""The line with which `kubectl cluster-info dump` ends its output."""
+_TAIL_BYTES: Final = 1024
+"""How much of the end of a file is searched for the closing line."""
+
+_BUNDLE_FOLDER: Final = "cluster-resources"
+_SHORT_NAMES: Final = {"pvs": "persistentvolumes", "pvcs": "persistentvolumeclaims", "resourcequota": "resourcequotas"}
+"""Names of files and folders in a support bundle that differ from the resource's plural."""
 
 
 class LoadReporter(Frozen):
@@ -217,3 +240,89 @@ def _as_utf8(file: File) -> File:
         return replace(file, data=decoded(file.data).encode())
     except UnicodeDecodeError:
         return file
+
+
+def without_logs(file: File) -> File:
+    """Remove the container logs that the command prints between its lists, and its closing line."""
+    data = file.data
+    tail_start = max(len(data) - _TAIL_BYTES, 0)
+    if closing_line := _CLOSING_LINE.search(data, tail_start):
+        data = data[: closing_line.start()]
+    if _LOG_START in data:
+        data = _LOGS.sub(_blank_out_logs, data)
+    return replace(file, data=data)
+
+
+def _blank_out_logs(logs: re.Match[bytes]) -> bytes:
+    """Replace logs by empty lines, so that errors have the line numbers of the original file."""
+    text = logs.group()
+    if not logs["end"]:
+        return text
+    return b"\n" * text.count(b"\n")
+
+
+def is_partial_cluster_info(paths: list[PurePath]) -> bool:
+    """Whether the files are from `kubectl cluster-info dump` for its default namespaces."""
+    # The command writes this file for each namespace, by default only for kube-system and the current one.
+    namespaces = {path.parent.name for path in paths if path.stem == "replication-controllers"}
+    return "kube-system" in namespaces and len(namespaces) <= 2
+
+
+def type_implied_by_path(file: File, scheme: Scheme) -> JSON:
+    """Return `{"kind": KIND}` for a file in a support bundle whose path implies a kind. Otherwise return {}.
+
+    Such a path ends as `cluster-resources/nodes.json` or `cluster-resources/pods/NAMESPACE.json` does.
+    """
+    _, bundle_folder, path_in_folder = f"/{file.name}".rpartition(f"/{_BUNDLE_FOLDER}/")
+    if not bundle_folder or path_in_folder.count("/") > 1:
+        return {}
+    plural, *_ = re.split(r"[/.]", path_in_folder)
+    kind = _kind_of_plural(plural, scheme)
+    return {"kind": kind} if kind else {}
+
+
+def with_list_kind(document: Any, file: File, scheme: Scheme) -> Any:
+    """Add `kind` to a list that lacks it, if its link or its file names the kind. Return other documents unchanged."""
+    match document:
+        case {"kind": _}:
+            return document
+        case {"items": _, "metadata": {"selfLink": str(link)}}:
+            kind = _kind_of_link(link, scheme)
+            if not kind:
+                return {"kind": "List", "items": []}  # Berth does not need the items
+            return {**document, "kind": f"{kind}List"}
+        case {"items": _}:
+            plural, _, _extension = PurePath(file.name).name.partition(".")
+            if kind := _kind_of_plural(plural, scheme):
+                return {**document, "kind": f"{kind}List"}
+    return document
+
+
+def _kind_of_link(link: str, scheme: Scheme) -> str:
+    """Return the kind for /apis/GROUP/VERSION/PLURAL or /api/v1/PLURAL, or "" if Berth reads no such resource."""
+    path = PurePosixPath(link)
+    kind = _kind_of_plural(path.name, scheme)
+    if not kind:
+        return ""
+    # Old clusters served some workloads in the group `extensions`.
+    known_groups = (scheme.api(kind).group, "extensions")
+    return kind if _api_group_of(path) in known_groups else ""
+
+
+def _api_group_of(link: PurePosixPath) -> str:
+    match link.parts:
+        case (_, "apis", group, *_):
+            return group
+    return ""  # the core group
+
+
+def _kind_of_plural(name: str, scheme: Scheme) -> str:
+    """Return the kind for a name such as `pods` or `pvcs`, or "" if Berth reads no such resource."""
+    joined_name = name.replace("-", "")
+    plural = _SHORT_NAMES.get(joined_name, joined_name)
+    if plural == CORE_EVENTS.plural:
+        return CORE_EVENTS.name
+    for followed in scheme.followed.values():
+        if followed.api.plural == plural:
+            return followed.api.name
+    return ""

@@ -1,11 +1,15 @@
-"""What each type of write makes of an object, as on an API server. The functions leave their arguments unchanged."""
+"""What each type of write makes of an object, as on an API server. The functions leave their arguments unchanged.
 
+JOINED mergepatch (merge_patch, merge_by_type):
+JSON merge patch (RFC 7386) on decoded JSON.
+"""
+
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any, Final
 
 import msgspec
 
-from berth_server.kube.memory.mergepatch import merge_by_type, merge_patch
 from berth_server.objects.timestamps import format_time
 
 JSON = dict[str, Any]
@@ -78,3 +82,28 @@ def with_update(old: JSON, sent: JSON, *, keeps_status: bool) -> JSON:
 def _desired_state(raw: JSON) -> JSON:
     """Return the fields whose changes increment metadata.generation."""
     return {key: value for key, value in raw.items() if key not in {"metadata", "status"}}
+
+
+def merge_patch(target: Any, patch: Any) -> Any:
+    """Return the target with the patch applied. The inputs are unchanged, but the result shares values with them.
+
+    A null in the patch removes a key, maps are merged recursively, and any other value, including a list, replaces the
+    old one.
+    """
+    if not isinstance(patch, Mapping):
+        return patch
+    merged = dict(target) if isinstance(target, Mapping) else {}
+    for key, value in patch.items():
+        if value is None:
+            merged.pop(key, None)
+        else:
+            merged[key] = merge_patch(merged.get(key), value)
+    return merged
+
+
+def merge_by_type(target: Sequence[Mapping[str, Any]], patch: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+    """Merge two lists of conditions by `type`, as a strategic merge patch does. New conditions come last."""
+    merged = {condition.get("type"): condition for condition in target}
+    for condition in patch:
+        merged[condition.get("type")] = merge_patch(merged.get(condition.get("type")), condition)
+    return list(merged.values())

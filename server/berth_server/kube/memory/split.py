@@ -23,8 +23,7 @@ from typing import Any, Final
 
 import msgspec
 
-from berth.manifests.block_lines import UnusualError
-from berth.manifests.block_yaml import block_value
+from berth.manifests.block_yaml import UnusualError, block_value
 from berth.manifests.faults import UnreadableError
 from berth.manifests.limits import is_dense
 from berth.manifests.sources import File

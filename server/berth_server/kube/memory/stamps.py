@@ -11,8 +11,8 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import Any
 
+from berth_server.kube.memory.manifest_object import Verbatim
 from berth_server.kube.memory.manifests import LoadedCluster
-from berth_server.kube.memory.verbatim import Verbatim
 from berth_server.objects.timestamps import format_time, parse_time
 
 

@@ -33,11 +33,16 @@ from berth_server.api.ports import (
     RefusedError,
     Store,
 )
-from berth_server.kube.memory.edits import is_bindable, is_same_json, with_binding, with_status_patch, with_update
-from berth_server.kube.memory.history import History, StoredChange
-from berth_server.kube.memory.mergepatch import merge_patch
-from berth_server.kube.memory.verbatim import Verbatim
-from berth_server.kube.memory.watch import Watch
+from berth_server.kube.memory.edits import (
+    is_bindable,
+    is_same_json,
+    merge_patch,
+    with_binding,
+    with_status_patch,
+    with_update,
+)
+from berth_server.kube.memory.manifest_object import Verbatim
+from berth_server.kube.memory.watch import History, StoredChange, Watch
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.decode import DecodeError
 from berth_server.objects.frozen import Frozen

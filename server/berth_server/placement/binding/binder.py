@@ -8,34 +8,314 @@ PreBind and the write each run in a task of their own, so their outcome is recor
 repeated call starts nothing, and waits for the same task.
 
 The filters run again right before the write, with no await in between. With claims, they also run before PreBind.
+
+JOINED assignment_writer (AssignmentWriter):
+Writes the assignment of a reservation in a task of its own, and records how the write has ended.
+
+The outcome of the write decides what becomes of the reserved capacity:
+
+- Success: the reservation is BOUND, and lasts until the watch shows the assignment.
+- Unknown, such as after a time-out: the reservation is UNCONFIRMED, and lasts until `settle` finds the outcome.
+- A temporary failure, such as a 429, for a reservation that a caller renews: the reservation is HELD again.
+- Any other failure: the reservation is dropped.
+
+The outcome also goes to three others:
+
+- The client of Bind gets the answer in the task's `WriteResult`.
+- The queue learns how the entry waits, because the same result is recorded on the driver's attempt, if there is one.
+- `health` counts the binds that were refused or have stalled. If there are too many, its brake pauses the item's
+  workload.
+
+A 500 counts as both. The write may have been applied, but the API server is also likely to answer so again.
+
+JOINED bind_tasks (BindTasks):
+Keeps the running task of each bind, so that a repeated Bind waits for that task and starts no second one.
 """
 
 import asyncio
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
-from berth_server.api.errors import Reason
+from berth_server.api.errors import KEPT, PlacementError, Reason
+from berth_server.api.ports import (
+    LONGEST_WRITE_SECONDS,
+    ConflictError,
+    KubeError,
+    NotFoundError,
+    ObjectRef,
+    OutcomeUnknownError,
+    RefusedError,
+    ThrottledError,
+)
 from berth_server.api.requests import BindRequest, ExistingItem, ReadOptions, ReserveRequest
 from berth_server.api.results import BindOutcome, BindResult
 from berth_server.objects.candidate import CandidateRef
+from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
-from berth_server.placement.binding.assignment_writer import AssignmentWriter
-from berth_server.placement.binding.bind_errors import outcome_unknown, waiting_for_claims
-from berth_server.placement.binding.bind_tasks import BindTasks, WriteResult
+from berth_server.placement.binding.assign import assign
+from berth_server.placement.binding.failures import (
+    UNREACHABLE,
+    BindFailure,
+    internal_bind_error,
+    is_transient,
+    outcome_unknown,
+    status_of,
+    wait_after_refused_bind,
+    waiting_for_claims,
+    write_failed,
+)
+from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.binding.pre_bind import PreBinder
-from berth_server.placement.context.attempts import Attempts
-from berth_server.placement.context.cycle_result import CONFLICT, RESERVED_FOR_OTHER, CycleResult, Done
+from berth_server.placement.context.attempts import CONFLICT, RESERVED_FOR_OTHER, Attempts, CycleResult, Done
+from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.descriptions import check_owner, check_single, unknown_reservation
 from berth_server.placement.cycle.reserve import Reserver
 from berth_server.placement.cycle.validity import Invalidity, revalidate
+from berth_server.placement.writes.dispatcher import Dispatcher
+from berth_server.placement.writes.requests import ref_of
 from berth_server.queue.wait import Wait, WaitReason
-from berth_server.state.reservation_records import End, Reservation, State
+from berth_server.state.reservation_records import EXTENDER, End, Reservation, State
 from berth_server.state.reservations import Reservations
 
 DEFAULT_HOLD_SECONDS: Final = 30.0
 """The lifetime of a reservation that a bind makes for itself."""
+
+WriteResult = CycleResult[int]
+"""What the queue does with the item next, and the client's answer: the item's new resourceVersion, or an error."""
+
+
+class BindTasks:
+    """The newest task of each reservation, for as long as that task runs."""
+
+    def __init__(self) -> None:
+        self._by_reservation_id: dict[str, asyncio.Task[WriteResult]] = {}
+
+    def add(self, reservation: Reservation, task: asyncio.Task[WriteResult]) -> None:
+        """Remember a task until it is done."""
+        self._by_reservation_id[reservation.id] = task
+        task.add_done_callback(partial(self._forget, reservation.id))
+
+    def task_of(self, reservation: Reservation) -> asyncio.Task[WriteResult]:
+        """Return the running task of a reservation."""
+        return self._by_reservation_id[reservation.id]
+
+    def __iter__(self) -> Iterator[str]:
+        """Yield the IDs of the reservations that have a running task."""
+        return iter(self._by_reservation_id)
+
+    def _forget(self, reservation_id: str, finished: asyncio.Task[WriteResult]) -> None:
+        # A repeated Bind may have started the next task already, and that one must stay.
+        if self._by_reservation_id.get(reservation_id) is finished:
+            del self._by_reservation_id[reservation_id]
+
+
+@dataclass(eq=False)
+class AssignmentWriter:
+    """Sends the writes of binds. Each reservation in the state BINDING has a task in `tasks`."""
+
+    _reader: Reader
+    _reservations: Reservations
+    _attempts: Attempts
+    _dispatcher: Dispatcher
+    _health: BindHealth
+    _telemetry: Telemetry
+    _settle_later: Callable[[Reservation], None]
+    """Called with each reservation whose write has an unknown outcome."""
+    tasks: BindTasks = field(default_factory=BindTasks)
+
+    def start(self, reservation: Reservation) -> None:
+        """Move a reservation to BINDING, and start its write."""
+        item = self._reader.state.items[reservation.item.uid]
+        self._reservations.send(reservation, item.version)
+        task = asyncio.create_task(self._write(reservation, item), name=f"bind {item.uid}")
+        self._dispatcher.tasks.add(task)  # a shutdown waits for these tasks
+        self.tasks.add(reservation, task)
+
+    def abort(self, reservation: Reservation, end: End, result: WriteResult) -> WriteResult:
+        """Record a failure on the driver's attempt, then drop the reservation.
+
+        The order matters, because the callback for a dropped reservation reads the attempt's result.
+        """
+        self._attempts.record(reservation.attempt_id, result)
+        self._reservations.drop(reservation, end)
+        return result
+
+    async def _write(self, reservation: Reservation, item: Item) -> WriteResult:
+        clock = self._reader.clock
+        tracer = self._telemetry.tracer
+        log = self._telemetry.log
+        began = clock.monotonic()
+        attempt = self._attempts.find(reservation.attempt_id)
+        parent_span = attempt.trace if attempt else None
+        ids = {"run_uid": item.uid, "decision_id": reservation.decision_id}
+        log_fields = {"item": item.title, **ids, "namespace": item.namespace}
+
+        # Failures are handled inside the span, so that their log lines belong to it.
+        with tracer.span("bind", default_parent=parent_span, **ids):
+            try:
+                on_stall = partial(self._handle_stall, reservation)
+                version = await assign(self._dispatcher, self._reader.kind(item), reservation, item, on_stall)
+            except OutcomeUnknownError as error:
+                tracer.failed(error)
+                log.warning("outcome of a bind is unknown", **log_fields, reason=str(error))
+                return self._handle_unknown_outcome(reservation, error)
+            except KubeError as error:
+                tracer.failed(error)
+                return self._handle_failure(reservation, error)
+            except Exception as bug:
+                # Nothing was sent. Once a request is sent, even a bug is raised as OutcomeUnknownError.
+                tracer.failed(bug)
+                log.exception("internal error during a bind", **log_fields)
+                wait = Wait(WaitReason.ERROR, repr(bug))
+                return self.abort(reservation, End.REFUSED, CycleResult(wait, internal_bind_error(item)))
+
+        self._telemetry.metrics.cycle_duration["bind"].observe(clock.monotonic() - began)
+        return self._handle_success(reservation, version)
+
+    # --- success --------------------------------------------------------------------------------------------------
+
+    def _handle_success(self, reservation: Reservation, version: int) -> WriteResult:
+        self.count_scheduled(reservation)
+        result = self._attempts.record(reservation.attempt_id, CycleResult(Done.BOUND, version))
+        self._reservations.succeeded(reservation, version)
+        return result
+
+    def count_scheduled(self, reservation: Reservation) -> None:
+        """Update the health and the metrics, and emit the Scheduled Event. Call once, when the bind is confirmed."""
+        self._health.end_stall(reservation.item)
+        if reservation.owner == EXTENDER:
+            return  # the item's own scheduler reports it
+
+        self._health.record_success(reservation)
+        self._telemetry.metrics.sync["scheduled"].inc()
+        seconds_waited = (self._reader.clock.wall() - reservation.item.arrival) / SECOND
+        self._telemetry.metrics.run_queue_duration.observe(max(seconds_waited, 0.0))
+        self._emit_scheduled_event(reservation)
+
+    def _emit_scheduled_event(self, reservation: Reservation) -> None:
+        item = reservation.item
+        candidate = reservation.candidate
+        template = self._reader.kind(item).messages.scheduled
+        self._telemetry.recorder.record(
+            ref_of(item),
+            "Scheduled",
+            template.format(namespace=item.namespace, name=item.name, candidate=candidate.name),
+            related=ObjectRef(candidate.kind, candidate.namespace, candidate.name, candidate.uid),
+            decision_id=reservation.decision_id,
+        )
+
+    # --- a slow write, or an unknown outcome ----------------------------------------------------------------------
+
+    def _handle_stall(self, reservation: Reservation) -> None:
+        """Count a write that is slow or has an unknown outcome, and give the rest of its gang more time."""
+        item = reservation.item
+        if self._still_exists(reservation):
+            pauses_workload = self._health.record_stall(item)
+            if pauses_workload:
+                self._telemetry.log.warning("binds have stalled", reason=self._health.reason_for(item))
+
+        if reservation.group:
+            # Renew the attempt's lease as of the time by which the write must have ended. Otherwise the members whose
+            # writes are still to be sent would be released, and the gang split.
+            answered_by = self._reader.clock.monotonic() + LONGEST_WRITE_SECONDS + 1
+            self._attempts.extend(reservation.attempt_id, answered_by)
+
+    def _handle_unknown_outcome(self, reservation: Reservation, error: OutcomeUnknownError) -> WriteResult:
+        """Keep the capacity reserved, and have the outcome settled."""
+        result = self._count_if_refused(reservation, error)
+        self._attempts.record(reservation.attempt_id, result)
+        self._handle_stall(reservation)
+
+        # The request may have required a newer resourceVersion than the watch has delivered. Only versions after the
+        # sent one can show whether the write was applied.
+        sent_version = max(reservation.version, error.version)
+        self._reservations.unknown(reservation, sent_version)
+        self._settle_later(reservation)
+        return result
+
+    def _count_if_refused(self, reservation: Reservation, error: OutcomeUnknownError) -> WriteResult:
+        """Count the write as refused if the API server has answered, such as with a 500. Return the write's result."""
+        answer = outcome_unknown(reservation)
+        status = status_of(error)  # empty if there was no answer
+        if status:
+            was_refused_before = self._health.failures(reservation.item.uid).refused_in_workload is not None
+            self._count_refusal(reservation, BindFailure(status, "the admission webhooks and the API server"), error)
+            if was_refused_before:
+                # A webhook that fails closed gives a 500 each time. So from the second one on, the entry backs off.
+                return CycleResult(wait_after_refused_bind(status), answer, cause=status, detail=str(error))
+        # The entry waits until the reservation ends, just as if another owner had reserved the item.
+        return CycleResult(RESERVED_FOR_OTHER, answer)
+
+    # --- a definite failure ---------------------------------------------------------------------------------------
+
+    def _handle_failure(self, reservation: Reservation, error: KubeError) -> WriteResult:
+        """Drop the reservation, unless a caller renews it and the same write may succeed later."""
+        if reservation.outlasts_bind and is_transient(error):
+            return self._hold_again(reservation, error)
+
+        # The caller's error names this cause, so a deleted item must not be reported as a refused write.
+        is_callers_item_gone = isinstance(error, NotFoundError) and reservation.is_callers
+        end = End.ITEM_GONE if is_callers_item_gone else End.REFUSED
+        return self.abort(reservation, end, self._record_failure(reservation, error))
+
+    def _hold_again(self, reservation: Reservation, error: KubeError) -> WriteResult:
+        """Return a caller's reservation to HELD, so that the caller can repeat the Bind."""
+        state = self._reader.state
+        item = state.items.get(reservation.item.uid)
+        if item is not None and state.occupancy.assigned_to(item) == reservation.candidate.uid:
+            # This write has failed, but one of the previous leader has landed late.
+            self._reservations.succeeded(reservation, item.version)
+            return CycleResult(Done.BOUND, item.version)
+
+        result = self._record_failure(reservation, error)
+        # This ends the reservation after all if its item or its candidate has gone during the write.
+        self._reservations.not_written(reservation, End.REFUSED)
+        if self._still_exists(reservation) and isinstance(result.answer, PlacementError):
+            result.answer.metadata[KEPT] = "true"  # tells the caller that it still has the reservation
+        return result
+
+    def _record_failure(self, reservation: Reservation, error: KubeError) -> WriteResult:
+        """Count a write that was definitely not applied, and return its result."""
+        answer = write_failed(reservation.item, error)
+        if isinstance(error, ConflictError):
+            self._telemetry.metrics.reservation_conflicts["bind"].inc()
+            return CycleResult(CONFLICT, answer, stale_version=reservation.version)
+        if isinstance(error, RefusedError):
+            cause = self._cause_of_refusal(reservation.item, error)
+            self._count_refusal(reservation, cause, error)
+            return CycleResult(wait_after_refused_bind(cause.status), answer, cause=cause.status, detail=str(error))
+        if isinstance(error, ThrottledError):
+            retry_at = self._reader.clock.monotonic() + error.retry_after
+            return CycleResult(Wait(WaitReason.ERROR, str(error), retry_at), answer)
+        return CycleResult(Wait(WaitReason.ERROR, str(error)), answer)
+
+    def _cause_of_refusal(self, item: Item, error: RefusedError) -> BindFailure:
+        if error.is_unreachable:
+            return UNREACHABLE
+        rights = self._reader.kind(item).messages.rights
+        remedy = f"the rights on {rights} and the admission policies and webhooks"
+        return BindFailure(status_of(error), remedy, is_final=not is_transient(error))
+
+    def _count_refusal(self, reservation: Reservation, cause: BindFailure, error: KubeError) -> None:
+        """Count a bind toward the brake, which pauses the item's workload.
+
+        Call this only for a bind that is likely to fail again, so not after a conflict or throttling.
+        """
+        if not reservation.attempt_id:
+            return  # a caller retries by itself
+        item = self._reader.state.items.get(reservation.item.uid)
+        if item is None or not self._reader.kind(item).eligibility.is_queued(item):
+            return  # the queue will not try the item again
+
+        engages_brake = self._health.record_refusal(reservation, cause)
+        if engages_brake:
+            self._telemetry.log.warning("scheduling is paused", reason=self._health.reason_for(item), error=str(error))
+
+    def _still_exists(self, reservation: Reservation) -> bool:
+        return self._reservations.get(reservation.id) is not None
 
 
 @dataclass(eq=False)

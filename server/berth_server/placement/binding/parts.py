@@ -2,17 +2,13 @@
 
 from collections.abc import Awaitable, Callable
 
-from berth_server.placement.binding.assignment_writer import AssignmentWriter
-from berth_server.placement.binding.binder import Binder
-from berth_server.placement.binding.changes import Changes
-from berth_server.placement.binding.claim_writer import ClaimWriter
-from berth_server.placement.binding.group_binder import GroupBinder
+from berth_server.placement.binding.assign import Settler
+from berth_server.placement.binding.binder import AssignmentWriter, Binder
+from berth_server.placement.binding.claim_writer import Changes, ClaimWriter
+from berth_server.placement.binding.group_binder import GroupBinder, HoldBinder
 from berth_server.placement.binding.health import BindHealth
-from berth_server.placement.binding.hold_binder import HoldBinder
-from berth_server.placement.binding.pre_bind import PreBinder
-from berth_server.placement.binding.pre_bind_plugins import PreBindPlugins
+from berth_server.placement.binding.pre_bind import PreBinder, PreBindPlugins
 from berth_server.placement.binding.retries import keep_place
-from berth_server.placement.binding.settle import Settler
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.reserve import Reserver
 from berth_server.placement.groups.holds import GroupHolds

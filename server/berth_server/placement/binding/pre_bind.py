@@ -16,30 +16,46 @@ bind is recorded there. So whichever finishes last ends the attempt: the driver 
 
 Each reservation waits in its own task, so it delays neither the driver nor other binds. Nothing is persisted: after a
 failover, the new leader finds what was written in the claims and volumes, and that constrains its decision.
+
+JOINED pre_bind_plugins (PendingSteps, PreBindPlugins):
+Asks the PreBind plugins what must happen to an item's claims before the item can be bound, or after it was not.
+
+The plugins do no I/O. Each answers with its next step: `Send` these writes, `Await` a change of these objects, or
+`Fail`. A plugin is asked only about the volumes or devices that it chose itself when the item was reserved. `pre_bind`
+carries the steps out.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from http import HTTPStatus
+from itertools import groupby
 from typing import Any, Final, TypeVar
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import RefusedError
-from berth_server.framework.binding import Fail
+from berth_server.framework.contracts import Await, Fail, PluginError, PreBindStep, Reserve, Send
+from berth_server.framework.cycle_state import guarded
+from berth_server.objects.assumptions import Assumptions
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.tasks import Tasks
 from berth_server.objects.writes import ObjectWrite, PatchObject
-from berth_server.placement.binding.changes import Changes
-from berth_server.placement.binding.claim_writer import POLL_SECONDS, ClaimWriter, ItemStatusWrite, WriteRefusal
+from berth_server.observability.logging import Log
+from berth_server.placement.binding.claim_writer import (
+    POLL_SECONDS,
+    Changes,
+    ClaimWriter,
+    ItemStatusWrite,
+    WriteRefusal,
+)
 from berth_server.placement.binding.failures import is_transient
-from berth_server.placement.binding.pre_bind_plugins import PendingSteps, PreBindPlugins
 from berth_server.placement.binding.refused_candidates import RefusedCandidates
-from berth_server.placement.context.attempts import Attempts
-from berth_server.placement.context.cycle_result import CycleResult
+from berth_server.placement.context.attempts import Attempts, CycleResult
+from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.status.item_writes import WAITING_FOR_CLAIMS
 from berth_server.placement.status.reporter import Reporter
 from berth_server.queue.wait import Wait, WaitReason
@@ -51,6 +67,91 @@ TIMEOUT_SECONDS: Final = 600.0
 """How long an item waits for its claims, unless a plugin asks for longer. This is also kube-scheduler's default."""
 NOMINATE_SECONDS: Final = 1.0
 """An item that waits longer is nominated to its candidate, which autoscalers and the next leader respect."""
+
+
+@dataclass(eq=False)
+class PreBindPlugins:
+    """Calls the plugins of a reservation's profile. `guarded` turns any exception of a plugin into a PluginError."""
+
+    _reader: Reader
+    _writer: ClaimWriter
+    _log: Log
+
+    def has_steps(self, reservation: Reservation) -> bool:
+        """Whether a plugin still has a step to take before the item may be bound."""
+        assumed = self._reader.state.assumed.of_claimant(reservation.item.uid)
+        if not assumed:
+            return False
+        return any(step is not None for step in self._ask_plugins(reservation, assumed))
+
+    def next_steps(self, reservation: Reservation) -> "PendingSteps | Fail | None":
+        """Return what a PRE_BINDING reservation still needs, or the first failure. Return None if it is ready."""
+        steps = [step for step in self._ask_plugins(reservation, reservation.pre_bound) if step is not None]
+        if not steps:
+            return None
+
+        writes: list[ObjectWrite] = []
+        waits: list[Await] = []
+        for step in steps:
+            if isinstance(step, Fail):
+                return step
+            if isinstance(step, Await):
+                waits.append(step)
+            elif isinstance(step, Send):
+                writes.extend(self._writes_of(step, reservation))
+        return PendingSteps(writes, waits)
+
+    def roll_back(self, reservation: Reservation) -> None:
+        """Start to undo what PreBind has written for a reservation that has ended without a bind."""
+        item = self.current_item(reservation)
+        if item.assigned:
+            return  # another scheduler has bound it, and it may be using the claims
+        try:
+            for plugin, own_assumptions in self._plugins_with_assumptions(reservation, reservation.pre_bound):
+                view = self._reader.state.view(item)
+                writes = guarded(plugin.NAME, plugin.roll_back, item, own_assumptions, view)
+                for _title, writes_of_one_object in groupby(writes, key=lambda write: write.title):
+                    self._writer.undo(list(writes_of_one_object))
+        except PluginError:
+            self._log.exception("internal error during a rollback", item=item.title, run_uid=item.uid)
+
+    def current_item(self, reservation: Reservation) -> Item:
+        """Return the newest version of the reserved item, or the reserved version if the item was deleted."""
+        return self._reader.state.items.get(reservation.item.uid, reservation.item)
+
+    def _ask_plugins(self, reservation: Reservation, assumed: Assumptions) -> Iterator[PreBindStep]:
+        """Yield the next step of each plugin, or None for a plugin that is done."""
+        item = self.current_item(reservation)
+        view = self._reader.state.view(item)
+        wall = self._reader.clock.wall()
+
+        # A claim whose allocation is being removed may only look ready.
+        if write := self._writer.open_undo_write(assumed):
+            yield Await(f"{write.title} to be freed", [write.uid])
+
+        for plugin, own_assumptions in self._plugins_with_assumptions(reservation, assumed):
+            try:
+                yield guarded(plugin.NAME, plugin.pre_bind, item, reservation.candidate, own_assumptions, view, wall)
+            except PluginError as error:
+                self._log.exception("internal error during PreBind", item=item.title, run_uid=item.uid)
+                yield Fail(f"plugin {error.plugin} failed with an internal error")
+
+    def _plugins_with_assumptions(
+        self, reservation: Reservation, assumed: Assumptions
+    ) -> Iterator[tuple[Reserve, Assumptions]]:
+        """Yield each plugin that has made one of the assumptions, with its own assumptions."""
+        profile = self._reader.profile_of(reservation.item, reservation.profile)
+        for plugin in profile.reservers:
+            own_assumptions = tuple(assumption for assumption in assumed if assumption.plugin == plugin.NAME)
+            if own_assumptions:
+                yield plugin, own_assumptions
+
+    def _writes_of(self, step: Send, reservation: Reservation) -> Iterator[ObjectWrite]:
+        for write in step.writes:
+            if isinstance(write, ObjectWrite):
+                yield write
+            else:  # a write that names no object is a patch of the item's own status
+                yield ItemStatusWrite.of(self.current_item(reservation), write)
 
 
 @dataclass(eq=False)
@@ -226,7 +327,7 @@ class PreBinder:
         self._attempts.record(reservation.attempt_id, CycleResult(wait, error))
         return error
 
-    def _describe_steps(self, steps: PendingSteps) -> str:
+    def _describe_steps(self, steps: "PendingSteps") -> str:
         if steps.writes:
             return self._writer.describe(steps.writes)
         return steps.waits[0].message
@@ -249,7 +350,7 @@ class PreBinder:
         return self._reservations.get(reservation.id) is not None and reservation.state is State.PRE_BINDING
 
 
-def _latest_timeout(reservation: Reservation, steps: PendingSteps, began: float) -> float:
+def _latest_timeout(reservation: Reservation, steps: "PendingSteps", began: float) -> float:
     """Return when PreBind times out. A wait may ask for longer, for example to attach a device through a fabric."""
     times_out_at = reservation.held_until
     for wait in steps.waits:
@@ -257,7 +358,7 @@ def _latest_timeout(reservation: Reservation, steps: PendingSteps, began: float)
     return times_out_at
 
 
-def _timeout_failure(reservation: Reservation, steps: PendingSteps, began: float) -> Fail:
+def _timeout_failure(reservation: Reservation, steps: "PendingSteps", began: float) -> Fail:
     seconds = reservation.held_until - began
     message = f"timed out after {seconds:.0f} s waiting for {reservation.waiting_for}"
     devices = [device for wait in steps.waits for device in wait.devices]
@@ -269,3 +370,14 @@ def _timeout_failure(reservation: Reservation, steps: PendingSteps, began: float
 def _may_retry(reservation: Reservation, refusal: WriteRefusal) -> bool:
     """Whether a failed write is sent again. That needs a reservation that a caller renews, and a temporary error."""
     return reservation.outlasts_bind and is_transient(refusal.error)
+
+
+class PendingSteps(Frozen):
+    """What all plugins together still need for one item."""
+
+    writes: Sequence[ObjectWrite]
+    waits: Sequence[Await]
+
+    def awaited_uids(self) -> list[str]:
+        """Return the UIDs of the objects whose change may end a wait."""
+        return [uid for wait in self.waits for uid in wait.uids]

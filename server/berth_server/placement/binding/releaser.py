@@ -11,8 +11,7 @@ from functools import partial
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.binding import Releaser
-from berth_server.framework.contracts import PluginError
+from berth_server.framework.contracts import PluginError, Releaser
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded
 from berth_server.groups.model.tree import leaves

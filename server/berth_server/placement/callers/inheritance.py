@@ -10,26 +10,40 @@ A hold that fails a step loses its records, and the status of its Pods tells the
 
 Any user who can update a Pod's status can forge a record. So Berth checks each record like any other reservation, with
 the priority and the group of its own Pod.
+
+JOINED stored_holds (RecordedPod, StoredHold, StoredHoldReader):
+Reads the records that the previous leader has left in the status of Pods, and collects them into holds.
+
+`records` writes one record for each Pod that a caller has reserved. Any user who can update a Pod's status can forge a
+record, so a record may be malformed.
 """
 
+from collections import defaultdict
+from collections.abc import Sequence
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
+
+import msgspec
 
 from berth_server.api.errors import PlacementError
 from berth_server.framework.contracts import PluginError
 from berth_server.kinds.pod.devices.reserved import devices_in, reserve_preferring
-from berth_server.placement.callers.loss_messages import LOSSES, NEW_LEADER
-from berth_server.placement.callers.losses import Losses
-from berth_server.placement.callers.records import ReservationRecords
-from berth_server.placement.callers.stored_holds import RecordedPod, StoredHold, StoredHoldReader
-from berth_server.placement.callers.stored_reservation import placed_members
+from berth_server.kinds.pod.writes import RECORD_PREFIX
+from berth_server.objects.clock import SECOND
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.item import Item
+from berth_server.placement.callers.losses import LOSSES, NEW_LEADER, Losses
+from berth_server.placement.callers.records import ReservationRecords, StoredReservation, placed_members
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.cycle.loss_causes import device_loss
-from berth_server.placement.cycle.validity import cycle_of, fingerprint_of, revalidate, strength
-from berth_server.state.reservation_records import End, Reservation
+from berth_server.placement.cycle.validity import cycle_of, device_loss, fingerprint_of, revalidate, strength
+from berth_server.placement.groups.trees import Trees
+from berth_server.state.reservation_records import EXTENDER, End, Reservation
 
 RETURN_SECONDS: Final = 10.0
 """How long a caller may take to find a new leader, or to repeat its wait."""
+
+_MOST_CLOCK_SKEW: Final = 3600 * SECOND
+"""By how much the clock of the previous leader may have been ahead."""
 
 
 class Inheritance:
@@ -61,7 +75,7 @@ class Inheritance:
 
     # --- reserving ------------------------------------------------------------------------------------------------
 
-    def _reserve_hold(self, hold: StoredHold) -> list[Reservation]:
+    def _reserve_hold(self, hold: "StoredHold") -> list[Reservation]:
         """Reserve all Pods of a hold, without running the filters. If that is impossible, remove all its records."""
         if self._is_duplicate(hold) or not self._is_complete(hold):
             for pod in hold.pods:
@@ -78,7 +92,7 @@ class Inheritance:
         self._reservations.inherit(reservations)
         return reservations
 
-    def _is_duplicate(self, hold: StoredHold) -> bool:
+    def _is_duplicate(self, hold: "StoredHold") -> bool:
         """Whether the hold uses an ID twice, or has the ID or the tree of a hold that is already restored."""
         ids = {pod.record.id for pod in hold.pods}
         if len(ids) < len(hold.pods):
@@ -87,7 +101,7 @@ class Inheritance:
             return True
         return bool(self._reservations.of_group(hold.root_uid))
 
-    def _is_complete(self, hold: StoredHold) -> bool:
+    def _is_complete(self, hold: "StoredHold") -> bool:
         """Whether each Pod of the hold has a record, or has been bound since.
 
         Suppose that a hold of 4 has only 3 records. If the fourth member is bound, the bind has removed its record, and
@@ -106,7 +120,7 @@ class Inheritance:
         placed_if_restored = record_count + placed_members(self._reader.state, hold.root_uid)
         return placed_if_restored >= placed_before
 
-    def _build_reservation(self, pod: RecordedPod, root_uid: str) -> Reservation | None:
+    def _build_reservation(self, pod: "RecordedPod", root_uid: str) -> Reservation | None:
         """Build the reservation of a record. Return None if the Node is gone, or was recreated under the same name."""
         item = pod.item
         record = pod.record
@@ -132,7 +146,7 @@ class Inheritance:
             evicted_priority=record.evicted_priority,
         )
 
-    def _report_node_gone(self, hold: StoredHold) -> None:
+    def _report_node_gone(self, hold: "StoredHold") -> None:
         """Remember the cause for the caller's next call, and replace each record by it."""
         for pod in hold.pods:
             self._losses.ended(pod.record.id, hold.root_uid, pod.record.owner, End.CANDIDATE_GONE)
@@ -174,3 +188,94 @@ class Inheritance:
         reservation.devices = chosen_devices
         self._reader.state.assume(reservation.item.uid, assumed)
         return None
+
+
+class RecordedPod(Frozen):
+    """A Pod, and the record in its status."""
+
+    item: Item
+    record: StoredReservation
+
+
+class StoredHold(Frozen):
+    """The Pods of one hold that have a record."""
+
+    root_uid: str
+    """The UID of the root of their tree, or "" for a single Pod."""
+    pods: Sequence[RecordedPod]
+
+
+class _HoldIdentity(NamedTuple):
+    """What the records of one hold have in common."""
+
+    root_uid: str
+    entry_uid: str
+    """The UID of the root, or of the single Pod."""
+    owner: str
+    created_at: int
+
+
+class StoredHoldReader:
+    """Finds the stored holds. It removes malformed records from their Pods."""
+
+    def __init__(self, context: ContextParts, records: ReservationRecords) -> None:
+        self._reader = context.reader
+        self._ingest = context.ingest
+        self._trees = Trees(context.reader)
+        self._log = context.telemetry.log
+        self._records = records
+
+    def read_holds(self) -> list[StoredHold]:
+        """Return all stored holds. The highest priority comes first, and then the newest."""
+        state = self._reader.state
+        # A record comes with a `nominatedNodeName`, so only the nominated items can have one.
+        nominated_items = [state.items[uid] for uid in sorted(state.kept_places.nominees())]
+
+        pods_by_hold: defaultdict[_HoldIdentity, list[RecordedPod]] = defaultdict(list)
+        for item in nominated_items:
+            record = self._read_record(item)
+            if record is None:
+                continue
+            root_uid = self._root_uid_of(item, record)
+            # A declared gang may have another UID on this replica. The caller still uses the old one.
+            self._ingest.declared.add_alias(item, record.group_uid, root_uid)
+            identity = _HoldIdentity(root_uid, root_uid or item.uid, record.owner, record.created_at)
+            pods_by_hold[identity].append(RecordedPod(item, record))
+
+        holds = [StoredHold(identity.root_uid, pods) for identity, pods in pods_by_hold.items()]
+        return sorted(holds, key=self._priority_and_creation_time, reverse=True)
+
+    def _read_record(self, item: Item) -> StoredReservation | None:
+        """Return the record in an item's status, or None if it has no valid one."""
+        if RECORD_PREFIX not in item.message or not self._reader.kind(item).eligibility.is_ours(item):
+            return None
+
+        _, _, json_text = item.message.partition(RECORD_PREFIX)
+        try:
+            record = msgspec.json.decode(json_text, type=StoredReservation)
+        except (msgspec.DecodeError, RecursionError) as error:
+            self._refuse_record(item, str(error))
+            return None
+
+        if record.created_at > self._reader.clock.wall() + _MOST_CLOCK_SKEW:
+            self._refuse_record(item, "createdAt is in the future")
+            return None
+        if record.owner == EXTENDER:
+            self._refuse_record(item, "its owner is no caller")
+            return None
+        return record
+
+    def _refuse_record(self, item: Item, reason: str) -> None:
+        self._log.warning("refused a malformed record of a reservation", item=item.title, reason=reason)
+        self._records.withdraw(item, NEW_LEADER)  # the status then says that it did not pass to the new leader
+
+    def _root_uid_of(self, item: Item, record: StoredReservation) -> str:
+        """Return the UID of the root of the item's tree. Return "" if it was reserved alone, or the tree is gone."""
+        if not record.group_uid:
+            return ""
+        root = self._trees.root_of_member(item)
+        return root.uid if root else ""
+
+    def _priority_and_creation_time(self, hold: StoredHold) -> tuple[int, int]:
+        first_pod = hold.pods[0]
+        return self._reader.state.groups.priority_of(first_pod.item), first_pod.record.created_at

@@ -16,6 +16,18 @@ Each call has a `Waiter`, through which other tasks wake it. How the call ends d
     a second call of the same owner       that call takes the turn over, and the first one fails
 
 The last case happens when a connection breaks, and the caller repeats its call before the server notices.
+
+JOINED wait_reasons (WaitReasons, incomplete_tree_result):
+Tells a caller why its WaitForReservation has no reservations yet.
+
+No single place always knows the reason. So this module takes the first answer from three sources: the item or tree
+itself, its entry in the queue, and the status of its items.
+
+JOINED giving_up (GivingUp):
+Lets a caller give up an item or a tree, whether it still waits in the queue or has been served.
+
+A caller that cancels its WaitForReservation cannot know whether a reservation was made at the last moment. So Release
+by item and ReleaseGroup end both: the caller's turn in the queue, and its reservations.
 """
 
 from collections.abc import Sequence
@@ -24,26 +36,34 @@ from math import inf
 from typing import Final
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.api.requests import WaitRequest
+from berth_server.api.requests import ExistingItem, ReleaseGroupRequest, ReleaseRequest, WaitRequest
 from berth_server.api.results import WaitResult
+from berth_server.framework.eligibility import Ineligible
 from berth_server.groups.model.assembly import IncompleteTree
+from berth_server.kinds.pod.writes import shows_rejection
+from berth_server.objects.conditions import NO_CALLER
 from berth_server.objects.group import Group
-from berth_server.placement.callers.turns import Turns, may_be_turn_of
-from berth_server.placement.callers.wait_reasons import QUEUED, WaitReasons, incomplete_tree_result
+from berth_server.objects.item import Item
+from berth_server.placement.callers.turns import UNKNOWN_OWNER, Turns, may_be_turn_of
 from berth_server.placement.callers.wait_subjects import WaitSubject, WaitSubjects
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.reader import ANSWER_SECONDS
 from berth_server.placement.context.updates import Update
 from berth_server.placement.context.waiters import Waiter
 from berth_server.placement.cycle.descriptions import reservation_info
+from berth_server.placement.cycle.left_to_callers import TOO_MANY_HELD
 from berth_server.placement.cycle.quota import Quota
-from berth_server.placement.groups.holds import taken_by_other_run
+from berth_server.placement.groups.holds import GroupHolds, taken_by_other_run
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.queueing.work_queue import WorkQueue
+from berth_server.queue.wait import WaitReason
 from berth_server.state.reservation_records import Reservation
 
 REASON_SECONDS: Final = 2.0
 """How often a call compares the reason for its wait with the one that its caller knows."""
+
+QUEUED: Final = "Queued"
+"""The reason while no obstacle is known."""
 
 
 class Line:
@@ -218,3 +238,117 @@ class Line:
 
 def _another_call_waits(subject: WaitSubject) -> PlacementError:
     return PlacementError(Reason.RESERVED_BY_OTHER, f"another call waits for {subject.title}.")
+
+
+class WaitReasons:
+    """Builds the result of a call that ends without reservations."""
+
+    def __init__(self, context: ContextParts, subjects: WaitSubjects) -> None:
+        self._reader = context.reader
+        self._queue = context.queue
+        self._trees = Trees(context.reader)
+        self._subjects = subjects
+
+    def explain(self, subject: WaitSubject, waiter: Waiter) -> WaitResult:
+        """Return what has kept the caller from its reservations. Raises PlacementError if the subject was deleted."""
+        current = self._subjects.newest_version(subject)
+        # The queue does not try a gated item or an incomplete tree, so it may know nothing about them.
+        if result := self._reason_from_subject(current, waiter.member):
+            return result
+        if result := self._reason_from_queue(subject.uid):
+            return result
+        # In a busy cluster, an event has often woken the entry. Only the status then has the result of the last
+        # attempt.
+        if result := _reason_from_status(self._subjects.waiting_items(current, waiter.member)):
+            return result
+        return WaitResult(reason=QUEUED, message=f"{subject.title} still waits for its next attempt")
+
+    def _reason_from_subject(self, subject: WaitSubject, named_member: Item | None) -> WaitResult | None:
+        if isinstance(subject, Item):
+            ineligibility = self._reader.ineligibility(subject)
+            if isinstance(ineligibility, Ineligible):
+                message = f"{subject.title} waits: {ineligibility.detail}"
+                return WaitResult(reason=ineligibility.why.value, message=message)
+        else:
+            # If gang runs overlap in one PodGroup, the member selects the run.
+            tree = self._trees.assembled(subject, self._trees.uid_selecting_run_of(named_member))
+            if isinstance(tree, IncompleteTree):
+                return incomplete_tree_result(tree)
+        return None
+
+    def _reason_from_queue(self, uid: str) -> WaitResult | None:
+        wait = self._queue.wait_of(uid)
+        if wait is None or not wait.message:
+            return None
+        # The caller can end a wait for its quota by itself, so name that reason exactly.
+        reason = TOO_MANY_HELD if TOO_MANY_HELD in wait.reasons else wait.reason.value
+        return WaitResult(reason=reason, message=wait.message)
+
+
+def _reason_from_status(items: Sequence[Item]) -> WaitResult | None:
+    for item in items:
+        if shows_rejection(item):
+            # The status may still end with the words that say that no caller waits.
+            message = item.message.removesuffix(NO_CALLER)
+            return WaitResult(reason=WaitReason.UNSCHEDULABLE.value, message=message)
+    return None
+
+
+def incomplete_tree_result(tree: IncompleteTree) -> WaitResult:
+    """Return the result for a tree that still lacks groups or members."""
+    return WaitResult(reason=tree.why.value, message=tree.message)
+
+
+class GivingUp:
+    """Implements ReleaseGroup, and the part of Release that concerns the turn."""
+
+    def __init__(self, context: ContextParts, holds: GroupHolds, subjects: WaitSubjects, turns: Turns) -> None:
+        self._reader = context.reader
+        self._reservations = context.reservations
+        self._waiters = context.reader.waiters
+        self._trees = Trees(context.reader)
+        self._holds = holds
+        self._subjects = subjects
+        self._turns = turns
+
+    async def give_up_item(self, request: ReleaseRequest, item_ref: ExistingItem) -> str:
+        """End the owner's turn for an item. Return the ID of the owner's reservation for it, or "" if it has none."""
+        item = self._reader.state.items.get(item_ref.uid)
+        if item is None:
+            return ""
+
+        turn = self._waiters.get(item.uid)
+        if turn is not None and turn.owner == UNKNOWN_OWNER and request.authorize:
+            # A new leader does not know whose turn this is. So check the caller's rights in the namespace instead.
+            await request.authorize(item.namespace)
+        self._end_own_turn(item.uid, request.owner)
+
+        reservation = self._reservations.of_item(item.uid)
+        if reservation is None or reservation.owner != request.owner:
+            return ""
+        return reservation.id
+
+    async def release_group(self, request: ReleaseGroupRequest) -> int:
+        """End the owner's turn and hold for a tree, and return the number of released reservations.
+
+        If gang runs overlap in one PodGroup, only the run of the member that the request names is affected.
+        """
+        group = await self._trees.find(request.what, request.read)
+        root = self._trees.root(group)
+        if root is None:
+            return 0
+
+        named_member = self._trees.member(request.what)
+        turn = self._waiters.get(root.uid)
+        if turn is not None and not self._subjects.is_for_other_run(turn, named_member):
+            self._end_own_turn(root.uid, request.owner)
+
+        # `of_others` is the right to release the hold of any owner.
+        required_owner = None if request.of_others else request.owner
+        return self._holds.release(root, required_owner, named_member)
+
+    def _end_own_turn(self, uid: str, owner: str) -> None:
+        turn = self._waiters.get(uid)
+        if turn is not None and may_be_turn_of(turn, owner):
+            self._turns.end(uid)
+            turn.time_out()  # the cancellation of its call may arrive later

@@ -12,28 +12,45 @@ member. So an end is also remembered under the root. For example, of a gang's me
 4. The caller renews with the ID of A. That stands for the rest of the tree, so the cause is `CandidateGone` too.
 
 This process has no memory of the reservations of an earlier leader. But a reservation's ID contains digits that stand
-for its item, its candidate and its owner (see `state.reservation_ids`). So the ID leads to the item, which is gone,
+for its item, its candidate and its owner (see `state.reservation_records`). So the ID leads to the item, which is gone,
 is bound as the ID says, or has the cause in its status. If none of these is so, the cause is `NewLeader`.
+
+JOINED loss_messages (Loss):
+The error messages that a caller gets for a reservation that has ended.
+
+`End` has the server's own, finer causes. LOSSES maps each to a `Loss`, whose `cause` callers' code may compare. For
+example, the ends TAKEN, RESIZED and CROWDED all have the cause `Taken`, and differ only in their clause.
 """
 
 from collections import OrderedDict
+from collections.abc import Mapping
 from functools import cached_property
 from typing import Final, NamedTuple
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.groups.model.rank import rank_of
+from berth_server.groups.model.headcount import rank_of
 from berth_server.objects.item import is_waiting
-from berth_server.placement.callers.loss_messages import BIND_FAILED, BOUND, LOSSES, NEW_LEADER, Loss
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import unknown_reservation
 from berth_server.placement.groups.trees import Trees
 from berth_server.queue.entry import Rank
-from berth_server.state.reservation_ids import ID_PATTERN, ITEM_DIGITS, is_id_of, item_digits
-from berth_server.state.reservation_records import End, Reservation
+from berth_server.state.reservation_records import ID_PATTERN, ITEM_DIGITS, End, Reservation, is_id_of, item_digits
 from berth_server.state.reservations import Reservations
 
 _REMEMBERED: Final = 16_384
 """The most ends to remember. The oldest are forgotten."""
+
+
+class Loss(NamedTuple):
+    """The value of the metadata `cause`, and a clause that explains it in a message."""
+
+    cause: str
+    clause: str
+
+    def status_message(self, reservation_id: str) -> str:
+        """Return the message for the status of the item, from which a new leader reads the cause."""
+        message = f"its reservation has ended: {self.clause}"
+        return f"{message} (reservation {reservation_id})" if reservation_id else message
 
 
 class _Ending(NamedTuple):
@@ -199,3 +216,29 @@ def _with_cause(error: PlacementError, loss: Loss) -> PlacementError:
         error = PlacementError(error.reason, message, metadata=error.metadata)
     error.metadata["cause"] = loss.cause
     return error
+
+
+NEW_LEADER: Final = Loss("NewLeader", "it did not pass to the new leader")
+BOUND: Final = Loss("Bound", "it was bound")
+_RELEASED: Final = Loss("Released", "it was released")
+BIND_FAILED: Final = Loss("BindFailed", "its bind failed")
+LOSSES: Final[Mapping[End, Loss]] = {
+    End.HANDED_OVER: BOUND,
+    End.TRANSFERRED: Loss("Transferred", "it was passed to another item"),
+    End.RELEASED: _RELEASED,
+    End.LEASE_ENDED: _RELEASED,
+    End.EXPIRED: Loss("Expired", "it was not renewed in time"),
+    End.YIELDED: Loss("Revoked", "a preemptor of higher priority needs the place"),
+    End.CANDIDATE_GONE: Loss("CandidateGone", "its Node or Runtime Pod is gone"),
+    End.TAKEN: Loss("Taken", "another scheduler has taken the place or the item"),
+    End.RESIZED: Loss("Taken", "a Pod on its Node was resized, and now uses the place"),
+    End.CROWDED: Loss("Taken", "other items are now in its way"),
+    End.CANDIDATE_SHRUNK: Loss("NoLongerFits", "its Node or Runtime Pod offers less, as when a device plugin restarts"),
+    End.DEVICE_GONE: Loss("NoLongerFits", "no ResourceSlice has its device any more, as when the driver restarts"),
+    End.REJECTED: Loss("NoLongerFits", "a filter now rejects the place"),
+    End.ITEM_GONE: Loss("ItemChanged", "the item or its group was deleted"),
+    End.ITEM_CHANGED: Loss("ItemChanged", "the item or its group has changed"),
+    End.REFUSED: BIND_FAILED,
+    End.INVALIDATED: BIND_FAILED,
+    End.PRE_BIND_FAILED: BIND_FAILED,
+}

@@ -13,28 +13,35 @@ A change of a controller can complete a group without changing it, for example i
 module then publishes an update that wakes the group in the queue, also if it is a PodGroup of the Workload API.
 
 A derived group has a `Group.source`. A group of the Workload API has none.
+
+JOINED gang_controllers (JobChange, GangControllers):
+Remembers which groups the Pods of each controller name, and what was last seen of each controller.
+
+A gang depends on the controllers of its Pods. For example, a Job's progress tells how many
+members are still to come. But most updates of a controller change nothing that matters to a gang. `DeclaredGroups` uses
+this table to find the gangs of an updated controller, and to skip those updates.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
+from typing import NamedTuple
 
 import msgspec
 
 from berth_server.framework.kinds import Kinds
-from berth_server.groups.model.declared import membership_of
-from berth_server.groups.model.run_names import RUN_INFIX
+from berth_server.groups.model.declared import RUN_INFIX, membership_of
 from berth_server.objects.conditions import OwnCondition, with_own_conditions
 from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
-from berth_server.objects.gang_owners import JOB, WATCHED_KINDS, progress_of
+from berth_server.objects.gang_owners import JOB, WATCHED_KINDS, JobProgress, progress_of
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
-from berth_server.objects.resources import BaseNode
-from berth_server.objects.workload import owner_of
-from berth_server.placement.context.gang_controllers import GangControllers
-from berth_server.placement.context.gang_members import GangMembers
+from berth_server.objects.related import RelatedKey
+from berth_server.objects.resources import BaseNode, BasePod
+from berth_server.objects.workload import direct_owner, owner_of
 from berth_server.placement.context.resource_view import Named
-from berth_server.placement.context.run_groups import RunGroups
+from berth_server.placement.context.run_groups import GangMembers, RunGroups
 from berth_server.placement.context.updates import UpdatePublisher
 from berth_server.state.cluster import ClusterState
 
@@ -293,3 +300,84 @@ class DeclaredGroups:
         encoded = msgspec.json.encode(with_own_conditions(group.conditions, conditions, now))
         self._state.put_group(replace(group, conditions=encoded))
         self._publisher.publish(group=uid)
+
+
+class JobChange(NamedTuple):
+    """A Job's progress before and after an update. None means that the Job is not known."""
+
+    before: JobProgress | None
+    after: JobProgress | None
+
+    def template_gangs(self) -> set[str]:
+        """Return the names of the groups that the Job's Pod template names, before or after the update."""
+        gangs = set()
+        for job in (self.before, self.after):
+            if job and job.referred_name:
+                _namespace, _, gang = job.referred_name.partition("/")  # the group's `namespace/name`
+                gangs.add(gang)
+        return gangs
+
+
+class GangControllers:
+    """The controllers of all Pods that name a group: a declared gang, or a PodGroup of the Workload API."""
+
+    def __init__(self, state: ClusterState) -> None:
+        self._state = state
+        self._pod_counts: dict[Named, Counter[str]] = {}
+        """By (namespace, `Kind/name`) of a controller: how many of its Pods name each gang."""
+        self._last_job_progress: dict[Named, JobProgress] = {}
+        self._last_summaries: dict[RelatedKey, object] = {}
+        """The last (UID, parent, replicas) of each controller that is no Job, and whose Pods name a gang."""
+
+    def item_changed(self, before: Item | None, after: Item | None) -> None:
+        """Count an added, updated or deleted item for its controller."""
+        self._add_to_count(after, 1)
+        self._add_to_count(before, -1)
+
+    def _add_to_count(self, item: Item | None, change: int) -> None:
+        if item is None or not item.group or not item.owners:
+            return
+        controller = item.namespace, direct_owner(item.owners)
+        gang = item.declaration.name if item.declaration else item.group
+
+        counts = self._pod_counts.setdefault(controller, Counter())
+        counts[gang] += change
+        if counts[gang] <= 0:
+            del counts[gang]
+        if not counts:
+            del self._pod_counts[controller]
+
+    def gangs_of(self, resource: str, name: Named) -> set[str]:
+        """Return the gangs that the Pods of a controller name. `resource` is its kind, such as "Job"."""
+        namespace, controller = name
+        return set(self._pod_counts.get((namespace, f"{resource}/{controller}"), ()))
+
+    def observe_job(self, name: Named) -> JobChange:
+        """Read a Job's progress from the state, and return it with the progress at the last call."""
+        before = self._last_job_progress.pop(name, None)
+        after = progress_of(self._state.related.get(_key_in_state(JOB, name)))
+        if after is not None:
+            self._last_job_progress[name] = after
+        return JobChange(before, after)
+
+    def observe_controller(self, resource: str, name: Named, *, has_gangs: bool) -> bool:
+        """Read a controller other than a Job. Return whether it was created, deleted, adopted or scaled.
+
+        `has_gangs` says whether any of its Pods names a gang. Only such a controller is remembered and compared.
+        """
+        key = _key_in_state(resource, name)
+        last_summary = self._last_summaries.pop(key, None)
+        controller = self._state.related.get(key)
+        if controller is None:
+            return True  # it was deleted
+        if not has_gangs:
+            return False  # there is no gang that a change could affect
+
+        summary = controller.uid, controller.parent, controller.replicas
+        self._last_summaries[key] = summary
+        return summary != last_summary
+
+
+def _key_in_state(resource: str, name: Named) -> RelatedKey:
+    """Return the key of a controller in the state, which stores controllers as related objects of Pods."""
+    return BasePod.kind, resource, *name

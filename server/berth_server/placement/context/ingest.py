@@ -36,12 +36,9 @@ from berth_server.objects.followed import Role
 from berth_server.objects.related import Related
 from berth_server.objects.steps import ShortSteps
 from berth_server.observability.logging import Log
+from berth_server.placement.context.appliers import ListApplier, ObjectApplier, RelatedObjects, assigned_first
 from berth_server.placement.context.declared_groups import DeclaredGroups
-from berth_server.placement.context.freshness import Freshness
-from berth_server.placement.context.list_applier import ListApplier, assigned_first
-from berth_server.placement.context.object_applier import ObjectApplier
-from berth_server.placement.context.related_objects import RelatedObjects
-from berth_server.placement.context.resource_view import ResourceView
+from berth_server.placement.context.resource_view import Freshness, ResourceView
 from berth_server.placement.context.timers import Timed
 from berth_server.placement.context.updates import Subscriber, UpdatePublisher
 from berth_server.state.cluster import ClusterState

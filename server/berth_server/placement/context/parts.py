@@ -1,6 +1,9 @@
 """Builds what all packages of `placement` share: the state, the queue, the reservations and their timers.
 
 `PlacementService` builds one `ContextParts` from the `Dependencies` that `app` gives it, and passes it to each package.
+
+JOINED telemetry (Telemetry):
+Bundles the scheduler's observability outputs.
 """
 
 from collections.abc import Callable
@@ -8,9 +11,7 @@ from collections.abc import Callable
 import msgspec
 
 from berth_server.api.ports import NoEvents, Recorder, Store, Writer
-from berth_server.config.preemption import PreemptionConfig
-from berth_server.config.queue import QueueConfig
-from berth_server.config.reservations import ReservationsConfig
+from berth_server.config.file import PreemptionConfig, QueueConfig, ReservationsConfig
 from berth_server.framework.engine import Engines
 from berth_server.framework.kinds import Kinds
 from berth_server.objects.clock import Clock
@@ -19,17 +20,16 @@ from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import NoTracer, Tracer
 from berth_server.placement.context.attempts import Attempt, Attempts
-from berth_server.placement.context.decision_ring import DecisionRing
+from berth_server.placement.context.decisions import DecisionRing
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.replica import Replica
-from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
-from berth_server.queue.backoff import Jitter
 from berth_server.queue.events import QueueingHints
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.unschedulable import Signature
+from berth_server.queue.wait import Jitter
 from berth_server.state.cluster import ClusterState
 from berth_server.state.reservation_records import End, Reservation
 from berth_server.state.reservations import Reservations
@@ -95,3 +95,12 @@ class ContextParts:
         # Timers run in the order in which they are added: the state first, so that the others see it up to date.
         self.timers.add(self.ingest, self.reservations, self.queue)
         self.attempts = Attempts(self.queue, clock, self.timers, lease_expired)
+
+
+class Telemetry(Frozen):
+    """Metrics, log lines, spans and Kubernetes Events."""
+
+    metrics: Metrics
+    log: Log
+    tracer: Tracer
+    recorder: Recorder

@@ -6,6 +6,14 @@ text is cut to a fixed length.
 
 A row is the index of a candidate in the item's pool, and a code is the number of a rejection reason. A nearest miss
 says how close the best rejected candidate comes to fitting.
+
+JOINED nearest_miss (with_nearest_miss, group_miss_text):
+Describes nearest misses: how close the best rejected candidate comes to fitting.
+
+"7 InsufficientCapacity" does not say whether one cpu is missing or fifty. So for each reason, a diagnosis also names
+one candidate with what the item needs and what is free there. `group_miss_text` says the same of a group.
+
+A row is a candidate's index in the pool, and a code is the number of a rejection reason.
 """
 
 from collections.abc import Sequence
@@ -13,14 +21,17 @@ from dataclasses import replace
 
 import numpy as np
 
+from berth.amounts import needed, rounded, shortage
 from berth_server.api.results import Diagnosis, ReasonCount
-from berth_server.framework.contracts import FEASIBLE, Codes
+from berth_server.framework.advice import in_words
+from berth_server.framework.contracts import FEASIBLE, NO_ROW, Codes, Lack, Nearest
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.kind import Kind
 from berth_server.kinds.pod.preemption import preemption_caveats
-from berth_server.placement.cycle.nearest_miss import with_nearest_miss
-from berth_server.placement.cycle.rows import code_of_reason, plugin_and_reason
-from berth_server.state.view import Rows
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.clock import SECOND
+from berth_server.placement.cycle.rows import candidate_at, code_of_reason, plugin_and_reason
+from berth_server.state.view import Rows, View
 
 EMPTY_DIAGNOSIS = Diagnosis(considered=0, feasible=0, reasons=(), message="")
 _MAX_MISTAKE_LENGTH = 600
@@ -126,3 +137,142 @@ def _first_mistake_in_request(cycle: Cycle, reasons: Sequence[ReasonCount], kind
         if nearest is not None and nearest.error:
             return nearest.error
     return None
+
+
+def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int | None) -> ReasonCount:
+    """Describe the rows that were rejected with `code`, and their nearest miss.
+
+    With `now`, in wall microseconds, the text also says how old a stale heartbeat is, or how many rows come as close.
+    """
+    plugin, reason = plugin_and_reason(cycle, code)
+
+    accepts_no_item = reason in kind.messages.unavailable
+    if now is not None and accepts_no_item:
+        silent = _longest_silent_candidate(cycle.view, rows)
+        if silent is not None:
+            return ReasonCount(plugin, reason, len(rows), _heartbeat_text(silent, now), silent.ref)
+
+    # The kind may know what to blame for this reason. Otherwise the plugin names the row that comes closest.
+    nearest = kind.messages.culprit(cycle.item, cycle.view, rows, reason) or cycle.nearest(rows, code)
+    if nearest is None:
+        return ReasonCount(plugin, reason, len(rows))
+
+    text = nearest.note or _shortages_text(kind, cycle.view, nearest)
+    if now is not None and nearest.lacks:
+        equally_close = _count_equally_close(cycle, rows, nearest.lacks)
+        if equally_close > 1:
+            text += f" on {equally_close} {kind.messages.candidates}"
+
+    # The nearest miss has no row if no candidate comes closer than the others.
+    candidate = None if nearest.row == NO_ROW else candidate_at(cycle, nearest.row)
+    return ReasonCount(plugin, reason, len(rows), text, candidate, nearest.lacks, nearest.missing_kind)
+
+
+def _longest_silent_candidate(view: View, rows: Rows) -> Candidate | None:
+    """If the rows are unavailable because of stale heartbeats, return the candidate with the oldest heartbeat."""
+    looked_up = [view.candidate_named(view.columns.names[row]) for row in rows]
+    candidates = [candidate for candidate in looked_up if candidate is not None]
+    # All rows are unavailable for the same reason, so the first one tells.
+    if not _has_stale_heartbeat(view, rows[0], candidates[0]):
+        return None
+    # `stamp` is the time of the last heartbeat. A candidate without any counts as the oldest.
+    return min(candidates, key=lambda candidate: candidate.stamp or 0)
+
+
+def _has_stale_heartbeat(view: View, row: int, candidate: Candidate) -> bool:
+    """Whether a candidate is unavailable because its heartbeat is stale, and not because of the object itself."""
+    if candidate.silent is None:
+        return False  # this candidate sends no heartbeats
+    stale_code, _clock_skew_code = candidate.silent
+    current_code = view.columns.availability[row]
+    # `unavailable` is the code that the object has by itself, before the age of its heartbeat is considered.
+    return bool(current_code == stale_code and current_code != candidate.unavailable)
+
+
+def _heartbeat_text(candidate: Candidate, now: int) -> str:
+    last_heartbeat = candidate.stamp
+    if last_heartbeat is None:
+        return "no heartbeat yet"
+    age_seconds = max(now - last_heartbeat, 0) // SECOND
+    return f"oldest {age_seconds} s"
+
+
+def _shortages_text(kind: Kind, view: View, nearest: Nearest) -> str:
+    """Say for each lacking resource how much the item needs, and how much is free on the nearest row."""
+    clauses = []
+    for lack in nearest.lacks:
+        amounts = shortage(kind.name, lack.resource, lack.needs, lack.free)
+        clauses.append(amounts + _kept_remark(kind, view, nearest.row, lack))
+    return "; ".join(clauses)
+
+
+def _kept_remark(kind: Kind, view: View, row: int, lack: Lack) -> str:
+    """Return a remark on how much of the lacking resource is kept there for nominated items, or "" if none is."""
+    resource_index = view.columns.resources.get(lack.resource)
+    if view.nominated is None or resource_index is None:
+        return ""
+    kept_amount = view.nominated.item(resource_index, row)
+    if not kept_amount:
+        return ""
+    return f" ({needed(kind.name, lack.resource, kept_amount)} held for nominated {kind.messages.items})"
+
+
+def _count_equally_close(cycle: Cycle, rows: Rows, lacks: Sequence[Lack]) -> int:
+    """Count the rows that would fit the item if they gained the amounts that the nearest row lacks."""
+    # Of a lacking resource, a row must have as much free as the nearest row. Of any other, the full request.
+    least_free = dict(cycle.item.requests)
+    for lack in lacks:
+        least_free[lack.resource] = lack.free
+
+    free = cycle.view.free()
+    close_rows = rows
+    for resource, amount in least_free.items():
+        resource_index = cycle.view.columns.resources.get(resource)
+        if resource_index is not None:
+            has_enough = free[resource_index, close_rows] >= amount
+            close_rows = close_rows[has_enough]
+    return len(close_rows)
+
+
+def group_miss_text(
+    kind: Kind, members: int, totals: Sequence[tuple[Lack, int]], others: Sequence[ReasonCount], *, exact: bool
+) -> str:
+    """Describe what a group lacks, for example `lacks 2 members: needs 16 gpu, has 14 free`.
+
+    `members` is the number of members without a place, and an upper bound unless `exact`. `totals` pairs the group's
+    shortage of each resource with one member's request. `others` are the rejections that are not about resources.
+    """
+    clauses = [_group_shortage_clause(kind, total, request) for total, request in totals]
+    for rejected in others:
+        clauses.append(_ruled_out_clause(kind, rejected, follows_others=bool(clauses)))
+    causes = "; ".join(clauses) or f"there are no {kind.messages.candidates.title()}"
+    return f"lacks {_member_count_text(members, exact=exact)}: {causes}"
+
+
+def _member_count_text(members: int, *, exact: bool) -> str:
+    if members == 1:
+        return "1 member"
+    return f"{members} members" if exact else f"up to {members} members"
+
+
+def _group_shortage_clause(kind: Kind, total: Lack, member_request: int) -> str:
+    """Describe a group's shortage of one resource. The total may suffice, but be spread over too many candidates."""
+    needs = needed(kind.name, total.resource, total.needs)
+    piece = needed(kind.name, total.resource, member_request)
+    free = rounded(kind.name, total.resource, total.free)
+    if total.free < total.needs:
+        return f"needs {needs} {total.resource}, has {free} free"
+    return f"has {free} {total.resource} free, but not in pieces of {piece}"
+
+
+def _ruled_out_clause(kind: Kind, rejected: ReasonCount, *, follows_others: bool) -> str:
+    """Return a clause such as `2 other Nodes are cordoned`."""
+    noun = kind.messages.candidates.title()
+    verb = "are"
+    if rejected.count == 1:
+        noun = noun.removesuffix("s")
+        verb = "is"
+    phrase = kind.messages.phrases.get(rejected.reason) or in_words(rejected.reason)
+    predicate = kind.advice.ruled_out(rejected.reason, rejected.count) or f"{verb} ruled out ({phrase})"
+    other = "other " if follows_others else ""
+    return f"{rejected.count} {other}{noun} {predicate}"

@@ -3,7 +3,7 @@
 The verdict is the first of these that applies:
 
 1. `obstacle`: the item needs no candidate or cannot get one. For example, it is assigned, invalid or beyond a quota.
-2. `as_member`: it belongs to a group, so only the evaluation of that group can tell. See `placement.groups.verdict`.
+2. `as_member`: it belongs to a group, so only the evaluation of that group can tell. See `placement.groups.planner`.
 3. `by_filters`: no candidate fits, or Berth cannot evaluate one of its constraints, or it fits.
 
 A row is the index of a candidate in the item's pool. A code is the number of a rejection reason, or 0 for none.

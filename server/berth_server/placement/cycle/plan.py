@@ -30,9 +30,8 @@ from berth_server.groups.model.assembly import IncompleteReason
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
-from berth_server.placement.context import decision_results
-from berth_server.placement.context.attempts import Attempt
-from berth_server.placement.context.cycle_result import RESERVED_FOR_OTHER, CycleResult, Done
+from berth_server.placement.context import decisions
+from berth_server.placement.context.attempts import RESERVED_FOR_OTHER, Attempt, CycleResult, Done
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.waiters import Waiter
 from berth_server.placement.cycle.admission import Admission
@@ -298,7 +297,7 @@ class Planner:
 
     def _unschedulable(self, cycle: Cycle, diagnosis: results.Diagnosis, owner: str) -> _Result:
         item = cycle.item
-        recorded = decision_results.of_cycle(cycle, NO_ROW, diagnosis)
+        recorded = decisions.of_cycle(cycle, NO_ROW, diagnosis)
         decision_id = self._decisions.record(item, recorded, owner, cycle.profile.name)
 
         kind = self._reader.kind(item)

@@ -20,7 +20,7 @@ from typing import Final
 import numpy as np
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.config.reservations import ReservationsConfig
+from berth_server.config.file import ReservationsConfig
 from berth_server.framework.contracts import FEASIBLE, PluginError
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.frozen import Frozen

@@ -17,12 +17,11 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.kind import Kind
 from berth_server.framework.recheck import not_judged_reason
 from berth_server.objects.candidate import CandidateRef
-from berth_server.placement.context import decision_results
-from berth_server.placement.context.attempts import Attempts
-from berth_server.placement.context.cycle_result import CONFLICT, CycleResult, Done
-from berth_server.placement.context.decision_ring import DecisionRing
+from berth_server.placement.context import decisions
+from berth_server.placement.context.attempts import CONFLICT, Attempts, CycleResult, Done
+from berth_server.placement.context.decisions import DecisionRing
+from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.descriptions import (
     check_owner,
     check_single,
@@ -127,7 +126,7 @@ class Reserver:
 
     def _record_decision(self, cycle: Cycle, row: int, owner: str, diagnosis: results.Diagnosis | None) -> str:
         """Store the decision for watchers and replays, and return its ID."""
-        result = decision_results.of_cycle(cycle, row, diagnosis or EMPTY_DIAGNOSIS)
+        result = decisions.of_cycle(cycle, row, diagnosis or EMPTY_DIAGNOSIS)
         # The basis tells a replay whether the caller has chosen the candidate, or Berth from this snapshot.
         basis = Basis.CALLER if diagnosis is None else Basis.SNAPSHOT
         return self._decisions.record(cycle.item, result, owner, cycle.profile.name, basis)

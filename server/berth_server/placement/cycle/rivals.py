@@ -14,9 +14,14 @@ An entry is put back only if all of this holds:
 4. In a trial, the rivals that fit there leave too little for the entry's items, or are too many to try (MAX_CYCLES).
 
 Preemption runs similar trials, with `place_rival` and `place_beside_rivals`.
+
+JOINED rival_table (RivalTable, first_of):
+Stores the pending items of other schedulers by their template, for `rivals`.
+
+A Deployment may have 1,000 pending Pods. They all fit alike, so if one does not fit, `Rivals` can skip the rest.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from functools import cache
 from math import floor, inf
@@ -32,11 +37,10 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import FREEING, ChangeKind
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.related import Related
-from berth_server.placement.context.cycle_result import CycleResult, put_back
+from berth_server.placement.context.attempts import CycleResult, put_back
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.updates import Update
-from berth_server.placement.cycle.rival_table import RivalTable, first_of
 from berth_server.queue.wait import WaitReason
 from berth_server.state.cluster import ClusterState
 from berth_server.state.kept_places import above_kept_places
@@ -258,3 +262,50 @@ def place_beside_rivals(reader: Reader, trial: Trial, placed: Iterable[Placed], 
             is_displaced = False  # the check of the placement itself reports it
         trial.place(member.item, member.candidate, member.assumed)
         yield is_displaced
+
+
+class RivalTable:
+    """Each rival is stored under exactly one template, and each template has at least one rival."""
+
+    def __init__(self) -> None:
+        self._rivals_by_template: dict[Hashable, dict[str, Item]] = {}
+        """The rivals of each template, by their UIDs."""
+        self._template_by_uid: dict[str, Hashable] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._rivals_by_template)
+
+    def add(self, rival: Item) -> None:
+        """Add a rival that is not in the table."""
+        template = _template_of(rival)
+        self._template_by_uid[rival.uid] = template
+        self._rivals_by_template.setdefault(template, {})[rival.uid] = rival
+
+    def discard(self, uid: str) -> None:
+        """Remove the rival with this UID, if there is one."""
+        if uid not in self._template_by_uid:
+            return
+        template = self._template_by_uid.pop(uid)
+        rivals = self._rivals_by_template[template]
+        del rivals[uid]
+        if not rivals:
+            del self._rivals_by_template[template]
+
+    def in_pool(self, pool: PoolKey) -> list[Collection[Item]]:
+        """Return the rivals of each template in a pool, the highest priority first."""
+        templates = [rivals.values() for rivals in self._rivals_by_template.values()]
+        in_pool = [rivals for rivals in templates if first_of(rivals).pool == pool]
+        return sorted(in_pool, key=lambda rivals: -first_of(rivals).priority)
+
+
+def first_of(rivals: Collection[Item]) -> Item:
+    """Return the first of the rivals of one template, which stands for them all."""
+    return next(iter(rivals))
+
+
+def _template_of(rival: Item) -> Hashable:
+    if not rival.owners:
+        return rival.namespace, rival.template
+    # The labels are left out. The Pods of a StatefulSet or an indexed Job differ in a label, which nearly never decides
+    # where they fit. Replicas usually share one spec object, so its `id` saves a slow comparison.
+    return rival.namespace, (rival.owners, id(rival.spec), rival.requests, rival.priority)

@@ -8,9 +8,15 @@ higher priority. So, as in the search for victims, all such *contenders* are tak
 one, the strongest first. Whichever then fails its filters ends. So checking one reservation can end others.
 
 When a reservation ends, `_cause_of_rejection` finds the cause for its owner's error.
+
+JOINED loss_causes (newcomer_loss, supply_loss, device_loss):
+Finds out why a filter rejects a place that it once accepted, so that the error names the real cause.
+
+"Insufficient cpu" alone does not say who is responsible: another scheduler, the resize of a neighbour, or a Node that
+offers less. An item is blamed only if the reservation would still fit without it.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 from zlib import crc32
@@ -20,6 +26,7 @@ from berth_server.framework.contracts import PluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import Ineligible
 from berth_server.framework.recheck import CandidateGone, Rejected, recheck
+from berth_server.kinds.pod.devices.reserved import is_published, is_tainted
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.kinds.pod.preemption import blocking_keys
@@ -27,11 +34,11 @@ from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import conflict, not_eligible, stale_item, stale_target
-from berth_server.placement.cycle.loss_causes import newcomer_loss, supply_loss
 from berth_server.placement.cycle.rows import plugin_and_reason, rejection_at
 from berth_server.state.reservation_records import End, Reservation, State
 from berth_server.state.reservations import Reservations
 from berth_server.state.trial import Trial
+from berth_server.state.view import View
 
 _ONLY_WHEN_PLACED: Final = {("PodTopologySpread", "TopologySpread"), ("InterPodAffinity", "PodAffinity")}
 """(plugin, reason) of the rejections that count only when a Pod is first placed.
@@ -311,3 +318,37 @@ def _waived_codes(cycle: Cycle, reservation: Reservation) -> tuple[int, ...]:
     reasons_by_code = enumerate(cycle.profile.reasons, start=1)
     only_when_placed = [code for code, reason in reasons_by_code if reason in _ONLY_WHEN_PLACED]
     return *caused_by_own_tree, *only_when_placed
+
+
+def newcomer_loss(newcomers: Mapping[str, End], fits_without: Callable[[Collection[str]], bool]) -> End | None:
+    """Return the end for a place that other items have taken, or None if it would not fit without them either.
+
+    `newcomers` maps the UID of each item that may have got in the way to the end that it stands for. They are left out
+    in steps: first the Pods of other schedulers, then also the resized Pods, then all. The step after which the
+    reservation fits again names the cause. `fits_without` runs the filters without the items that have the given UIDs.
+    """
+    blamed: list[str] = []
+    for end in (End.TAKEN, End.RESIZED, End.CROWDED):
+        uids = [uid for uid, end_if_blamed in newcomers.items() if end_if_blamed is end]
+        blamed += uids
+        if uids and fits_without(blamed):
+            return end
+    return None
+
+
+def supply_loss(view: View, reservation: Reservation, candidate: Candidate, plugin: str) -> End | None:
+    """Return the end for a place that has lost a device or capacity, or else None. `plugin` has rejected the place."""
+    if plugin == DYNAMIC_RESOURCES:
+        return device_loss(view, reservation)
+    # The reservation has the candidate as it was when it was reserved.
+    before = reservation.candidate.capacity or {}
+    now = candidate.capacity or {}
+    has_shrunk = any(now.get(resource, 0) < before.get(resource, 0) for resource, _ in reservation.item.requests)
+    return End.CANDIDATE_SHRUNK if has_shrunk else None
+
+
+def device_loss(view: View, reservation: Reservation) -> End | None:
+    """Return the end for a reservation whose devices are gone or tainted, or else None."""
+    if not all(is_published(view, device) for device in reservation.devices):
+        return End.DEVICE_GONE
+    return End.REJECTED if any(is_tainted(view, device) for device in reservation.devices) else None

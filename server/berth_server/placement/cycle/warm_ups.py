@@ -6,6 +6,13 @@ cache. For example, it evaluates a claim's CEL selector on thousands of devices.
 A driver plans one entry after another, so an entry with a long warm-up delays all entries behind it. Each namespace may
 use a share of the driver's time. Beyond that its entries go back to the queue, and are warmed up in the background. The
 clock decides only when an entry is tried, never what the result is.
+
+JOINED shared_indexes (build_shared_indexes, refresh_on_standby):
+Builds the indexes that items share before a replica leads, so that no item waits for them.
+
+An index is otherwise built by the first item that needs it. With 150,000 Pods, counting the volumes of every Node takes
+over a second, and the first Pod with a volume would hold up the whole queue for that long. A replica that only
+reads builds none in advance, because it may never need one.
 """
 
 import asyncio
@@ -14,11 +21,12 @@ from functools import partial
 from itertools import islice
 from typing import Any, Final
 
+from berth_server.objects.clock import sleep
 from berth_server.objects.item import Item
-from berth_server.objects.steps import STEP_SECONDS
+from berth_server.objects.steps import STEP_SECONDS, ShortSteps
 from berth_server.objects.tasks import Tasks
 from berth_server.observability.logging import Log
-from berth_server.placement.context.cycle_result import CycleResult, put_back
+from berth_server.placement.context.attempts import CycleResult, put_back
 from berth_server.placement.context.reader import Reader
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import WaitReason
@@ -30,6 +38,8 @@ _SIDE_BY_SIDE: Final = 4
 """How many entries of a namespace take turns in the background, so that a short warm-up can overtake a long one."""
 _RETRY_SECONDS: Final = 60.0
 """A fallback: the end of the warm-up activates the entry."""
+
+REFRESH_SECONDS: Final = 60.0
 
 
 class _TimeBudgets:
@@ -155,3 +165,28 @@ class WarmUps:
             if self._reader.clock.monotonic() >= until:
                 return False
         return True
+
+
+async def build_shared_indexes(reader: Reader) -> None:
+    """Build the indexes of each kind that has a scheduler name, in short steps."""
+    pause = ShortSteps(reader.clock)
+    for kind in reader.kinds:
+        # A view is taken for an item. Any item will do, because these indexes cover the whole pool.
+        sample = next((item for item in reader.state.items.values() if item.kind == kind.name), None)
+        if sample is None or not kind.schedulers:
+            continue
+        for plugin in reader.profile_of(sample).warming:  # the plugins that fill caches ahead of a cycle
+            for _ in plugin.build_all_indexes(partial(reader.state.view, sample)):
+                await pause()
+
+
+async def refresh_on_standby(reader: Reader) -> None:
+    """Keep the indexes current while this replica does not lead. Runs until it is cancelled.
+
+    A change only marks its Node, which the next Pod with a volume counts again. A standby places no Pod, so after a day
+    nearly every Node would be marked, and the first Pod after a failover would count them all.
+    """
+    while True:
+        await sleep(reader.clock, REFRESH_SECONDS)
+        if not reader.replica.leader:
+            await build_shared_indexes(reader)

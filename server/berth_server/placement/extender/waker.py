@@ -28,8 +28,8 @@ from berth_server.objects.resources import Identity
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import instant
 from berth_server.objects.writes import PatchObject
+from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.updates import Update
 from berth_server.placement.extender.checks import WORD_IN_EVERY_REASON, Checks
 from berth_server.placement.extender.guard import CLAIMED, CONFLICTS

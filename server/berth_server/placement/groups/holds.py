@@ -26,8 +26,8 @@ from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
+from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.descriptions import not_eligible
 from berth_server.placement.cycle.validity import revalidate
 from berth_server.placement.groups.trees import Trees

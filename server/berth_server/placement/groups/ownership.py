@@ -9,7 +9,7 @@ Each method returns the result with which the cycle ends, or None if the cycle m
 from dataclasses import dataclass
 
 from berth_server.groups.model.assembly import ReadyTree
-from berth_server.placement.context.cycle_result import CycleResult
+from berth_server.placement.context.attempts import CycleResult
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, result_left_to_caller, why_left_to_caller
 from berth_server.placement.groups.holds import find_foreign_member_error

@@ -9,14 +9,23 @@ it is reserved. If the decision is no longer valid, the tree is evaluated again,
 A request with an `attempt_id` comes from a driver, which has popped the tree from the queue. Only such a request can
 preempt. Any other request comes from a caller. Several gang runs, such as two Jobs of a CronJob, can overlap in one
 PodGroup. A cycle places only one of them, which is selected by the UID of one of its members.
+
+JOINED overlapping_runs (try_each_run):
+Tries, one after another, the gang runs that overlap in one PodGroup.
+
+For example, two Jobs of a CronJob wait at the same time, and their Pods name the same PodGroup. They share one entry of
+the queue, but the first Job must not block the second. So `GroupPlacer` tries each run, and this module merges their
+failures into the one `Wait` that an entry can have.
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import InitVar, dataclass, field, replace
 from functools import partial
 from typing import Final
 from weakref import WeakValueDictionary
+
+from msgspec import structs
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.group_results import GroupOutcome, PlanGroupResult, ReserveGroupResult
@@ -29,19 +38,19 @@ from berth_server.groups.model.outcome import Outcome, OutcomeCode
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
-from berth_server.placement.context.attempts import Attempt
-from berth_server.placement.context.cycle_result import CycleResult
+from berth_server.placement.context.attempts import Attempt, CycleResult
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
-from berth_server.placement.groups.blocked_member import with_blocked_member
-from berth_server.placement.groups.commit import GroupCommitter, GroupDecision
 from berth_server.placement.groups.holds import GroupHolds
-from berth_server.placement.groups.overlapping_runs import try_each_run
 from berth_server.placement.groups.ownership import TreeOwnership
-from berth_server.placement.groups.planner import GroupPlanner
-from berth_server.placement.groups.rejections import MEMBER_BLOCKED, Rejections
-from berth_server.placement.groups.reserver import GroupReserver, OutcomeListener
+from berth_server.placement.groups.planner import (
+    GroupPlanner,
+    find_not_judged_verdict,
+    find_not_judged_verdict_of_items,
+)
+from berth_server.placement.groups.rejections import MEMBER_BLOCKED, Rejections, with_blocked_member
+from berth_server.placement.groups.reserver import GroupCommitter, GroupDecision, GroupReserver, OutcomeListener
 from berth_server.placement.groups.results import (
     GroupCycleResult,
     build_wait_without_placement,
@@ -50,8 +59,7 @@ from berth_server.placement.groups.results import (
     list_pending,
 )
 from berth_server.placement.groups.trees import ANY_RUN, Trees
-from berth_server.placement.groups.verdict import find_not_judged_verdict, find_not_judged_verdict_of_items
-from berth_server.queue.wait import Wait, WaitReason
+from berth_server.queue.wait import REJECTED, Wait, WaitReason
 
 TRIES: Final = 4
 """How many times a tree is evaluated before the call fails with RESERVATION_CONFLICT."""
@@ -59,6 +67,19 @@ _NO_ROOT: Final = ""
 """The key of the lock that all incomplete and invalid trees share, because they have no root."""
 _OWN_PROFILES: Final = ""
 """In place of a profile's name: each member is evaluated with its own profile."""
+
+_FREES_CAPACITY: Final = (WaitReason.PREEMPTING, WaitReason.NOMINATED)
+_PRECEDENCE: Final = (
+    *_FREES_CAPACITY,
+    WaitReason.PLUGIN_FAILED,
+    WaitReason.PREEMPTION_LIMITED,
+    WaitReason.PREEMPTION_CONTESTED,
+    WaitReason.PREEMPTION_BLOCKED,
+    WaitReason.UNSCHEDULABLE,
+    WaitReason.NOT_JUDGED,
+    WaitReason.NOT_ELIGIBLE,
+)
+"""The reasons that concern only one run, so that another may still fit. The entry gets the first that any run has."""
 
 
 @dataclass(eq=False)
@@ -330,3 +351,47 @@ def _give_up_after_conflicts(
         Reason.RESERVATION_CONFLICT, f"{message} Try again.", retry_after=1.0, passing=not is_from_driver
     )
     return CycleResult(Wait(WaitReason.ERROR, message, size=pending_count), error)
+
+
+async def try_each_run(
+    runs: Sequence[Sequence[str]], cycle: Callable[[str], Awaitable[GroupCycleResult]]
+) -> GroupCycleResult:
+    """Try the runs in order, until one is placed, preempts, or fails for a reason that concerns the whole tree.
+
+    `runs` has the UIDs of each run's pending members, and `cycle` tries the run of the member that it is given. If no
+    run is placed, the entry waits for every event, and the earliest time, that may help any of the runs.
+    """
+    result_of_wait: dict[Wait, GroupCycleResult] = {}
+    wait_of_member: dict[str, Wait] = {}
+    for member_uids in runs:
+        result = await cycle(member_uids[0])
+        wait = result.outcome
+        if not isinstance(wait, Wait):
+            return result  # the tree has its reservations
+        if wait.reason not in _PRECEDENCE:
+            return result  # the reason concerns the whole tree
+
+        result_of_wait[wait] = result
+        for uid in member_uids:
+            wait_of_member[uid] = wait
+        if wait.reason in _FREES_CAPACITY:
+            break  # an entry has one preemption at a time, and another run would take what it frees
+
+    waits = result_of_wait.keys()
+    main_wait = min(waits, key=lambda wait: _PRECEDENCE.index(wait.reason))
+    wait_of_entry = _merge_waits(main_wait, waits)
+    return structs.replace(result_of_wait[main_wait], outcome=wait_of_entry, by_member=wait_of_member)
+
+
+def _merge_waits(main_wait: Wait, waits: Collection[Wait]) -> Wait:
+    """Extend the main wait, so that the entry is woken whenever any of the runs would be."""
+    # The filters' reasons select the events that wake the entry, so the entry needs those of every run.
+    reasons = list(main_wait.reasons)
+    for wait in waits:
+        if wait.reason in REJECTED:
+            reasons += wait.reasons
+    distinct_reasons = tuple(dict.fromkeys(reasons))
+
+    deadlines = [wait.until for wait in waits if wait.until is not None]
+    # The queue applies a `shared` wait to every entry that looks the same to the filters. This wait is for these runs.
+    return replace(main_wait, reasons=distinct_reasons, until=min(deadlines, default=None), shared=False)

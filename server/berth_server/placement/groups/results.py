@@ -13,7 +13,7 @@ from berth_server.groups.model.outcome import Outcome, OutcomeCode
 from berth_server.groups.model.tree import leaves
 from berth_server.objects.clock import Clock
 from berth_server.objects.item import Item
-from berth_server.placement.context.cycle_result import CycleResult, Done
+from berth_server.placement.context.attempts import CycleResult, Done
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.left_to_callers import PARTLY_BOUND, is_left_to_caller
 from berth_server.placement.groups.rejections import Rejections

@@ -22,13 +22,13 @@ from berth_server.groups.model.assembly import (
     IncompleteTree,
     InvalidTree,
     ReadyTree,
+    Roster,
     assemble,
     assemble_from,
     groups_below,
     members_below,
     root_of,
 )
-from berth_server.groups.model.roster import Roster
 from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import PLACED_BY, Item, is_waiting

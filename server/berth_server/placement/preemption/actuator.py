@@ -28,11 +28,16 @@ from berth_server.objects.item import Item
 from berth_server.objects.tasks import Tasks
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.preemption.bind_check import BindCheck
-from berth_server.placement.preemption.eviction import EvictionCause
 from berth_server.placement.preemption.evictor import Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
-from berth_server.placement.preemption.ongoing import Ongoing, build_unit_eviction, subject_of
-from berth_server.placement.preemption.ongoing_table import DryRun, OngoingTable
+from berth_server.placement.preemption.ongoing import (
+    DryRun,
+    EvictionCause,
+    Ongoing,
+    OngoingTable,
+    build_unit_eviction,
+    subject_of,
+)
 from berth_server.placement.preemption.plan_writer import PlanWriter, TryResult
 from berth_server.placement.preemption.reviewer import PlaceReviewer
 from berth_server.placement.preemption.search.result import Preemption

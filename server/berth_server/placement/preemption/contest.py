@@ -13,6 +13,12 @@ The planner repeats these steps:
 
 A plan is also lost if a replacement would land on a candidate to which another item of Berth is nominated, or if it
 evicts where a place was really taken lately (`lost_places`). This module only reads the state.
+
+JOINED lost_places (lost_place, paused_until):
+Records the candidates on which another scheduler has taken what a preemption freed.
+
+Evicting there again would probably be in vain too, so nobody is evicted there for `repeatPause`. `PlaceReviewer` stores
+the record, and `Contest` reads it. It is a related object in the state, so previews, simulations and dumps know it too.
 """
 
 from collections.abc import Collection, Hashable, Sequence
@@ -28,12 +34,14 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.kinds.pod.eligibility import is_rival
 from berth_server.kinds.pod.preemption import is_replaced_at_once
 from berth_server.kinds.pod.preemption_taint import tolerates_taint
+from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
+from berth_server.objects.related import Related
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.rivals import Rivals, has_extender, place_beside_rivals, place_rival
-from berth_server.placement.preemption.lost_places import paused_until
 from berth_server.placement.preemption.search.filter_summaries import possible_rows
 from berth_server.placement.preemption.search.result import Preemption
+from berth_server.state.cluster import ClusterState
 from berth_server.state.kept_places import above_kept_places
 from berth_server.state.trial import Trial
 
@@ -41,6 +49,8 @@ ROUNDS: Final = 6
 """How many plans are tried. Each costs a whole search."""
 _LOST_PLANS_BEFORE_AVOIDING_ALL: Final = 3
 """After this many lost plans, the search avoids every candidate that an intruder could use, not only one."""
+
+_LOST_PLACE: Final = "LostPlace"
 
 
 @dataclass(eq=False)
@@ -344,3 +354,16 @@ class Contest:
 
 def _queue_order(rival: Item) -> tuple[int, int, str]:
     return -rival.priority, rival.arrival, rival.uid
+
+
+def lost_place(candidate: Candidate, until: int) -> Related:
+    """Return the object that pauses preemption on a candidate. `until` is in wall microseconds."""
+    pool = candidate.pool
+    return Related(pool, _LOST_PLACE, pool.namespace, candidate.name, uid="", version=0, value=until)
+
+
+def paused_until(state: ClusterState, victim: Item) -> int | None:
+    """Return when preemption may go on where an item runs, or None if it is not paused."""
+    # A related object's key is (kind of item, kind of object, namespace, name).
+    pause = state.related.get((victim.kind, _LOST_PLACE, victim.pool.namespace, victim.assigned_name))
+    return None if pause is None else pause.value

@@ -3,6 +3,12 @@
 The queue may try a preemptor again before its victims have gone, and that attempt fails like the first. The preemptor
 must then go on waiting if items are still leaving its place. It must also wait if the victims have gone, but their
 devices or volumes are not released yet.
+
+JOINED waits (PreemptionWait, wait_for_place, format_suffix):
+What preemption adds to the wait of a rejected entry: a message, a reason, and a time at which to plan again.
+
+An attempt fails even if it starts a preemption, so every path through `DefaultPreemption` ends in such a wait. The time
+is needed because many obstacles, such as a PodDisruptionBudget, can pass without an event that wakes the entry.
 """
 
 from dataclasses import dataclass
@@ -23,12 +29,19 @@ from berth_server.placement.preemption.ongoing import Ongoing, subject_of
 from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.validity import Validator, pending_of
-from berth_server.placement.preemption.waits import PreemptionWait, format_suffix, wait_for_place
+from berth_server.queue.wait import PREEMPTION_LEAD, WaitReason
 
 _AWAITS_DEVICES: Final = (
     "not eligible while ResourceClaims of preempted pods on the nominated node are being deallocated"
 )
 _AWAITS_VOLUMES: Final = "not eligible while volumes of preempted pods on the nominated node are being detached"
+
+SOON_SECONDS: Final = 1.0
+"""When to plan again if the obstacle passes by itself within moments, such as a change of the cluster."""
+RECHECK_SECONDS: Final = 15.0
+"""When to plan again if time, a budget's status or the end of a rival can make a victim available."""
+LATER_SECONDS: Final = 300.0
+"""When to plan again otherwise. Queueing hints cover only the first filter that rejects each candidate."""
 
 
 class _NomineeRejection(Frozen):
@@ -56,7 +69,7 @@ class DrainCheck:
     _actuator: Actuator
     _validator: Validator
 
-    async def find_wait(self, request: PostFilterRequest) -> PreemptionWait | None:
+    async def find_wait(self, request: PostFilterRequest) -> "PreemptionWait | None":
         """Return the wait of a preemptor whose place is still being freed, or None if it must plan."""
         ongoing = self._find_or_take_over(request)
         if ongoing is None:
@@ -67,7 +80,7 @@ class DrainCheck:
             return wait_for_place(ongoing, "ongoing preemption on nominated nodes")
         return None
 
-    async def _find_wait_of_item(self, request: PostFilterRequest, ongoing: Ongoing) -> PreemptionWait | None:
+    async def _find_wait_of_item(self, request: PostFilterRequest, ongoing: Ongoing) -> "PreemptionWait | None":
         placement = ongoing.waiting_members()[0]  # a single item is its own only member
         rejection = self._find_rejection(placement, request.profile)
         if rejection is not None and rejection.is_unresolvable:
@@ -157,3 +170,29 @@ class DrainCheck:
             if candidate := state.candidate_named(item.pool, item.nominated):
                 placed.append(Placed(item, candidate.uid))
         return tuple(placed)
+
+
+class PreemptionWait(Frozen):
+    """Why a preemptor waits. `text` is appended to the filters' message."""
+
+    text: str
+    reason: WaitReason = WaitReason.UNSCHEDULABLE
+    seconds: float | None = None
+    """When to plan again even without an event."""
+    is_own: bool = False
+    """Whether this applies to this preemptor alone. Otherwise the queue applies it to all equal entries too."""
+
+
+def wait_for_place(ongoing: Ongoing, text: str) -> PreemptionWait:
+    """Return the wait of a preemptor that has a place. The actuator ends it when the last victim has gone."""
+    if ongoing.awaited:
+        return PreemptionWait(text, WaitReason.PREEMPTING, LATER_SECONDS, is_own=True)
+    # Without victims nothing wakes the entry. A pause keeps it from spinning if its next attempt fails again.
+    seconds = SOON_SECONDS if ongoing.is_writing else RECHECK_SECONDS
+    return PreemptionWait(text, WaitReason.NOMINATED, seconds, is_own=True)
+
+
+def format_suffix(request: PostFilterRequest, text: str) -> str:
+    """Return `text` as the end of the filters' message, with kube-scheduler's separator."""
+    separator = ". " if isinstance(request.preemptor, Item) else ", pod group "
+    return f"{separator}{PREEMPTION_LEAD}{text}"

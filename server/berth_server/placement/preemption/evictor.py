@@ -26,16 +26,16 @@ from berth_server.objects.clock import Clock
 from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.item import Item
 from berth_server.objects.writes import Write
+from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.context.timers import Timers
 from berth_server.placement.preemption import marks
 from berth_server.placement.preemption.departures import BudgetCharge, Departures
-from berth_server.placement.preemption.eviction import Eviction, EvictionCause
+from berth_server.placement.preemption.ongoing import Eviction, EvictionCause
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane, for_each
 from berth_server.placement.writes.reconciler import RETRY_LIMIT
 from berth_server.placement.writes.requests import WriteRequest, change_item, is_forbidden, ref_of
-from berth_server.queue.backoff import backoff
+from berth_server.queue.wait import backoff
 
 PROTECTION_SECONDS: Final = 600.0
 """An item whose eviction the API server has refused is not chosen again for this long."""

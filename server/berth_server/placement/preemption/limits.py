@@ -6,7 +6,7 @@ The counts are in memory, so a new leader starts from zero. Times are monotonic 
 from math import inf
 from typing import Final
 
-from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.file import PreemptionConfig
 from berth_server.objects.frozen import Frozen
 
 _MINUTE: Final = 60.0

@@ -6,30 +6,80 @@ goes through three stages:
 1. Writing (`is_writing`): the nominations and `evictions` are sent, in one or more tries.
 2. Draining: the writes are over, and `awaited` shrinks as the victims go.
 3. Keeping: `awaited` is empty, and `waiting` shrinks as the members are scheduled.
+
+JOINED ongoing_table (OngoingTable):
+The table of the preemptions in progress, which the actuator and its helpers share.
+
+An event names a single item, such as a Pod that was bound or a victim that has gone. So the table also finds a
+preemption by its members, the items that its plan places, and by the leaving items that it awaits.
+
+JOINED eviction (EvictionCause, Eviction):
+The record of one victim unit's eviction, which `Evictor` updates with the result of each write.
+
+Each victim gets two writes: an announcement in its status, which can be withdrawn, and then its removal. A write that
+times out has an unknown outcome, so the record also says what may have been applied.
 """
 
 import asyncio
 from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
+from berth_server.api.ports import ObjectRef
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Placed
-from berth_server.objects.frozen import Mutable
+from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
+from berth_server.objects.writes import EvictionWrites
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.preemption.departures import BudgetCharge, ChargedBudget
-from berth_server.placement.preemption.eviction import Eviction, EvictionCause
 from berth_server.placement.preemption.marks import mark_of
 from berth_server.placement.preemption.search.result import Preemption
-from berth_server.placement.preemption.search.victim_unit import Unit
+from berth_server.placement.preemption.search.units import Unit
+
+DryRun = asyncio.Task[str]
+"""A dry run of a preemptor's binding. The task returns why the binding would fail, or "" if it would succeed."""
 
 
 def subject_of(preemptor: Item | ReadyTree) -> Item | Group:
     """Return the item, or the root of the tree. Its UID is that of the queue entry."""
     return preemptor if isinstance(preemptor, Item) else preemptor.objects[preemptor.tree.uid]
+
+
+class EvictionCause(Frozen):
+    """The content of the victims' Events."""
+
+    note: str
+    related: ObjectRef | None = None
+    """The root of the preemptor, if that is a tree of groups."""
+    decision_id: str = ""
+
+
+class Eviction(Mutable, eq=False):
+    """The eviction of one victim unit. The sets hold UIDs."""
+
+    remaining: dict[str, Item]
+    """The items that have yet to be removed, as they were when they were chosen."""
+    writes: EvictionWrites
+    """The writes that announce the eviction, remove a victim, and withdraw the announcement."""
+    cause: EvictionCause
+    charge: BudgetCharge
+    """What the eviction costs the PodDisruptionBudgets, whose status shows that only later."""
+    is_all_or_nothing: bool
+    """Whether the items must all go once one has gone."""
+    announced: set[str] = msgspec.field(default_factory=set)
+    """The items that need no further announcement."""
+    maybe_announced: set[str] = msgspec.field(default_factory=set)
+    """The items on which the announcement was written, or may have been. Only these need a withdrawal."""
+    maybe_removed: set[str] = msgspec.field(default_factory=set)
+    """The items whose removal had an unknown outcome."""
+    is_committed: bool = False
+    """Whether a removal has been applied, or may have been."""
+    is_refused: bool = False
+    """Whether the API server has forbidden one of the writes."""
 
 
 class Ongoing(Mutable, eq=False):
@@ -117,3 +167,58 @@ def _find_member_of_kind(plan: Preemption, kind: str) -> Item | None:
         if member.item.kind == kind:
             return member.item
     return None
+
+
+class OngoingTable:
+    """The preemptions in progress. A queue entry has at most one, and a waiting item is a member of at most one."""
+
+    def __init__(self) -> None:
+        self.by_entry: dict[str, Ongoing] = {}
+        """By the UID of the preemptor's queue entry, oldest first."""
+        self._by_member: dict[str, Ongoing] = {}
+        """By the UID of each nominated member that still waits."""
+        self._by_awaited_item: dict[str, list[Ongoing]] = {}
+        """By the UID of each leaving item. Several preemptions can wait for the same item."""
+        self.dry_runs: set[DryRun] = set()
+        """The dry runs that are in flight.
+
+        Their preemptions keep capacity already, but may yet be called off. So no other preemption may evict, or lose
+        its place, because of them.
+        """
+
+    def add(self, ongoing: Ongoing) -> None:
+        """Add a preemption, with its members and the items that it awaits."""
+        self.by_entry[ongoing.uid] = ongoing
+        for uid in ongoing.waiting:
+            self._by_member[uid] = ongoing
+        for uid in ongoing.awaited:
+            self._by_awaited_item.setdefault(uid, []).append(ongoing)
+
+    def remove(self, ongoing: Ongoing) -> None:
+        """Remove a preemption. The caller must also call `remove_member` for each member that still waits."""
+        del self.by_entry[ongoing.uid]
+        for uid in ongoing.awaited:
+            self._by_awaited_item[uid].remove(ongoing)
+            if not self._by_awaited_item[uid]:
+                del self._by_awaited_item[uid]
+
+    def is_current(self, ongoing: Ongoing) -> bool:
+        """Whether a preemption has neither ended nor been replaced. Either can happen at any await."""
+        return self.by_entry.get(ongoing.uid) is ongoing
+
+    def find_by_member(self, uid: str) -> Ongoing | None:
+        """Return the preemption in which an item is a waiting member, if any."""
+        return self._by_member.get(uid)
+
+    def remove_member(self, uid: str) -> None:
+        """Forget that an item is a waiting member."""
+        del self._by_member[uid]
+
+    def find_awaiting(self, items: Iterable[Item]) -> Iterator[Ongoing]:
+        """Yield, for each of the items, the preemptions that wait for it to leave."""
+        for item in items:
+            yield from self._by_awaited_item.get(item.uid, ())
+
+    def pop_awaiting(self, uid: str) -> Sequence[Ongoing]:
+        """Forget that an item is awaited, and return the preemptions that have waited for it."""
+        return self._by_awaited_item.pop(uid, ())

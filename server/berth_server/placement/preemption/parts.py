@@ -10,7 +10,7 @@ from berth_server.placement.preemption.default_preemption import DefaultPreempti
 from berth_server.placement.preemption.ongoing import Ongoing
 from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.previewer import Previewer
-from berth_server.placement.preemption.search.victim_rules import InFlight
+from berth_server.placement.preemption.search.units import InFlight
 from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.parts import WriteParts

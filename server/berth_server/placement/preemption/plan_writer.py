@@ -20,10 +20,8 @@ from typing import Final
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.preemption.eviction import Eviction
 from berth_server.placement.preemption.evictor import Evictor
-from berth_server.placement.preemption.ongoing import Ongoing
-from berth_server.placement.preemption.ongoing_table import DryRun, OngoingTable
+from berth_server.placement.preemption.ongoing import DryRun, Eviction, Ongoing, OngoingTable
 from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator
 from berth_server.placement.status.reporter import Reporter

@@ -8,7 +8,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from berth_server.api.preemption import PreemptorPlacement, PreviewOutcome, PreviewResult
+from berth_server.api.preemption import (
+    PreemptorPlacement,
+    PreviewOutcome,
+    PreviewResult,
+)
 from berth_server.api.requests import (
     ExistingItem,
     GroupRef,
@@ -28,9 +32,8 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.placement.cycle.admission import Admission, refusal_message
 from berth_server.placement.cycle.evaluation import ASSIGNED, Evaluation
 from berth_server.placement.groups.inline_group import check_size
-from berth_server.placement.groups.planner import GroupPlanner
+from berth_server.placement.groups.planner import GroupPlanner, find_not_judged_verdict
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.groups.verdict import find_not_judged_verdict
 from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
 from berth_server.placement.preemption.summary import NO_BUDGETS, EvictionSummary

@@ -20,9 +20,8 @@ from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.tasks import Tasks
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.preemption.lost_places import lost_place
-from berth_server.placement.preemption.ongoing import Ongoing
-from berth_server.placement.preemption.ongoing_table import OngoingTable
+from berth_server.placement.preemption.contest import lost_place
+from berth_server.placement.preemption.ongoing import Ongoing, OngoingTable
 from berth_server.placement.preemption.validity import Validator
 
 _REVIEW_SHARE: Final = 0.02

@@ -16,18 +16,28 @@ units, and `items` one by one. The `awaited` items free capacity without an evic
 
 Besides victims, reservations can be in a plan's way. Those yield: they end, and nobody is evicted. But revoking the
 reservation of a caller needs the same checks as an eviction.
+
+JOINED plan_fit (departed_for, misfit):
+Runs the filters for a planned placement on a trial, as if some items were gone.
+
+Removing an item frees its requests at once, but not its devices and volumes: controllers release those a while after
+the item has ended. A check can either take them as they are now, or assume the release. The argument `departed` says
+which. None assumes no release, and a set has the UIDs of the ended items whose devices and volumes count as released.
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from berth_server.groups.algorithm.context import Pause
+from berth_server.framework.contracts import PluginError
+from berth_server.framework.eligibility import Ineligible
+from berth_server.framework.recheck import recheck
+from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.seats import seat_of
 from berth_server.groups.model.tree import leaves
-from berth_server.kinds.pod.preemption import is_doomed
+from berth_server.kinds.pod.preemption import is_doomed, released_soon
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
@@ -36,13 +46,11 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.departures import Departures
 from berth_server.placement.preemption.marks import running_members
-from berth_server.placement.preemption.plan_fit import departed_for, misfit
 from berth_server.placement.preemption.search.result import Preemption
-from berth_server.placement.preemption.search.units import Units, disruption_root
-from berth_server.placement.preemption.search.victim_rules import VictimRules
-from berth_server.placement.preemption.search.victim_unit import Unit
+from berth_server.placement.preemption.search.units import Unit, Units, VictimRules, disruption_root
 from berth_server.state.reservation_records import Reservation, State
 from berth_server.state.reservations import Reservations
+from berth_server.state.trial import Trial
 from berth_server.state.view_sources import Departed
 
 
@@ -321,3 +329,58 @@ def _groups_without_versions(ready: ReadyTree) -> dict[str, Group]:
 
 def _uid_of(group: Group | None) -> str | None:
     return None if group is None else group.uid
+
+
+def departed_for(reader: Reader, members: Iterable[Item]) -> Departed:
+    """Return the UIDs of the ended items whose devices and volumes a plan for these members may treat as released.
+
+    Even an empty set assumes that unused volumes get detached. Return None, which assumes no release, if the members
+    need neither devices nor volumes.
+    """
+    member_by_template = {item.template: item for item in members}
+    released = [released_soon(item, reader.state) for item in member_by_template.values()]
+    uid_sets = [uids for uids in released if uids is not None]
+    if not uid_sets:
+        return None
+    return frozenset[str]().union(*uid_sets)
+
+
+async def misfit(
+    reader: Reader,
+    profile: str,
+    placed: Sequence[Placed],
+    gone: Iterable[str],
+    pause: Pause,
+    departed: Departed = None,
+) -> str:
+    """Describe the first member that a filter rejects once the items with the UIDs `gone` are gone, or return "".
+
+    With `departed`, the devices and attachments of items that have ended count as released.
+    """
+    trial = Trial(reader.state, departed=departed)
+    for chunk in chunks(list(gone)):
+        await pause()
+        for uid in chunk:
+            trial.remove(uid)
+    for member in placed:
+        await pause()
+        try:
+            rejection = _try_to_place(reader, profile, member, trial)
+        except PluginError as error:
+            return str(error)
+        if rejection:
+            return rejection
+    return ""
+
+
+def _try_to_place(reader: Reader, profile: str, member: Placed, trial: Trial) -> str:
+    """Place a member in the trial and return "", or return why the filters reject it."""
+    cycle = reader.new_cycle(member.item, profile, trial)
+    rejection = recheck(reader.kind(member.item), cycle, member.candidate)
+    if isinstance(rejection, Ineligible):
+        return f"{member.item.title} has constraints that are {rejection.detail}"
+    if rejection is not None:
+        return f"{member.item.title} no longer fits where it was to go"
+    row = cycle.view.columns.row_of_uid[member.candidate]
+    trial.place(member.item, member.candidate, cycle.reserve(row))
+    return ""

@@ -9,7 +9,7 @@ from dataclasses import replace
 from math import inf
 from typing import TYPE_CHECKING
 
-from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.file import PreemptionConfig
 from berth_server.groups.model.faults import MAX_DEPTH
 from berth_server.groups.model.foreign_groups import is_unreadable
 from berth_server.kinds.pod.preemption import BLOCKING_FILTERS, REACH_FILTERS, blocking_keys, blocking_nodes, reach_of
@@ -19,8 +19,7 @@ from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.preemption.search.units import disruption_root
-from berth_server.placement.preemption.search.victim_rules import InFlight, VictimRules
+from berth_server.placement.preemption.search.units import InFlight, VictimRules, disruption_root
 from berth_server.state.cluster import ClusterState
 
 if TYPE_CHECKING:

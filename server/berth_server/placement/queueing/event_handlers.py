@@ -16,8 +16,7 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item, Stage
 from berth_server.observability.metrics import Metrics
 from berth_server.placement.binding.health import BindHealth
-from berth_server.placement.context.attempts import Attempt, Attempts
-from berth_server.placement.context.cycle_result import CONFLICT, FAILED_BINDS, CycleResult, Done
+from berth_server.placement.context.attempts import CONFLICT, FAILED_BINDS, Attempt, Attempts, CycleResult, Done
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.updates import Update
 from berth_server.placement.queueing.group_entries import GroupEntries

@@ -14,30 +14,51 @@ A tree can also change without any event of its own members or groups:
 - A member's retry delay ends, or one of the short waits of `completeness` does. A timer then marks the PodGroup.
 - A candidate is added or removed. A placed member counts only while its candidate exists, so `flush` checks for each
   waiting tree whether the same members are dropping out as at its last update (see `groups.model.headcount`).
+
+JOINED retry_delays (MemberRetryDelays):
+Times the retry delays of group members, so that a tree is tried again when a member's delay ends.
+
+A Run that has failed waits before its next execution. That delay is over as soon as the wall clock or the monotonic
+clock says so. But the wall clock can jump back, and put a member back into its delay. So a delay that is over only by
+the wall clock gets a second timer, for its end by the monotonic clock.
+
+JOINED tree_reports (DelayedTreeReports):
+Delays the status message that says why a tree of groups cannot be evaluated.
+
+While a Job creates the Pods of a gang one by one, the gang is incomplete for a moment. A message about that would cost
+a write for each member, and be outdated at once. So it is written only if it has not been cancelled in the meantime.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
+from berth_server.framework.eligibility import Ineligible
 from berth_server.groups.model.assembly import groups_below
 from berth_server.groups.model.faults import fault_of
-from berth_server.groups.model.rank import rank_of
+from berth_server.groups.model.headcount import rank_of
 from berth_server.groups.model.relatives import top_of
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
+from berth_server.objects.clock import Clock
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Deadlines, Timers
 from berth_server.placement.context.updates import Update
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
-from berth_server.placement.queueing.completeness import TreeCompleteness, WhyIncomplete
-from berth_server.placement.queueing.relevant_fields import relevant_fields_of_group, relevant_fields_of_member
-from berth_server.placement.queueing.retry_delays import MemberRetryDelays
-from berth_server.placement.queueing.tree_reports import DelayedTreeReports, WriteTreeReport
-from berth_server.placement.queueing.tree_signature import signature_of_tree
-from berth_server.placement.queueing.tree_walks import leaf_of_member, leaves_below
-from berth_server.placement.queueing.waiting_members import PodGroupName, WaitingMembers
+from berth_server.placement.queueing.completeness import (
+    PodGroupName,
+    TreeCompleteness,
+    WaitingMembers,
+    WhyIncomplete,
+    leaf_of_member,
+    leaves_below,
+)
+from berth_server.placement.queueing.tree_signature import (
+    relevant_fields_of_group,
+    relevant_fields_of_member,
+    signature_of_tree,
+)
 from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.unschedulable import Signature
@@ -45,6 +66,15 @@ from berth_server.queue.unschedulable import Signature
 _CANDIDATE_CHANGES: Final = frozenset({ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_REMOVED})
 _NEXT_FLUSH: Final = ""
 """The only entry of the flush timer. All changes of one step share it."""
+
+_DISTANT_PAST: Final = 0
+"""At this wall time, only the monotonic clock can have ended a delay."""
+
+REPORT_SECONDS: Final = 3.0
+"""Members learn that their tree is incomplete once it has not changed for this long. Most trees are complete sooner."""
+
+WriteTreeReport = Callable[[str, str, str], None]
+"""Given the UID of a tree's entry, a reason and a message, writes those to the pending members of the tree."""
 
 
 class GroupEntries:
@@ -395,3 +425,74 @@ class GroupEntries:
         dropping_out = self._waiting.members_dropping_out(top)
         if dropping_out:
             self._last_members_dropping_out[top.uid] = dropping_out
+
+
+class MemberRetryDelays:
+    """At most one timer for each member, by UID. `on_end` is called with a member whose timer has run out."""
+
+    def __init__(self, reader: Reader, timers: Timers, on_end: Callable[[Item], None]) -> None:
+        self._reader = reader
+        self._on_end = on_end
+        self._running_delays = timers.deadlines(self._timer_ran_out)
+        self._monotonic_ends = timers.deadlines(self._timer_ran_out)
+        """The timers of the delays that are over by the wall clock only."""
+
+    def is_delayed(self, uid: str) -> bool:
+        """Whether the member is in its retry delay."""
+        return uid in self._running_delays
+
+    def has_timer(self, uid: str) -> bool:
+        """Whether the member is in its retry delay, or a jump of the wall clock could put it back there."""
+        return uid in self._running_delays or uid in self._monotonic_ends
+
+    def cancel(self, uid: str) -> None:
+        """Remove the member's timer, if it has one."""
+        self._running_delays.cancel(uid)
+        self._monotonic_ends.cancel(uid)
+
+    def restart(self, member: Item) -> None:
+        """Set the timer of a waiting member anew. A member without a delay gets none."""
+        self.cancel(member.uid)
+        end = self._end_of_delay(member, wall=self._reader.clock.wall())
+        if end is not None:
+            self._running_delays.set(member.uid, end)
+            return
+        monotonic_end = self._end_of_delay(member, wall=_DISTANT_PAST)
+        if monotonic_end is not None:
+            self._monotonic_ends.set(member.uid, monotonic_end)
+
+    def _end_of_delay(self, member: Item, *, wall: int) -> float | None:
+        """Return the monotonic time at which the delay ends if the wall clock shows `wall`, or None if it is over."""
+        eligibility = self._reader.kind(member).eligibility
+        delay = eligibility.delayed(member, wall=wall, monotonic=self._reader.clock.monotonic())
+        return delay.retry_at if isinstance(delay, Ineligible) else None
+
+    def _timer_ran_out(self, uid: str) -> None:
+        member = self._reader.state.items[uid]
+        self.restart(member)  # a jump of the wall clock may have extended the delay
+        self._on_end(member)
+
+
+class DelayedTreeReports:
+    """The reports that are not due yet, by the UID of the tree's entry. Each has a timer, a reason and a message."""
+
+    def __init__(self, clock: Clock, timers: Timers, write: WriteTreeReport) -> None:
+        self._clock = clock
+        self._write = write
+        self._due_times = timers.deadlines(self._write_due_report)
+        self._reasons_and_messages: dict[str, tuple[str, str]] = {}
+
+    def schedule(self, uid: str, reason: str, message: str) -> None:
+        """Write a report in REPORT_SECONDS. If one is scheduled already, replace its words and keep its time."""
+        self._reasons_and_messages[uid] = reason, message
+        if uid not in self._due_times:
+            self._due_times.set(uid, self._clock.monotonic() + REPORT_SECONDS)
+
+    def cancel(self, uid: str) -> None:
+        """Drop the tree's report, if one is scheduled."""
+        self._due_times.cancel(uid)
+        self._reasons_and_messages.pop(uid, None)
+
+    def _write_due_report(self, uid: str) -> None:
+        reason, message = self._reasons_and_messages.pop(uid)
+        self._write(uid, reason, message)

@@ -22,19 +22,17 @@ from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Stage
 from berth_server.placement.binding.failures import wait_after_refused_bind
 from berth_server.placement.binding.health import BindHealth
-from berth_server.placement.context.attempts import Attempt
-from berth_server.placement.context.cycle_result import CONFLICT, FAILED_BINDS, Done
+from berth_server.placement.context.attempts import CONFLICT, FAILED_BINDS, Attempt, Done
+from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, is_left_to_caller
 from berth_server.placement.groups.rejections import MEMBER_BLOCKED
 from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.placement.writes.requests import change_item
-from berth_server.queue.backoff import backoff
 from berth_server.queue.pending import PendingQueue
-from berth_server.queue.wait import FAILED, REJECTED, Wait, WaitReason
+from berth_server.queue.wait import FAILED, REJECTED, Wait, WaitReason, backoff
 from berth_server.state.reservation_records import End, State
 from berth_server.state.reservations import Reservations
 

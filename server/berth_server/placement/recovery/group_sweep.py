@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from berth_server.objects.group import Group
+from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.queue.pending import PendingQueue
 

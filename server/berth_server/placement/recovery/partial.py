@@ -15,11 +15,11 @@ from typing import Final
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.groups.model.assembly import members_below
-from berth_server.groups.model.rank import rank_of
+from berth_server.groups.model.headcount import rank_of
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.writes.dispatcher import AT_ONCE, Dispatcher, Lane
 from berth_server.placement.writes.requests import change_item, ref_of

@@ -12,8 +12,8 @@ from functools import partial
 from typing import Final
 
 from berth_server.objects.item import Item
+from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import WriteRequest, change_item

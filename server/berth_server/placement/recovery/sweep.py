@@ -11,8 +11,8 @@ from berth_server.api.verdict import VerdictCode
 from berth_server.framework.contracts import PluginError
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
+from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.placement.cycle.warm_ups import WarmUps

@@ -18,8 +18,7 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.seats import seat_of
 from berth_server.objects.clock import SECOND
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.standing.outlook import NO_OUTLOOK, Outlook
-from berth_server.placement.standing.planner import StandingPlan
+from berth_server.placement.standing.planner import NO_OUTLOOK, Outlook, StandingPlan
 from berth_server.placement.standing.progress import REVIEW_SECONDS, StandingProgress
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules

@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 
 from berth_server.objects.clock import SECOND
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.standing.patience import Patience
 from berth_server.placement.standing.planner import StandingPlanner
+from berth_server.placement.standing.progress import Patience
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.queue.entry import QueueEntry
 from berth_server.state.kept_places import Standing

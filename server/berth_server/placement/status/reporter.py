@@ -15,6 +15,12 @@ in line for it, so that a new leader can tell. `correct_no_caller_ending` keeps 
 One message can be meant for thousands of items, such as the members of a gang. These wait in a backlog, and are
 reported one at a time, as the rate of messages allows. So the cost does not grow with the number of pending items. The
 queue has a second backlog, for the items that share a message because their scheduling inputs are equal.
+
+JOINED terminations (fits_after_termination, awaits_termination):
+Checks whether terminating items are still freeing the candidate to which an item is nominated.
+
+After a preemption, the victims take a while to end. The filters reject the preemptor during that time, but its
+nomination must stay. Once nothing is terminating there any more, a rejection means that the nomination has failed.
 """
 
 from collections import OrderedDict
@@ -23,22 +29,25 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from berth_server.framework.contracts import PluginError
+from berth_server.framework.recheck import recheck
 from berth_server.kinds.pod.eligibility import why_declined
 from berth_server.kinds.pod.writes import shows_rejection
 from berth_server.objects.conditions import NO_CALLER, SCHEDULER_ERROR, says_no_caller
 from berth_server.objects.item import Item, Stage, is_waiting
 from berth_server.placement.context.ingest import Ingest
+from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.context.telemetry import Telemetry
 from berth_server.placement.status.item_writes import STATUS_MESSAGE, WITHDRAWN_NOMINATION, ItemStatusWrites
-from berth_server.placement.status.terminations import awaits_termination, fits_after_termination
 from berth_server.placement.status.wanted_status import StatusComparer, WantedStatus
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import ref_of
 from berth_server.queue.pending import PendingQueue
+from berth_server.state.cluster import ClusterState
 from berth_server.state.kept_places import KeepCause, KeptPlace
 from berth_server.state.reservations import Reservations
+from berth_server.state.trial import Trial
 
 GROUP_WAIT_SECONDS: Final = 60.0
 """How long a member keeps its nomination while its tree is incomplete.
@@ -322,3 +331,32 @@ class Reporter:
         # The tree may have become complete since the message. A reservation or a preemption then owns the nomination.
         if uid not in state.reserved and not state.kept_places.is_preempting(uid):
             self.withdraw(uid, wanted.message, wanted.reason)
+
+
+def fits_after_termination(reader: Reader, item: Item) -> bool:
+    """Whether the item will fit on its nominated candidate once the terminating items there are gone."""
+    leaving = _terminating_on_nominated(reader.state, item)
+    if not leaving:
+        return False
+    candidate = reader.state.candidate_named(item.pool, item.nominated)
+    assert candidate is not None, "something is terminating there"
+    cycle = reader.new_cycle(item, "", Trial(reader.state, without=leaving))
+    try:
+        return recheck(reader.kind(item), cycle, candidate.uid) is None
+    except PluginError:
+        return False
+
+
+def awaits_termination(state: ClusterState, members: Iterable[Item]) -> bool:
+    """Whether an item is terminating on a candidate that one of the members is nominated to."""
+    one_per_candidate = {member.nominated: member for member in members}.values()
+    return any(_terminating_on_nominated(state, item) for item in one_per_candidate)
+
+
+def _terminating_on_nominated(state: ClusterState, item: Item) -> list[str]:
+    """Return the UIDs of the terminating items on the candidate to which `item` is nominated."""
+    candidate = state.candidate_named(item.pool, item.nominated)
+    if candidate is None or candidate.pool != item.pool:
+        return []
+    placed = (state.items.get(uid) for uid in state.occupancy.ledger.items_on(candidate.uid))
+    return [other.uid for other in placed if other is not None and other.terminating]

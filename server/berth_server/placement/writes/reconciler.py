@@ -35,7 +35,7 @@ from berth_server.placement.context.timers import Timed
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.placement.writes.rate import StatusRate
 from berth_server.placement.writes.requests import WriteRequest
-from berth_server.queue.backoff import BASE, backoff
+from berth_server.queue.wait import BASE, backoff
 
 RETRY_LIMIT: Final = 60.0
 """The longest backoff, in seconds."""

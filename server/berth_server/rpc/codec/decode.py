@@ -34,7 +34,7 @@ from berth_server.api.results import Failure
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.steps import ShortSteps
 from berth_server.rpc.codec import fields, parts
-from berth_server.rpc.codec.violations import Violations
+from berth_server.rpc.codec.fields import Violations
 
 DEFAULT_ROWS: Final = 10
 MAX_BATCH: Final = 1000

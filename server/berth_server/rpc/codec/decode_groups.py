@@ -18,8 +18,8 @@ from berth_server.api.requests import (
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.steps import ShortSteps
 from berth_server.rpc.codec import fields, parts
+from berth_server.rpc.codec.fields import Violations
 from berth_server.rpc.codec.inline_group import inline_group
-from berth_server.rpc.codec.violations import Violations
 
 _Request = pb.PlanGroupRequest | pb.ReserveGroupRequest | pb.BindGroupRequest | pb.ReleaseGroupRequest
 _INVALID_GROUP: Final = GroupRef(kind="", namespace="", name="")

@@ -15,8 +15,7 @@ from berth_server.api import results
 from berth_server.api.verdict import Verdict
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid
 from berth_server.objects.candidate import CandidateRef
-from berth_server.rpc.codec.field_writers import enum_numbers
-from berth_server.rpc.codec.times import put_instant, put_span
+from berth_server.rpc.codec.by_name import enum_numbers, put_instant, put_span
 from berth_server.rpc.errors import TABLE, number_of, sent_metadata
 
 _MAX_INT64: Final = 2**63 - 1

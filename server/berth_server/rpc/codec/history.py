@@ -7,9 +7,9 @@ from berth.v1 import history_pb2 as pb
 from berth_server.api.decisions import Decision, DecisionsRequest, DecisionsResult, Placement, RecordedVictim
 from berth_server.objects.timestamps import instant
 from berth_server.rpc.codec import fields, parts
+from berth_server.rpc.codec.by_name import put_instant
 from berth_server.rpc.codec.encode import put_diagnosis
-from berth_server.rpc.codec.times import put_instant
-from berth_server.rpc.codec.violations import Violations
+from berth_server.rpc.codec.fields import Violations
 
 BATCH: Final = 128
 """The most decisions in one message. Encoding them takes about two milliseconds."""

@@ -20,8 +20,8 @@ from berth_server.api.requests import (
 )
 from berth_server.objects.candidate import CandidateRef
 from berth_server.rpc.codec import fields
+from berth_server.rpc.codec.fields import Violations
 from berth_server.rpc.codec.manifest import DEFAULT_NAMESPACE, POD, RUN, decode_hypothetical_item
-from berth_server.rpc.codec.violations import Violations
 
 DEFAULT_HOLD: Final = 30.0
 _CONSISTENCY: Final = {

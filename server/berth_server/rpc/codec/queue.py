@@ -12,10 +12,10 @@ from berth_server.objects.clock import SECOND, Clock
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.timestamps import instant
 from berth_server.rpc.codec import fields
+from berth_server.rpc.codec.by_name import put_instant
 from berth_server.rpc.codec.encode import int32
+from berth_server.rpc.codec.fields import Violations
 from berth_server.rpc.codec.manifest import POD
-from berth_server.rpc.codec.times import put_instant
-from berth_server.rpc.codec.violations import Violations
 
 MAX_ITEMS: Final = 256
 MAX_WAIT: Final = 60

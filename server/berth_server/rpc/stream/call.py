@@ -14,7 +14,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import HypotheticalItem
 from berth_server.rpc import errors
 from berth_server.rpc.codec import fields
-from berth_server.rpc.codec.violations import Violations
+from berth_server.rpc.codec.fields import Violations
 from berth_server.rpc.read_throttle import ReadThrottle
 from berth_server.rpc.stream.verbs import PLAN, UNKNOWN_VERB, Verb
 

@@ -10,10 +10,10 @@ from berth_server.api.ports import ObjectRef
 from berth_server.app.demo.kubelet import Kubelet
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from testkit.fakes.clock import FakeClock, rest
+from testkit.kinds import pod_kind
 from testkit.pods import pod_json
 
 

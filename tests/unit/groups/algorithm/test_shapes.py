@@ -11,7 +11,7 @@ from berth_server.framework.contracts import NO_ROW
 from berth_server.framework.engine import Engine
 from berth_server.groups.algorithm.batch_placer import BatchPlacer
 from berth_server.groups.algorithm.context import PlacementContext
-from berth_server.groups.algorithm.counting import count_fitting_members
+from berth_server.groups.algorithm.evaluators import count_fitting_members
 from berth_server.groups.algorithm.shapes import Shapes
 from berth_server.groups.algorithm.sort_keys import IncomparableError
 from berth_server.objects.candidate import Candidate

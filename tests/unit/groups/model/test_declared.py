@@ -4,10 +4,9 @@ import uuid
 
 import pytest
 
-from berth_server.groups.model.declared import declared_group, field_of_minimum
+from berth_server.groups.model.declared import declared_group, earlier_run_name, field_of_minimum, run_uid, uid_of
 from berth_server.groups.model.foreign_groups import is_unreadable, stored_key, stored_minimum
 from berth_server.groups.model.gang_run import GangRun
-from berth_server.groups.model.run_names import earlier_run_name, run_uid, uid_of
 from berth_server.objects.clock import SECOND
 from berth_server.objects.declarations import COSCHEDULING, USE_THE_LABEL, VOLCANO, Declaration
 from berth_server.objects.foreign_podgroups import FOREIGN_GROUPS

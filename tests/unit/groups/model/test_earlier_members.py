@@ -5,11 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from berth_server.groups.model.find_waves import waves_of
 from berth_server.groups.model.forgone import count_forgone
 from berth_server.groups.model.leftovers import gone_owners, uids_of_finished_runs
 from berth_server.groups.model.succeeded import MAX_NAMES_LENGTH, condition_for, count_succeeded, record_of
-from berth_server.groups.model.wave import most_done
+from berth_server.groups.model.waves import most_done, waves_of
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Stage
 from berth_server.objects.related import FORBIDDEN, ParentRef

@@ -6,11 +6,11 @@ import pytest
 
 from berth_server.framework.profile import build
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
 from testkit.builders import ago, avoids, run, runtime_pod, term
 from testkit.explaining.asking import explain
 from testkit.harness import Harness
+from testkit.kinds import pod_kind
 
 OF_LACKS = {
     "Run": {"InsufficientCapacity"},

@@ -265,7 +265,7 @@ async def test_a_queued_job_without_a_workload_of_its_own_names_its_queue():
 )
 @pytest.mark.parametrize(("most", "want"), [(9, {"a": 2, "b": 1, "c": 1}), (3, {"a": 2, "b": 2}), (2, {"a": 4})])
 async def test_each_workload_has_its_own_reports_and_displaces_no_cause(monkeypatch, state, most, want):
-    monkeypatch.setattr("berth_server.inspection.explain.grouping.MAX_CAUSES", most)
+    monkeypatch.setattr("berth_server.inspection.explain.pending.MAX_CAUSES", most)
     pods = [owned(pod_json(name, **state), thing("Job", name[0])) for name in ("a", "a2", "b", "c")]
     events = [event_json(pod, UNKNOWN) for pod in pods]
     *causes, last = (await pending("", *pods, *events, pod_json("z", gates=["other"]))).causes

@@ -5,8 +5,7 @@ import json
 import pytest
 
 from berth import whatif
-from berth_server.kinds.pod.controllers.census import OwnerKey
-from berth_server.kinds.pod.controllers.census_taker import take_census
+from berth_server.inspection.controllers.census import OwnerKey, take_census
 from berth_server.state.fork import Fork
 from testkit.cli import Cluster
 from testkit.forecasting.asking import COMPLETES, FULL, ask, check

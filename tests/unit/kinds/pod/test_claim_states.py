@@ -2,7 +2,7 @@
 
 import pytest
 
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from testkit.builders import ago, metadata
 from testkit.pods import claim_json, node_json, node_of, pod_json, stage
 

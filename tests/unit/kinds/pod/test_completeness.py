@@ -5,8 +5,8 @@ import pytest
 
 from berth_server.kinds.pod import preemption
 from berth_server.kinds.pod.devices import objects as devices
-from berth_server.kinds.pod.devices import v1beta1
-from berth_server.kinds.pod.model import objects, volume_objects
+from berth_server.kinds.pod.devices import stored as stored_module
+from berth_server.kinds.pod.model import objects
 from berth_server.objects.changes import ChangeKind
 from testkit.builders import metadata
 from testkit.objects.devices import allocated, device_claim, device_class, device_slice, results_of, uses
@@ -156,7 +156,7 @@ STRUCTS = {
     "DeviceAttribute": devices.Attribute,
     "CapacityRequestPolicy": devices.RequestPolicy,
     "CapacityRequestPolicyRange": devices.ValidRange,
-    "ResourceClaimSpec": v1beta1.ClaimSpec,
+    "ResourceClaimSpec": stored_module.ClaimSpec,
     **dict.fromkeys(("ExactDeviceRequest", "DeviceSubRequest"), devices.ExactRequest),
     "CELDeviceSelector": devices.Expression,
     "CapacityRequirements": devices.CapacityRequests,
@@ -185,7 +185,7 @@ NOT_DECODED = {
 
 
 def struct_of(schema):
-    of_model = getattr(objects, schema, None) or getattr(volume_objects, schema, None)
+    of_model = getattr(objects, schema, None) or getattr(objects, schema, None)
     return STRUCTS.get(schema) or of_model or getattr(devices, schema)
 
 

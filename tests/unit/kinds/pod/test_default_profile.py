@@ -14,7 +14,7 @@ from berth_server.framework.enabled_plugins import ProfileError
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.groups.algorithm.context import PlacementContext
-from berth_server.groups.algorithm.counting import count_fitting_members
+from berth_server.groups.algorithm.evaluators import count_fitting_members
 from berth_server.groups.algorithm.shapes import Shapes
 from berth_server.groups.algorithm.sort_keys import IncomparableError
 from berth_server.kinds.pod.model.features import required_features

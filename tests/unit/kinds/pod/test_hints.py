@@ -6,7 +6,7 @@ from typing import Any, Final
 import pytest
 
 from berth_server.kinds.pod.plugins import PLUGINS
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from testkit.builders import Json, ago
 from testkit.harness import Harness
 from testkit.objects.devices import allocated, device_claim, device_class, device_slice, from_template, selectors, uses

@@ -8,7 +8,7 @@ import pytest
 from berth_server.api.ports import Listing
 from berth_server.api.preemption import PreviewRequest
 from berth_server.api.verdict import VerdictCode
-from berth_server.config.queue import QueueConfig
+from berth_server.config.file import QueueConfig
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.objects.followed import Absence
 from testkit.builders import metadata

@@ -2,7 +2,7 @@
 
 import pytest
 
-from berth_server.config.kinds import RoutingConfig
+from berth_server.config.file import RoutingConfig
 from berth_server.kinds.pod.router import Router
 
 STOCK = "default-scheduler"

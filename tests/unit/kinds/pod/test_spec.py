@@ -9,7 +9,7 @@ from berth_server.kinds.pod.model import spec_parser
 from berth_server.kinds.pod.model.objects import Pod, PodSpec, PodStatus
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.kinds.pod.model.spec import PodNeeds
-from berth_server.kinds.pod.model.spec_cache import parse_pod
+from berth_server.kinds.pod.model.spec_parser import parse_pod
 from testkit.objects.decoded import decoded_pod
 
 
@@ -247,7 +247,7 @@ def test_the_labels_that_a_binding_adds_do_not_cause_a_second_parse(monkeypatch)
     named = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n1"]}]}
     spec = affinity("nodeAffinity", {"nodeSelectorTerms": [named]})
     pending = parsed(spec)
-    monkeypatch.delattr("berth_server.kinds.pod.model.spec_cache.parse_manifest")
+    monkeypatch.delattr("berth_server.kinds.pod.model.spec_parser.parse_manifest")
     assert parsed(spec | {"nodeName": "n1"}, labels={"topology.kubernetes.io/zone": "a"}) is pending
 
 
@@ -264,7 +264,7 @@ def _claiming(*names, more=()):
 def test_the_template_of_siblings_is_parsed_once(own, monkeypatch):
     spec = {"topologySpreadConstraints": [SPREAD]}
     first = parsed(spec | own("first"), labels={"index": "0"})
-    monkeypatch.delattr("berth_server.kinds.pod.model.spec_cache.parse_manifest")
+    monkeypatch.delattr("berth_server.kinds.pod.model.spec_parser.parse_manifest")
     assert parsed(spec | own("second"), labels={"index": "1"}) != first
 
 

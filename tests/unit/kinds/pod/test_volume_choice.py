@@ -7,7 +7,7 @@ import pytest
 
 from berth_server.app.dump_records import RECORDS
 from berth_server.inspection.replay.encoding import Encoder, decode
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from berth_server.state.cluster import ClusterState
 from testkit.cli import berth
 from testkit.objects.decoded import cycle_of, reasons

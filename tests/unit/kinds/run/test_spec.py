@@ -9,8 +9,7 @@ from hypothesis import strategies as st
 
 from berth_server.kinds.run.messages import INVALID_RESOURCES
 from berth_server.kinds.run.objects import RunSpec
-from berth_server.kinds.run.spec import ParsedSpec, parse_spec
-from berth_server.kinds.run.spec_requests import DEFAULT_REQUESTS
+from berth_server.kinds.run.spec import DEFAULT_REQUESTS, ParsedSpec, parse_spec
 from berth_server.objects.faults import InvalidSpec, UnsupportedField
 from berth_server.objects.quantity import MAX_REQUEST
 from berth_server.objects.selectors import EVERYTHING, NOTHING, Operator, Requirement, Selector

@@ -14,7 +14,7 @@ from berth_server.api.ports import (
     RefusedError,
     ThrottledError,
 )
-from berth_server.kube.client.api_errors import UnavailableError, read_failure, status_of, write_failure
+from berth_server.kube.client.errors import UnavailableError, read_failure, status_of, write_failure
 
 REFUSED = (400, 401, 403, 405, 413, 415, 422)
 

@@ -19,7 +19,7 @@ from aiohttp.test_utils import RawTestServer
 from berth_server.api.ports import FencedError, KubeError
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
-from berth_server.kube.client.sockets import Sockets
+from berth_server.kube.client.sessions import Sockets
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.election.lease import LeaseClient
 

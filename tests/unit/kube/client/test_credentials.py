@@ -11,7 +11,7 @@ from typing import Any, Self
 import pytest
 import yaml
 
-from berth_server.kube.client import user_credentials
+from berth_server.kube.client import credentials
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from testkit.cluster.berth import until
@@ -178,7 +178,7 @@ async def test_how_long_credentials_are_good(
         def now(cls, tz: tzinfo | None = None) -> Self:
             return cls(2026, 1, 1, tzinfo=tz)
 
-    monkeypatch.setattr(user_credentials, "datetime", Clock)
+    monkeypatch.setattr(credentials, "datetime", Clock)
     (tmp_path / "token").write_text("from a file\n")
     reload_at = (await Source(kubeconfig(tmp_path, cluster, user)).read()).reload_at
     assert (None if reload_at is None else (reload_at - Clock.now(UTC)).total_seconds()) == want_seconds

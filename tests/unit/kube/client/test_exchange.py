@@ -6,9 +6,9 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 import yaml
 
-from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
+from berth_server.kube.client.errors import UnavailableError
 from berth_server.kube.client.exchange import Response
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"

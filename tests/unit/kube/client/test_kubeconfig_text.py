@@ -5,7 +5,7 @@ import json
 import pytest
 import yaml
 
-from berth_server.kube.client.kubeconfig_text import with_provider_settings
+from berth_server.kube.client.kubeconfig_writer import with_provider_settings
 
 BLOCK = """\
 # Zoë's clusters 🚢

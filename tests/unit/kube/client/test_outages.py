@@ -8,9 +8,9 @@ import pytest
 import yaml
 
 from berth_server.api.ports import RefusedError
-from berth_server.kube.client.api_errors import UnavailableError
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
+from berth_server.kube.client.errors import UnavailableError
 
 TOKEN, PASSWORD = "the-token", "the-password"
 GARBAGE = b"garbage\r\n\r\n"

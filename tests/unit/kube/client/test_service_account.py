@@ -3,7 +3,7 @@
 import pytest
 import yaml
 
-from berth_server.kube.client import service_account
+from berth_server.kube.client import credentials
 from berth_server.kube.client.credentials import CredentialsError, Source
 from testkit.cli import berth
 
@@ -21,7 +21,7 @@ def inside_pod(tmp_path, monkeypatch):
     for name, text in {"token": "of-pod\n", "ca.crt": "", "namespace": "of-pod\n"}.items():
         (tmp_path / name).write_text(text)
     (tmp_path / ".kube").mkdir()
-    monkeypatch.setattr(service_account, "FOLDER", tmp_path)
+    monkeypatch.setattr(credentials, "FOLDER", tmp_path)
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", "1")

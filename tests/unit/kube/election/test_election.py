@@ -3,7 +3,7 @@
 import pytest
 
 from berth_server.kube.client.connection import WRITE_CONNECT_SECONDS
-from berth_server.kube.client.sockets import UNACKNOWLEDGED_SECONDS
+from berth_server.kube.client.sessions import UNACKNOWLEDGED_SECONDS
 from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
 from berth_server.kube.write_timeout import SHORT_SECONDS
 from berth_server.objects.lease_timing import Timing

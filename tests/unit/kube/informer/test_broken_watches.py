@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, cast
 import pytest
 
 from berth_server.api.ports import GoneError
-from berth_server.kube.client.api_errors import DisconnectedError
+from berth_server.kube.client.errors import DisconnectedError
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import WATCH_SECONDS, Informer
 from testkit.builders import SCHEME, run

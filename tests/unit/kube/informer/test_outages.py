@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from berth_server.api.ports import GoneError, RefusedError
-from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.kube.client.errors import UnavailableError
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import Informer
 from berth_server.objects.followed import Absence, Role

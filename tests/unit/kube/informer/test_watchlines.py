@@ -8,7 +8,7 @@ import pytest
 
 from berth_server.api.ports import EventType, GoneError, WatchEvent
 from berth_server.kinds.run.objects import Run
-from berth_server.kube.client.api_errors import UnavailableError
+from berth_server.kube.client.errors import UnavailableError
 from berth_server.kube.informer import watchlines
 from berth_server.kube.informer.watchlines import LineSplitter, event_of
 from berth_server.objects.resources import Identity

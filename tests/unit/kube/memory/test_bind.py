@@ -4,10 +4,10 @@ import pytest
 
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from testkit.contracts.bind import BindContract, BindSubject
+from testkit.kinds import pod_kind
 
 
 class TestContract(BindContract):

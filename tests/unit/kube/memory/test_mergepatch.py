@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 
 
 @pytest.mark.parametrize(

@@ -11,10 +11,10 @@ from berth_server.api.ports import GoneError, ObjectRef
 from berth_server.kube.memory import bundles
 from berth_server.kube.memory.bundles import LoadReporter
 from berth_server.kube.memory.errors import ManifestError
+from berth_server.kube.memory.manifest_object import Verbatim
 from berth_server.kube.memory.manifests import load_cluster
 from berth_server.kube.memory.split import split
 from berth_server.kube.memory.store import EmbeddedStore
-from berth_server.kube.memory.verbatim import Verbatim
 from testkit.files import large_dump
 from testkit.files.loading import SERVER_SCHEME
 from testkit.paths import QUICKSTART

@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.api.ports import RefusedError
 from berth_server.api.requests import PlanRequest
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from berth_server.placement.binding.refused_candidates import MEMORY_SECONDS
 from testkit.calls.replays import check_replay
 from testkit.groups.group_objects import RACK, member_pod, pod_group

@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError, ThrottledError
-from berth_server.config.queue import QueueConfig
+from berth_server.config.file import QueueConfig
 from berth_server.placement.binding.retries import KEEP_SECONDS
 from testkit.builders import ago, metadata, run, runtime_pod
 from testkit.calls.replays import check_replay

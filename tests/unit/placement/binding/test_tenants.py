@@ -8,8 +8,8 @@ import pytest
 
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.ports import STALL_SECONDS, OutcomeUnknownError, RefusedError
-from berth_server.kube.client.api_errors import write_failure
-from berth_server.placement.binding.brake_backlogs import PROBE_SECONDS
+from berth_server.kube.client.errors import write_failure
+from berth_server.placement.binding.health import PROBE_SECONDS
 from berth_server.placement.queueing.completeness import RELEASE_SECONDS
 from testkit.builders import run, runtime_pod
 from testkit.groups.group_objects import member_pod, pod_group, stage
@@ -249,7 +249,7 @@ async def test_the_condition_names_the_cause(code, text, want, count, is_gang):
 
 async def test_writes_that_cannot_be_settled_hold_little_capacity(monkeypatch):
     """The webhook also fails the invalidating writes, so each bind keeps its reservation."""
-    monkeypatch.setattr("berth_server.placement.binding.scope_records.MOST_STALLED_OF_WORKLOAD", 4)
+    monkeypatch.setattr("berth_server.placement.binding.failure_records.MOST_STALLED_OF_WORKLOAD", 4)
     async with serving([]) as harness:
         admission = Admission(harness, FAILS_CLOSED, on_status=True)
         for name in [*BAD[:8], "healthy"]:

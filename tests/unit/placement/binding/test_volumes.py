@@ -8,7 +8,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import Listing, OutcomeUnknownError
 from berth_server.api.requests import BindGroupRequest, GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.kinds.pod.volumes.capacity import NEW_VOLUME_SECONDS
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from berth_server.objects.clock import SECOND
 from berth_server.objects.followed import Absence
 from berth_server.objects.timestamps import format_time, instant

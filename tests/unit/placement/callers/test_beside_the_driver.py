@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import ExistingItem, PlanRequest, ReserveGroupRequest
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from berth_server.objects.item import PLACED_BY
 from testkit.builders import run, runtime_pod
 from testkit.groups.group_objects import composite, member_pod, pod_group

@@ -8,7 +8,7 @@ from berth_server.api.errors import Reason
 from berth_server.api.requests import (
     WaitRequest,
 )
-from berth_server.config.queue import QueueConfig
+from berth_server.config.file import QueueConfig
 from testkit.calls.holders import (
     ME,
     MINE,

@@ -6,7 +6,7 @@ import pytest
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ReadOptions, ReleaseGroupRequest, ReserveGroupRequest, WaitRequest
-from berth_server.config.reservations import ReservationsConfig
+from berth_server.config.file import ReservationsConfig
 from berth_server.placement.context.reader import ANSWER_SECONDS
 from testkit.calls.holders import ME, MINE, Gang, OnePod, error_of, full, running, waiting
 from testkit.fakes.clock import rest

@@ -11,7 +11,7 @@ from berth_server.api.requests import (
     RenewBatchRequest,
     RenewRequest,
 )
-from berth_server.placement.callers.loss_messages import LOSSES
+from berth_server.placement.callers.losses import LOSSES
 from berth_server.placement.cycle import validity
 from berth_server.state.reservation_records import End
 from testkit.calls.holders import (

@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.api.errors import Reason
 from berth_server.api.requests import BindRequest, TransferRequest
-from berth_server.config.reservations import ReservationsConfig
+from berth_server.config.file import ReservationsConfig
 from testkit.calls.holders import ME, MINE, OnePod, error_of, hold_on, holding
 from testkit.objects.devices import device_claim, device_class, device_slice, uses
 from testkit.pods import named, node_json, pod_json

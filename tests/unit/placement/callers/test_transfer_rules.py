@@ -6,7 +6,7 @@ import pytest
 
 from berth_server.api.errors import Reason
 from berth_server.api.requests import PlanRequest, ReadOptions, ReleaseRequest, ReserveGroupRequest, TransferRequest
-from berth_server.config.queue import QueueConfig
+from berth_server.config.file import QueueConfig
 from berth_server.placement.callers import new_claims
 from testkit.calls.holders import (
     ME,

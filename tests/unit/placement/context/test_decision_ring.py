@@ -10,7 +10,7 @@ from berth_server.api.decisions import DecisionsRequest, DecisionsResult, Gap
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.app.decision_log import log_decisions
 from berth_server.inspection.watch import watch
-from berth_server.placement.context import decision_ring
+from berth_server.placement.context import decisions
 from testkit.builders import run, runtime_pod
 from testkit.groups.group_objects import member_run, pod_group, stage
 from testkit.harness import Harness
@@ -57,7 +57,7 @@ async def test_no_loss_is_silent(
     monkeypatch: pytest.MonkeyPatch, since_id: str, want_numbers: list[int], want_gap: Gap | None
 ) -> None:
     """A ring of three after five decisions."""
-    monkeypatch.setattr(decision_ring, "CAPACITY", 3)
+    monkeypatch.setattr(decisions, "CAPACITY", 3)
     answer = await (await decided(5)).inspector.decisions(DecisionsRequest(since_id))
     assert [each.id for each in answer.decisions] == [f"test-{number}" for number in want_numbers]
     assert (answer.gap, answer.resume_id) == (want_gap, "test-5")
@@ -65,7 +65,7 @@ async def test_no_loss_is_silent(
 
 async def test_large_gangs_evict_older_decisions(monkeypatch: pytest.MonkeyPatch) -> None:
     """The total number of placements is also bounded, but the newest decision is always kept."""
-    monkeypatch.setattr(decision_ring, "MAX_PLACEMENTS", 2)
+    monkeypatch.setattr(decisions, "MAX_PLACEMENTS", 2)
     members = [member_run(f"{group}{number}", group) for group in "gh" for number in range(3)]
     harness = await stage(runtime_pod(capacity={"runs": 6}), pod_group("g"), pod_group("h"), *members)
     await harness.drive()

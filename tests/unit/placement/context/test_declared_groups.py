@@ -8,9 +8,8 @@ from berth_server.api.explanation import ExplainRequest
 from berth_server.api.group_results import GroupState
 from berth_server.api.ports import Listing
 from berth_server.api.requests import GroupRef, PlanGroupRequest
-from berth_server.config.queue import QueueConfig
+from berth_server.config.file import QueueConfig
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.followed import Absence
 from testkit.calls.replays import check_replay
@@ -25,6 +24,7 @@ from testkit.groups.declared_gangs import (
     VOLCANO,
 )
 from testkit.groups.group_objects import RACK, pod_group
+from testkit.kinds import pod_kind
 from testkit.pods import SCHEDULING, named, node_json, pod_json
 from testkit.victims.preempting import KINDS, Preempting
 

@@ -6,7 +6,7 @@ import pytest
 
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import BindGroupRequest, ReserveGroupRequest
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from testkit.builders import ago, metadata
 from testkit.calls.holders import ME
 from testkit.calls.replays import check_replay

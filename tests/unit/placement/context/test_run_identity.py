@@ -7,7 +7,7 @@ import pytest
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import BindGroupRequest, GroupRef, PlanGroupRequest, ReserveGroupRequest
-from berth_server.groups.model.run_names import uid_of
+from berth_server.groups.model.declared import uid_of
 from berth_server.placement.context import run_groups
 from testkit.calls.holders import ME, successor
 from testkit.calls.replays import check_replay

@@ -10,11 +10,10 @@ import pytest
 
 from berth_server.api.ports import Listing
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.cluster import KubernetesStore
-from berth_server.kube.memory.mergepatch import merge_patch
+from berth_server.kube.memory.edits import merge_patch
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.followed import Absence
 from berth_server.placement.context.ingest import OPTIONAL_SECONDS, Ingest
@@ -25,6 +24,7 @@ from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.groups.declared_gangs import COSCHEDULING, DISRUPTION_MODE, VOLCANO
 from testkit.harness import new_metrics
+from testkit.kinds import pod_kind
 from testkit.pods import SCHEDULING, claim_json, node_json, node_of, pod_json
 from testkit.victims.preempting import KINDS, Preempting
 

@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.auth.callers import LOCAL_IDENTITY, UNIX_IDENTITY
-from berth_server.config.reservations import ReservationsConfig
+from berth_server.config.file import ReservationsConfig
 from berth_server.driver.loop import OWNER
 from berth_server.placement.cycle.quota import TRUSTED
 from testkit.builders import run, runtime_pod

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.placement.cycle.shared_indexes import REFRESH_SECONDS, build_shared_indexes, refresh_on_standby
+from berth_server.placement.cycle.warm_ups import REFRESH_SECONDS, build_shared_indexes, refresh_on_standby
 from testkit.lived_in.cluster import LivedIn
 from testkit.pods import SCHEDULING, stage
 

@@ -16,8 +16,8 @@ from berth_server.api.requests import (
     ReleaseRequest,
 )
 from berth_server.api.results import BindOutcome
-from berth_server.config.reservations import ReservationsConfig
-from berth_server.placement.binding.hold_binder import AT_ONCE
+from berth_server.config.file import ReservationsConfig
+from berth_server.placement.binding.group_binder import AT_ONCE
 from testkit.builders import run
 from testkit.calls.errors import reason_of
 from testkit.groups.calls import GROUP, ME, bind, reserve

@@ -8,7 +8,7 @@ from berth_server.groups.model.seats import counted_seat
 from berth_server.objects.conditions import with_own_conditions
 from berth_server.objects.timestamps import instant
 from berth_server.placement.queueing.completeness import RELEASE_SECONDS
-from berth_server.placement.queueing.tree_reports import REPORT_SECONDS
+from berth_server.placement.queueing.group_entries import REPORT_SECONDS
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS
 from testkit.builders import NOW, ago
 from testkit.groups.group_objects import RACK, composite, member_pod, pod_group, stage

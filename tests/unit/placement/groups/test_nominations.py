@@ -2,7 +2,7 @@
 
 import pytest
 
-from berth_server.placement.queueing.tree_reports import REPORT_SECONDS
+from berth_server.placement.queueing.group_entries import REPORT_SECONDS
 from berth_server.placement.status.reporter import GROUP_WAIT_SECONDS
 from testkit.groups.group_objects import RACK, composite, member_pod, pod_group
 from testkit.pods import node_json, node_of, pod_json

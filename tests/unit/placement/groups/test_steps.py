@@ -116,7 +116,7 @@ async def test_a_decision_that_outlasts_its_lease(monkeypatch: pytest.MonkeyPatc
 
 async def test_binds_that_outlast_their_lease(monkeypatch: pytest.MonkeyPatch) -> None:
     """The last members stay reserved as long as the API server keeps responding to writes."""
-    monkeypatch.setattr("berth_server.placement.binding.hold_binder.AT_ONCE", 1)
+    monkeypatch.setattr("berth_server.placement.binding.group_binder.AT_ONCE", 1)
     harness = await stage(pod_group(minimum=8), *gang(8), room(8), held=True)
     await harness.driver.step(wait=0)
     for _ in range(8):

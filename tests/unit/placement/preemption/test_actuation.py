@@ -4,10 +4,10 @@ import pytest
 
 from berth_server.api.requests import GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.framework.kinds import Kinds
-from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.run.kind import run_kind
 from testkit.builders import ago, run, runtime_pod
 from testkit.groups.group_objects import composite, member_pod, member_run, pod_group
+from testkit.kinds import pod_kind
 from testkit.pods import SCHEDULING, budget_json, named, node_json, node_of, pod_json
 from testkit.victims.builders import full, gang, high
 from testkit.victims.preempting import ALL, Preempting

@@ -9,14 +9,13 @@ import pytest
 
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.outcome import Placed
-from berth_server.placement.preemption.search.constraints import ConstraintChecker
 from berth_server.placement.preemption.search.filter_summaries import filter_summaries_of
+from berth_server.placement.preemption.search.group_search import VictimSearch
 from berth_server.placement.preemption.search.index import current_index
 from berth_server.placement.preemption.search.problem import Problem
+from berth_server.placement.preemption.search.row_covers import ConstraintChecker
 from berth_server.placement.preemption.search.scenario import Scenario
-from berth_server.placement.preemption.search.units import Units
-from berth_server.placement.preemption.search.victim_rules import InFlight, VictimRules
-from berth_server.placement.preemption.search.victim_search import VictimSearch
+from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules
 from berth_server.placement.preemption.search.work import FILTER_WORK, SEARCH_WORK
 from testkit.builders import ago, metadata
 from testkit.groups.group_objects import member_pod, pod_group

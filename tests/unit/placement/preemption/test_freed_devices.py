@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from berth_server.placement.preemption import plan_fit
+from berth_server.placement.preemption import validity
 from berth_server.placement.preemption.actuator import KEEP_SECONDS
 from testkit.groups.group_objects import member_pod, pod_group
 from testkit.objects.devices import allocated, device_claim, device_class, device_slice, uses
@@ -66,8 +66,8 @@ async def test_a_preemptor_waits_for_the_devices_of_its_victims(preemptor):
 async def test_no_review_reads_all_claims_while_the_victims_terminate(preemptor, monkeypatch):
     harness = await Preempting(*CLUSTER, *preemptor).start()
     await harness.run_for(1)
-    scans = Mock(wraps=plan_fit.released_soon)
-    monkeypatch.setattr(plan_fit, "released_soon", scans)
+    scans = Mock(wraps=validity.released_soon)
+    monkeypatch.setattr(validity, "released_soon", scans)
     harness.put(node_json("n3"))
     await harness.run_for(3)
     assert (harness.evicted, harness.nominated("high"), scans.call_count) == (["low0", "low1"], "n1", 0)

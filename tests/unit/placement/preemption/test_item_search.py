@@ -9,14 +9,13 @@ import pytest
 
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.outcome import Placed
-from berth_server.placement.preemption.search.bounds import least_costs
+from berth_server.placement.preemption.search.capacity import least_costs
 from berth_server.placement.preemption.search.cost import cost_of
 from berth_server.placement.preemption.search.index import current_index
 from berth_server.placement.preemption.search.item_arrays import ItemTable
 from berth_server.placement.preemption.search.item_search import MAX_SAMPLE, MAX_SEARCHED
 from berth_server.placement.preemption.search.scenario import Scenario
-from berth_server.placement.preemption.search.units import Units
-from berth_server.placement.preemption.search.victim_rules import InFlight, VictimRules
+from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules
 from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import budget_json, node_json, pod_json
 from testkit.victims.preempting import ALL

@@ -2,12 +2,11 @@
 
 import pytest
 
-from berth_server.config.preemption import PreemptionConfig
+from berth_server.config.file import PreemptionConfig
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.related import FORBIDDEN, Related
 from berth_server.placement.preemption.search.result import Obstacle
-from berth_server.placement.preemption.search.units import Units
-from berth_server.placement.preemption.search.victim_rules import InFlight, VictimRules
+from berth_server.placement.preemption.search.units import InFlight, Units, VictimRules
 from berth_server.state.trial import Trial
 from testkit.builders import ago, run, runtime_pod
 from testkit.groups.group_objects import member_pod, member_run, pod_group, stage

@@ -6,7 +6,7 @@ import pytest
 
 from berth_server.groups.algorithm.context import never
 from berth_server.placement.standing.forecast import Forecast, OutdatedError
-from berth_server.placement.standing.outlook import estimate_outlook
+from berth_server.placement.standing.planner import estimate_outlook
 from testkit.builders import NOW, ago
 from testkit.groups.group_objects import stage
 from testkit.pods import node_json, pod_json

@@ -2,7 +2,7 @@
 
 import pytest
 
-from berth_server.placement.standing.patience import Patience
+from berth_server.placement.standing.progress import Patience
 
 
 @pytest.mark.parametrize(

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 import berth
 from berth_server.api.errors import PlacementError
 from berth_server.rpc.codec.decode_groups import plan_group_request
+from berth_server.rpc.codec.fields import Violations
 from berth_server.rpc.codec.manifest import decode_hypothetical_item
-from berth_server.rpc.codec.violations import Violations
 from testkit.fakes.clock import no_pause
 
 EXACT = 2**53

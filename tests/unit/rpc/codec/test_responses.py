@@ -9,7 +9,7 @@ import pytest
 from berth.v1 import group_service_pb2, inspection_service_pb2, preemption_pb2, queue_service_pb2, simulation_pb2
 from berth_server.api import explanation, group_results, preemption, results, simulation
 from berth_server.api.server_info import ServerInfo
-from berth_server.rpc.codec.field_writers import enum_numbers
+from berth_server.rpc.codec.by_name import enum_numbers
 from berth_server.rpc.codec.responses import encoded
 
 RESULTS = {

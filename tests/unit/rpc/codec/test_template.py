@@ -9,8 +9,8 @@ import pytest
 from google.protobuf.struct_pb2 import Struct
 
 from berth_server.kinds.pod.simulation.admission.chain import admit
+from berth_server.rpc.codec.fields import Violations
 from berth_server.rpc.codec.manifest import decode_hypothetical_item
-from berth_server.rpc.codec.violations import Violations
 from berth_server.state.indexes import Indexes
 from testkit.soaks.fuzz import MANIFESTS, VALUES
 

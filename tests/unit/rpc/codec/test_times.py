@@ -8,7 +8,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hypothesis import given
 from hypothesis import strategies as st
 
-from berth_server.rpc.codec.times import put_instant, put_span
+from berth_server.rpc.codec.by_name import put_instant, put_span
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 That the final Pods would fit is not enough: a rolling update may need capacity for an old and a new Pod at once, and a
 PodDisruptionBudget may refuse an eviction. So Berth plays the change on a fork (a private copy of the cluster state),
-with the models of `kinds/pod/controllers/`. One such play is a rehearsal. See docs/design/forecasts.md.
+with the models of `inspection/controllers/`. One such play is a rehearsal. See docs/design/forecasts.md.
 
 In reading order:
 

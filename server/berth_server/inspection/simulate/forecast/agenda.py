@@ -9,9 +9,9 @@ A dict without values serves as an ordered set here.
 from collections.abc import Hashable, Iterable
 from dataclasses import dataclass, field
 
+from berth_server.inspection.controllers.base import OwnedPod
+from berth_server.inspection.controllers.chance import Chance
 from berth_server.inspection.simulate.forecast.participant import Participant
-from berth_server.kinds.pod.controllers.base import OwnedPod
-from berth_server.kinds.pod.controllers.chance import Chance
 
 
 @dataclass

@@ -5,31 +5,44 @@ When a drain or an upgrade finds that a workload is not done, it calls the funct
 Pending, because no Node has enough cpu. The fix is then for the last link: add a Node.
 
 The texts about rollouts name no Node, because their caller may have no right to list Nodes.
+
+JOINED new_nodes (zones_for_new_node):
+Finds out whether one more Node would take a Pod, so that `blockers` advises a new Node only where it helps.
+
+Nodes are of one sort if they have the same zone, taints and size. An empty copy of each sort is added to the fork for a
+moment, and the filters are asked. For a Pod whose volume is in zone b, only the copies in zone b pass.
 """
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
+import numpy as np
+
+from berth.amounts import rounded
 from berth_server.api.simulation import Completion, StepForecast, StepResult
 from berth_server.api.verdict import Verdict, VerdictCode
-from berth_server.inspection.simulate.forecast.new_nodes import NO_ZONE, zones_for_new_node
+from berth_server.inspection.advice.proposals import nodes_to_uncordon, propose_tolerations
+from berth_server.inspection.advice.rejections import OF_CLAIMS, VOLUME_REACH, NodeRejections
+from berth_server.inspection.controllers.base import OwnedPod
+from berth_server.inspection.controllers.eviction import BudgetModel
+from berth_server.inspection.controllers.stateful_set import StatefulSetModel
 from berth_server.inspection.simulate.forecast.participant import UNKNOWN_ROW, Participant, exists_in_cluster
 from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
 from berth_server.inspection.simulate.forecast.survey import Survey
-from berth_server.kinds.pod.advice.new_tolerations import propose_tolerations
-from berth_server.kinds.pod.advice.proposals import nodes_to_uncordon
-from berth_server.kinds.pod.advice.rejections import OF_CLAIMS, VOLUME_REACH, NodeRejections
-from berth_server.kinds.pod.controllers.base import OwnedPod
-from berth_server.kinds.pod.controllers.eviction import BudgetModel
-from berth_server.kinds.pod.controllers.stateful_set import StatefulSetModel
 from berth_server.kinds.pod.messages import REMEDIES
+from berth_server.kinds.pod.model.disks import ZONE
+from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.objects import POD
-from berth_server.kinds.pod.model.spec import ClaimUse
+from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.plugins.culprits import join_first_few
+from berth_server.kinds.pod.plugins.nodes import nodes_selected_by
 from berth_server.kinds.pod.volumes.claims import claim_with_missing_class
+from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.placement.cycle.admission import EXCEEDED_QUOTA
+from berth_server.state.fork import Fork
 
 COMPLETES: Final = StepForecast(Completion.COMPLETES)
 _ADVICE_TO_RELAX: Final = "relax its requests or rules"
@@ -39,6 +52,9 @@ _KINDS_FOR_CLAIMS: Final = (
     *("ResourceClaim", "ResourceClaimTemplate", "DeviceClass"),
 )
 """The kinds of objects that a Pod's volume claims and device claims may need."""
+
+NO_ZONE: Final = ""
+"""Stands for the zone of the Nodes without a zone label."""
 
 
 def of_refusal(problem: str, fix: str) -> StepForecast:
@@ -288,3 +304,53 @@ def _stuck(reason: str, message: str, fix: str) -> StepForecast:
 def _title(pod: OwnedPod) -> str:
     """Name a Pod for a message. A Pod that the rehearsal has created has no name that a user knows."""
     return f"{pod.item.kind} {pod.item.name}" if exists_in_cluster(pod) else f"a new {pod.item.kind}"
+
+
+def zones_for_new_node(survey: Survey, pod: Item) -> set[str]:
+    """Return the zones in which a new Node like an existing one would take the Pod."""
+    fork = survey.fork
+    simulation = survey.reader.kind(pod).simulation
+    new_nodes = []
+    related_objects = []
+    for model in _one_of_each_sort(fork, pod):
+        copy, objects_of_copy = simulation.replica(model, f"{model.name}-tried", fork.related)
+        capacity = _capacity_beside_daemons(fork, model)
+        # `unavailable=0` makes the copy available, even if its model is not.
+        new_nodes.append(replace(copy, uid=f"tried:{model.uid}", unavailable=0, capacity=capacity))
+        related_objects += list(objects_of_copy)
+
+    with fork.with_candidates(new_nodes, related_objects):
+        is_feasible = survey.placer.evaluation(pod).codes == 0
+        row_of_uid = fork.view(pod).columns.row_of_uid
+        return {_zone(node) for node in new_nodes if is_feasible[row_of_uid[node.uid]]}
+
+
+def _one_of_each_sort(fork: Fork, pod: Item) -> list[Candidate]:
+    """Return one Node for each zone, set of taints and size, among the Nodes that the Pod selects."""
+    view = fork.view(pod)
+    selected_rows = np.flatnonzero(nodes_selected_by(view, needs_of(pod)))
+    first_of_sort: dict[tuple[object, ...], Candidate] = {}
+    for row in selected_rows:
+        node = fork.candidates[view.columns.uids[row]]
+        sort = (_zone(node), facts_of(node).taints, _rounded_size(node, pod))
+        first_of_sort.setdefault(sort, node)
+    return list(first_of_sort.values())
+
+
+def _rounded_size(node: Candidate, pod: Item) -> tuple[object, ...]:
+    """Return the Node's capacity for what the Pod requests, rounded because equal machines differ by a few KiB."""
+    capacity = node.capacity or {}
+    return tuple(rounded(pod.kind, resource, capacity.get(resource, 0)) for resource, _ in pod.requests)
+
+
+def _capacity_beside_daemons(fork: Fork, node: Candidate) -> dict[str, int]:
+    """Return the Node's capacity less the requests of its DaemonSet Pods, which a new Node would run too."""
+    free = Counter(node.capacity)
+    for uid in fork.occupancy.ledger.items_on(node.uid):
+        if uid in fork.items and fork.items[uid].is_daemon:
+            free -= Counter(dict(fork.items[uid].requests))
+    return dict(free)
+
+
+def _zone(node: Candidate) -> str:
+    return (node.labels or {}).get(ZONE, NO_ZONE)

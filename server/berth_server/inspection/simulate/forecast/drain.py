@@ -15,12 +15,12 @@ from typing import Final
 
 from berth_server.api.simulation import StepForecast, StepName, StepResult
 from berth_server.api.verdict import Verdict
+from berth_server.inspection.controllers.base import OwnedPod
+from berth_server.inspection.controllers.census import OwnerKey
+from berth_server.inspection.controllers.eviction import BudgetModel, may_evict
 from berth_server.inspection.simulate.forecast import blockers
 from berth_server.inspection.simulate.forecast.participant import Participant
 from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
-from berth_server.kinds.pod.controllers.base import OwnedPod
-from berth_server.kinds.pod.controllers.census import OwnerKey
-from berth_server.kinds.pod.controllers.eviction import BudgetModel, may_evict
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.gang_owners import JOB, JobProgress, progress_of

@@ -9,9 +9,9 @@ from typing import Final
 
 from berth_server.api.simulation import StepResult
 from berth_server.api.verdict import Verdict
+from berth_server.inspection.controllers.base import NO_INDEX, ControllerModel, NewPod, OwnedPod
+from berth_server.inspection.controllers.census import Census
 from berth_server.inspection.simulate.forecast.templates import PodFactory
-from berth_server.kinds.pod.controllers.base import NO_INDEX, ControllerModel, NewPod, OwnedPod
-from berth_server.kinds.pod.controllers.census import Census
 from berth_server.objects.item import Item
 
 UNKNOWN_ROW: Final = NO_INDEX

@@ -28,16 +28,16 @@ from berth_server.api.requests import ExistingItem
 from berth_server.api.simulation import Step, StepName, StepResult
 from berth_server.api.verdict import Verdict
 from berth_server.groups.model.outcome import Placed
+from berth_server.inspection.controllers import kubelet
+from berth_server.inspection.controllers.base import NewPod, OwnedPod
+from berth_server.inspection.controllers.census import Census, OwnerKey
+from berth_server.inspection.controllers.chance import Chance
 from berth_server.inspection.simulate.forecast.agenda import Agenda
 from berth_server.inspection.simulate.forecast.participant import Participant, exists_in_cluster
 from berth_server.inspection.simulate.forecast.pods import RehearsedPods
 from berth_server.inspection.simulate.forecast.scheduler import RehearsedScheduler
 from berth_server.inspection.simulate.forecast.survey import Survey
 from berth_server.inspection.simulate.forecast.templates import PodFactory
-from berth_server.kinds.pod.controllers import kubelet
-from berth_server.kinds.pod.controllers.base import NewPod, OwnedPod
-from berth_server.kinds.pod.controllers.census import Census, OwnerKey
-from berth_server.kinds.pod.controllers.chance import Chance
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER
 from berth_server.objects.item import Item

@@ -18,9 +18,9 @@ from berth_server.framework.choice import choose_final_row
 from berth_server.framework.contracts import NO_ROW
 from berth_server.framework.steering import ranking
 from berth_server.groups.model.outcome import Placed
+from berth_server.inspection.controllers.chance import Chance
 from berth_server.inspection.simulate.forecast.participant import UNKNOWN_ROW
 from berth_server.inspection.simulate.forecast.survey import Survey
-from berth_server.kinds.pod.controllers.chance import Chance
 from berth_server.kinds.pod.model.node_selectors import compile_node_selector
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, needs_of

@@ -14,14 +14,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
+from berth_server.inspection.controllers.census import Census, OwnerKey, take_census
+from berth_server.inspection.controllers.chance import Chance
+from berth_server.inspection.controllers.kubelet import VolumeUse, is_dead
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.limits import SimulationLimits
 from berth_server.inspection.simulate.placer import Placer
 from berth_server.inspection.simulate.preemptor import Preemptor
-from berth_server.kinds.pod.controllers.census import Census, OwnerKey
-from berth_server.kinds.pod.controllers.census_taker import take_census
-from berth_server.kinds.pod.controllers.chance import Chance
-from berth_server.kinds.pod.controllers.kubelet import VolumeUse, is_dead
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, needs_of
 from berth_server.objects.candidate import Candidate

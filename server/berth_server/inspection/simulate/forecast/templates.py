@@ -21,10 +21,10 @@ import msgspec
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.requests import HypotheticalItem
+from berth_server.inspection.controllers.base import NewPod, OwnedPod
+from berth_server.inspection.controllers.census import Census
+from berth_server.inspection.controllers.chance import Chance
 from berth_server.inspection.simulate.forecast.survey import Survey
-from berth_server.kinds.pod.controllers.base import NewPod, OwnedPod
-from berth_server.kinds.pod.controllers.census import Census
-from berth_server.kinds.pod.controllers.chance import Chance
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects import template

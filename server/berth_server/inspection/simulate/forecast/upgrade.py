@@ -19,16 +19,19 @@ from dataclasses import replace
 from berth_server.api.requests import HypotheticalItem
 from berth_server.api.simulation import Step, StepName, StepResult
 from berth_server.api.verdict import Verdict
+from berth_server.inspection.controllers.base import IndexedModel
+from berth_server.inspection.controllers.census import OwnerKey
+from berth_server.inspection.controllers.initial_models import MAX_REPLICAS
 from berth_server.inspection.simulate.creator import check_replicas
 from berth_server.inspection.simulate.forecast import blockers
 from berth_server.inspection.simulate.forecast.participant import Participant
 from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
-from berth_server.inspection.simulate.forecast.release_workload import ReleaseWorkload
-from berth_server.inspection.simulate.forecast.upgrade_apply import apply_manifest, manifest_after_dry_run
-from berth_server.inspection.simulate.forecast.upgrade_results import build_workload_result
-from berth_server.kinds.pod.controllers.census import OwnerKey
-from berth_server.kinds.pod.controllers.indexed import IndexedModel
-from berth_server.kinds.pod.controllers.initial_models import MAX_REPLICAS
+from berth_server.inspection.simulate.forecast.release_workload import (
+    ReleaseWorkload,
+    apply_manifest,
+    build_workload_result,
+    manifest_after_dry_run,
+)
 from berth_server.objects.updates import IntOrPercent, ReleasePhase, Strategy
 
 

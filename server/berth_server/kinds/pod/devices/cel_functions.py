@@ -2,20 +2,32 @@
 
 These are the functions for quantities, versions, regular expressions and lists. There are two environments, because
 the library's type checker refuses some of what Kubernetes accepts: one checks an expression, and the other runs it.
+
+JOINED cel_boxes (box_quantity, box_version, unbox_quantity, unbox_version, quantity, semver, compare, sign, add, subtract, as_integer):
+Implements Kubernetes' CEL types Quantity and Semver, as in `quantity("1Gi").isLessThan(quantity("2Gi"))`.
+
+The CEL library accepts only protobuf messages as custom types, and cannot tell two message types apart in overloads.
+Quantities and versions therefore share one message, called a *box*. It is protobuf's `Mixin`, used only for its two
+string fields: `root` holds the type, and `name` the value in a canonical form that makes `==` work.
+
+JOINED cel_errors (reword_error):
+Rewords the errors of the CEL library for users: one line, without status codes, and with a fix if one is known.
 """
 
 import json
+import re
 from collections.abc import Callable, Iterable, Iterator
+from fractions import Fraction
 from functools import cache
 from typing import Any, Final, NamedTuple
 
 from cel_expr_python import cel
+from google.protobuf.api_pb2 import Mixin
 
-from berth_server.kinds.pod.devices import cel_boxes
-from berth_server.kinds.pod.devices.cel_boxes import BOX_TYPE_NAME, compare, unbox_quantity, unbox_version
 from berth_server.kinds.pod.devices.cel_call_cost import MAP_INSERT
-from berth_server.kinds.pod.devices.cel_errors import reword_error
 from berth_server.kinds.pod.devices.cel_regex import without_capturing_groups
+from berth_server.kinds.pod.devices.semver import Version, parse_version
+from berth_server.objects.quantity import parse_quantity
 
 _EXTENSIONS: Final = ("bindings", "optional", "strings", "lists", "sets", "regex")
 _NOT_FOUND: Final = -1
@@ -27,6 +39,17 @@ _INT: Final = cel.Type.INT
 _STRING: Final = cel.Type.STRING
 _LIST: Final = cel.Type.List(_ANY)
 _MAP: Final = cel.Type.Map(_ANY, _ANY)
+
+Box = Mixin
+BOX_TYPE_NAME: Final[str] = Box.DESCRIPTOR.full_name
+_QUANTITY: Final = "quantity"
+_VERSION: Final = "version"
+
+_STATUS: Final = re.compile(r"^[A-Z_]+: (ERROR: <input>:)?| \[[A-Z_]+\]$")
+"""Matches the status code that the library puts before or after a message, such as `INVALID_ARGUMENT: `."""
+_MISSING_KEY: Final = re.compile(r'Key not found in map : "?(.*?)"?$')
+_MAX_MESSAGE: Final = 400
+"""Error messages are cut to this length, because one may quote a long string and is cached for each device."""
 _BOX: Final = cel.Type(BOX_TYPE_NAME)
 """The type of both quantities and versions."""
 
@@ -74,23 +97,23 @@ def _build_environment(extensions: Iterable[str], overloads: Iterable[_Overload]
 
 def _common_overloads() -> Iterator[_Overload]:
     """Yield the functions that are the same in both environments."""
-    yield _Overload("quantity", [_STRING], _BOX, cel_boxes.quantity)
-    yield _Overload("isQuantity", [_STRING], _BOOL, _as_predicate(cel_boxes.quantity))
+    yield _Overload("quantity", [_STRING], _BOX, quantity)
+    yield _Overload("isQuantity", [_STRING], _BOOL, _as_predicate(quantity))
     for parameters in ([_STRING], [_STRING, _BOOL]):
-        yield _Overload("semver", parameters, _BOX, cel_boxes.semver)
-        yield _Overload("isSemver", parameters, _BOOL, _as_predicate(cel_boxes.semver))
+        yield _Overload("semver", parameters, _BOX, semver)
+        yield _Overload("isSemver", parameters, _BOOL, _as_predicate(semver))
 
     yield _Overload(".compareTo", [_BOX, _BOX], _INT, compare)
     yield _Overload(".isGreaterThan", [_BOX, _BOX], _BOOL, lambda one, other: compare(one, other) > 0)
     yield _Overload(".isLessThan", [_BOX, _BOX], _BOOL, lambda one, other: compare(one, other) < 0)
 
     for operand in (_BOX, _INT):
-        yield _Overload(".add", [_BOX, operand], _BOX, cel_boxes.add)
-        yield _Overload(".sub", [_BOX, operand], _BOX, cel_boxes.subtract)
-    yield _Overload("sign", [_BOX], _INT, cel_boxes.sign)
-    yield _Overload(".sign", [_BOX], _INT, cel_boxes.sign)
-    yield _Overload(".asInteger", [_BOX], _INT, cel_boxes.as_integer)
-    yield _Overload(".isInteger", [_BOX], _BOOL, _as_predicate(cel_boxes.as_integer))
+        yield _Overload(".add", [_BOX, operand], _BOX, add)
+        yield _Overload(".sub", [_BOX, operand], _BOX, subtract)
+    yield _Overload("sign", [_BOX], _INT, sign)
+    yield _Overload(".sign", [_BOX], _INT, sign)
+    yield _Overload(".asInteger", [_BOX], _INT, as_integer)
+    yield _Overload(".isInteger", [_BOX], _BOOL, _as_predicate(as_integer))
     yield _Overload(".asApproximateFloat", [_BOX], cel.Type.DOUBLE, lambda box: float(unbox_quantity(box)))
 
     yield _Overload(".major", [_BOX], _INT, lambda box: unbox_version(box).major)
@@ -196,3 +219,100 @@ def _merge_maps(entries: dict[Any, Any], more: dict[Any, Any]) -> dict[Any, Any]
     for key in entries.keys() & more.keys():
         raise ValueError(f"insert failed: key {key} already exists")
     return entries | more
+
+
+def box_quantity(value: int | Fraction) -> Box:
+    """Wrap a number as a CEL quantity."""
+    return Box(root=_QUANTITY, name=str(value))
+
+
+def box_version(value: Version) -> Box:
+    """Wrap a version as a CEL version."""
+    return Box(root=_VERSION, name=str(value))
+
+
+def unbox_quantity(box: Box) -> Fraction:
+    """Return the number in a box. Raises ValueError if the box holds a version."""
+    _require_type(box, _QUANTITY)
+    return Fraction(box.name)
+
+
+def unbox_version(box: Box) -> Version:
+    """Return the version in a box. Raises ValueError if the box holds a quantity."""
+    _require_type(box, _VERSION)
+    return parse_version(box.name)
+
+
+def _require_type(box: Box, expected: str) -> None:
+    if box.root != expected:
+        raise ValueError(f"expected a {expected}, not a {box.root}")
+
+
+def quantity(text: str) -> Box:
+    """Implement `quantity("500m")`."""
+    value = parse_quantity(text)
+    if value is None:
+        raise ValueError(f"{text!r} is not a quantity, such as 500m or 2Gi")
+    return box_quantity(value)
+
+
+def semver(text: str, normalize: bool = False) -> Box:  # noqa: FBT001, FBT002 -- CEL passes it by position
+    """Implement `semver("1.2.3")`."""
+    return box_version(parse_version(text, normalize=normalize))
+
+
+def compare(one: Box, other: Box) -> int:
+    """Return -1, 0 or 1 if `one` is less than, equal to or greater than `other`. Both must be of the same type."""
+    if one.root == _QUANTITY:
+        return _compare_values(unbox_quantity(one), unbox_quantity(other))
+    return _compare_values(unbox_version(one), unbox_version(other))
+
+
+def sign(box: Box) -> int:
+    """Return -1, 0 or 1 for a quantity that is negative, zero or positive."""
+    return _compare_values(unbox_quantity(box), 0)
+
+
+def _compare_values(one: Any, other: Any) -> int:
+    if one > other:
+        return 1
+    if one < other:
+        return -1
+    return 0
+
+
+def add(box: Box, operand: Box | int) -> Box:
+    """Add a quantity or an integer to a quantity."""
+    return box_quantity(unbox_quantity(box) + _number_of(operand))
+
+
+def subtract(box: Box, operand: Box | int) -> Box:
+    """Subtract a quantity or an integer from a quantity."""
+    return box_quantity(unbox_quantity(box) - _number_of(operand))
+
+
+def _number_of(operand: Box | int) -> int | Fraction:
+    return operand if isinstance(operand, int) else unbox_quantity(operand)
+
+
+def as_integer(box: Box) -> int:
+    """Return a quantity as an int64. Raises ValueError if it has a fraction or is too large."""
+    number = unbox_quantity(box)
+    if number.denominator != 1 or not -(2**63) <= number < 2**63:
+        raise ValueError("the quantity is not an int64")
+    return int(number)
+
+
+def reword_error(error: object) -> str:
+    """Return the message for an exception of the library, or for the error value of an evaluation."""
+    first_line, _, _ = str(error).partition("\n")
+    text = _STATUS.sub("", first_line[:_MAX_MESSAGE])
+
+    missing_key = _MISSING_KEY.match(text)
+    if missing_key:
+        return f"no such key: {missing_key[1]}; guard it with has(), or use .? and orValue()"
+    if BOX_TYPE_NAME in text:
+        # The message names the protobuf type in which Berth wraps quantities and versions.
+        text = text.replace(BOX_TYPE_NAME, "quantity or version")
+        return f"{text}; compare them with compareTo(), isGreaterThan() or isLessThan()"
+    return text

@@ -14,47 +14,66 @@ Pod's assumption for it has won, if it has been allocated for other Nodes, or if
 also fails if a device reports a failure, has a taint that would evict the Pod, or is not ready in time.
 
 If the Pod is not bound after all, `roll_back` undoes the writes.
+
+JOINED release (release):
+Decides which claim to free when a Pod fits on no Node.
+
+An earlier attempt may have allocated a claim without binding the Pod. If the claim has a GPU of Node a, and Node a is
+now out of CPU, the Pod fits nowhere until the claim is deallocated. kube-scheduler does the same in PostFilter.
+
+JOINED claim_patches (create_extended_claim, store_allocation, set_consumers, deallocation_write, deletion_writes):
+Builds the single writes that create, allocate, reserve, free and delete a ResourceClaim. It sends nothing.
+
+`claim_writes` decides which of these writes a bind needs. Each write to an existing claim carries the UID and version
+that Berth has seen.
+
+Finalizers and consumers are written with an `ExactPatch`. That has the new list in protobuf as well as in JSON, for a
+claim whose raw JSON a merge patch would change.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
-from berth_server.framework.binding import Await, Fail, PreBindStep, Send
-from berth_server.kinds.pod.devices.allocation import as_status, chosen_options
-from berth_server.kinds.pod.devices.claim_patches import (
-    FINALIZER,
-    create_extended_claim,
-    deallocation_write,
-    deletion_writes,
-    set_consumers,
-    store_allocation,
-)
+from berth_server.framework.contracts import Await, Fail, PreBindStep, Send
+from berth_server.kinds.pod.devices import extended
+from berth_server.kinds.pod.devices.allocator import as_status, chosen_options
 from berth_server.kinds.pod.devices.claims import Claim, allocation_of
 from berth_server.kinds.pod.devices.conditions import awaited_condition, failed_device, unready_devices
+from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.extended import ExtendedClaim
 from berth_server.kinds.pod.devices.index import DeviceIndex
-from berth_server.kinds.pod.devices.objects import Allocation, Consumer
+from berth_server.kinds.pod.devices.objects import Allocation, Consumer, DeviceClaim
 from berth_server.kinds.pod.devices.picks import PickStack
 from berth_server.kinds.pod.devices.pod_claims import PodClaim, group_of, pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
+from berth_server.kinds.pod.devices.resources import why_claims_unwritable
 from berth_server.kinds.pod.devices.site_map import nodes_matching_selector
+from berth_server.kinds.pod.devices.stored import EXTENDED_ANNOTATION, ResourceClaim
 from berth_server.kinds.pod.devices.usage import devices_of
 from berth_server.kinds.pod.devices.uses import Uses
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
-from berth_server.objects.assumptions import Assumption, Assumptions
+from berth_server.objects import wire
+from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
 from berth_server.objects.clock import SECOND
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import format_time, micros
-from berth_server.objects.writes import ObjectWrite, StatusPatch
-from berth_server.state.view import View
+from berth_server.objects.writes import CreateObject, DeleteObject, ExactPatch, ObjectWrite, PatchObject, StatusPatch
+from berth_server.state.view import Rows, View
 
 _POD_STATUS_FIELD: Final = "extendedResourceClaimStatus"
 _extended_claim_decoder: Final = msgspec.json.Decoder(ExtendedClaim)
+
+FINALIZER: Final = "resource.kubernetes.io/delete-protection"
+"""A scheduler adds this finalizer to a claim when it allocates the claim."""
+_FINALIZERS_PATH: Final = (1, 14)
+"""The protobuf field numbers of `metadata.finalizers`."""
+_RESERVED_FOR_PATH: Final = (3, 2)
+"""The protobuf field numbers of `status.reservedFor`."""
 
 
 def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int, timeout: float) -> PreBindStep:
@@ -260,3 +279,106 @@ def _unplaced_uids_of_group(item: Item, view: View) -> set[str]:
     if unplaced == members:
         unplaced.add(group.uid)
     return unplaced
+
+
+def release(demand: Demand, reached: Callable[[], Rows]) -> Sequence[ObjectWrite]:
+    """Return the writes that free at most one claim of the Pod.
+
+    A claim that was created for the Pod's extended resources is deleted. Otherwise a claim is deallocated if no placed
+    Pod uses it and its allocation rules out one of the Nodes that passed the earlier filters. `reached` returns those
+    Nodes.
+    """
+    item = demand.item
+    if not routing_of(item).allocates:
+        return ()  # the configuration turns device allocation off
+    if why_claims_unwritable(demand.view):
+        return ()  # the cluster serves claims only in an API version that Berth does not write
+
+    extended_claim = extended.find_extended_claim(demand.index, item)
+    if extended_claim:
+        writes = deletion_writes(extended_claim)
+        # There are no writes once the claim is being deleted and has lost the scheduler's finalizer.
+        if writes:
+            return writes
+
+    claim = _find_restricting_claim(demand, reached)
+    if claim is None:
+        return ()
+    return [deallocation_write(claim)]
+
+
+def _find_restricting_claim(demand: Demand, reached: Callable[[], Rows]) -> Claim | None:
+    """Return an allocated claim that no placed Pod uses, and that cannot be used on one of the `reached` Nodes."""
+    # A variant has the claims that the Pod needs on one subset of the Nodes.
+    for variant in demand.variants:
+        for claim, allocation in variant.allocated:
+            if not has_unneeded_allocation(demand.item, claim, demand.view):
+                continue
+            is_usable_by_row = demand.nodes_that_can_use(claim, allocation)
+            if not is_usable_by_row[reached()].all():
+                return claim
+    return None
+
+
+def create_extended_claim(item: Item, key: ClaimKey, devices: DeviceClaim) -> ObjectWrite:
+    """Return the write that creates the claim for a Pod's extended resources, such as `example.com/gpu`."""
+    namespace, name = key
+    owner = {"apiVersion": "v1", "kind": item.kind, "name": item.name, "uid": item.uid, "controller": True}
+    body = {
+        "metadata": {"ownerReferences": [owner], "annotations": {EXTENDED_ANNOTATION: "true"}},
+        "spec": {"devices": msgspec.to_builtins(devices)},
+    }
+    return CreateObject(ResourceClaim.kind, namespace, name, uid="", version=0, body=body)
+
+
+def store_allocation(claim: Claim, allocation: dict[str, Any], consumer: Consumer) -> list[ObjectWrite]:
+    """Return the writes that add the finalizer, and then store the allocation with its first consumer."""
+    writes = []
+    if FINALIZER not in claim.finalizers:
+        writes.append(_set_finalizers(claim, [*claim.finalizers, FINALIZER]))
+    status = {"allocation": allocation, "reservedFor": [msgspec.to_builtins(consumer)]}
+    writes.append(_patch_status(claim, status))
+    return writes
+
+
+def set_consumers(claim: Claim, consumers: Sequence[Consumer]) -> ObjectWrite:
+    """Return the write that replaces `status.reservedFor`."""
+    body: dict[str, Any] = {"status": {"reservedFor": msgspec.to_builtins(consumers) or None}}
+    # The keys are the protobuf field numbers of a ResourceClaimConsumerReference.
+    values = [
+        wire.strings({1: consumer.api_group, 3: consumer.resource, 4: consumer.name, 5: consumer.uid})
+        for consumer in consumers
+    ]
+    return ExactPatch(*_identity_of(claim), body, subresource="status", path=_RESERVED_FOR_PATH, values=values)
+
+
+def deallocation_write(claim: Claim) -> ObjectWrite:
+    """Return the write that frees a claim's devices."""
+    # In a merge patch, None removes a field.
+    return _patch_status(claim, {"allocation": None, "reservedFor": None, "devices": None})
+
+
+def deletion_writes(claim: Claim) -> list[ObjectWrite]:
+    """Return the writes that remove the finalizer from a claim for extended resources, and delete the claim."""
+    writes = []
+    if FINALIZER in claim.finalizers:
+        other_finalizers = [finalizer for finalizer in claim.finalizers if finalizer != FINALIZER]
+        writes.append(_set_finalizers(claim, other_finalizers))
+    if not claim.stored.deleting:
+        writes.append(DeleteObject(*_identity_of(claim)))
+    return writes
+
+
+def _patch_status(claim: Claim, status: dict[str, Any]) -> ObjectWrite:
+    return PatchObject(*_identity_of(claim), {"status": status}, subresource="status")
+
+
+def _set_finalizers(claim: Claim, finalizers: Sequence[str]) -> ObjectWrite:
+    body = {"metadata": {"finalizers": finalizers}}
+    values = [finalizer.encode() for finalizer in finalizers]
+    return ExactPatch(*_identity_of(claim), body, subresource="", path=_FINALIZERS_PATH, values=values)
+
+
+def _identity_of(claim: Claim) -> tuple[str, str, str, str, int]:
+    """Return the first arguments of an ObjectWrite: the claim's kind, namespace, name, UID and version."""
+    return ResourceClaim.kind, claim.namespace, claim.name, claim.uid, claim.version

@@ -27,7 +27,7 @@ from berth_server.kinds.pod.devices.objects import DeviceClaim, DeviceRequest, E
 from berth_server.kinds.pod.devices.resources import unlisted_resource, why_claims_unwritable, why_extended_unsupported
 from berth_server.kinds.pod.devices.stored import to_json
 from berth_server.kinds.pod.model.device_needs import ExtendedRequest
-from berth_server.kinds.pod.model.node_masks import Mask
+from berth_server.kinds.pod.model.node_selectors import Mask
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.item import Item

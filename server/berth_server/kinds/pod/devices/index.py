@@ -16,10 +16,9 @@ from typing import TYPE_CHECKING, ClassVar, Final
 import msgspec
 
 from berth_server.kinds.pod.devices.claims import Claim, Class, claim_of, class_of
-from berth_server.kinds.pod.devices.device_parsing import rule_taints
 from berth_server.kinds.pod.devices.inventory import Counters, DeviceId, DevicePool, DevicePoolId, newest_slices
 from berth_server.kinds.pod.devices.objects import DeviceTaint, RuleSpec, SliceSpec
-from berth_server.kinds.pod.devices.pool_builder import build_device_pool
+from berth_server.kinds.pod.devices.pool_builder import build_device_pool, rule_taints
 from berth_server.kinds.pod.devices.site_map import SiteMap
 from berth_server.kinds.pod.devices.stored import (
     DeviceClass,

@@ -13,10 +13,10 @@ from collections.abc import Container, Mapping
 from contextlib import suppress
 
 from berth_server.kinds.pod.devices.claims import claim_of
-from berth_server.kinds.pod.devices.device_parsing import counters_of
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.inventory import Counters, DevicePoolId, larger_counters, newest_slices
 from berth_server.kinds.pod.devices.objects import SliceSpec
+from berth_server.kinds.pod.devices.pool_builder import counters_of
 from berth_server.kinds.pod.devices.stored import ResourceClaim, ResourceSlice, slice_of
 from berth_server.kinds.pod.devices.stored_counters import kept_object
 from berth_server.kinds.pod.devices.usage import uses_of

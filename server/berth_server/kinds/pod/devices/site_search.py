@@ -20,8 +20,7 @@ from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.inventory import INCOMPLETE, DeviceId, Site
 from berth_server.kinds.pod.devices.picks import Pick
 from berth_server.kinds.pod.devices.reasons import DeviceReason, DeviceRefusal
-from berth_server.kinds.pod.devices.site_map import RequestSet, SiteMap
-from berth_server.kinds.pod.devices.site_results import UNKNOWN
+from berth_server.kinds.pod.devices.site_map import UNKNOWN, RequestSet, SiteMap
 from berth_server.objects.frozen import Frozen
 from berth_server.state.view import Rows
 

@@ -27,7 +27,7 @@ from berth_server.kinds.pod.devices.inventory import Site
 from berth_server.kinds.pod.devices.pod_claims import pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
 from berth_server.kinds.pod.devices.selectors import Selectors, compile_device_selector
-from berth_server.kinds.pod.devices.site_results import ALL_DEVICES, COLD, FIRST_FREE
+from berth_server.kinds.pod.devices.site_map import ALL_DEVICES, COLD, FIRST_FREE
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.item import Item
 from berth_server.state.view import View

@@ -26,8 +26,7 @@ from berth_server.kinds.pod.model.untyped import (
     terms_with_paths,
 )
 from berth_server.objects.faults import INVALID_AFFINITY, Faults
-from berth_server.objects.frozen import Frozen
-from berth_server.objects.read_only import read_only
+from berth_server.objects.frozen import Frozen, read_only
 from berth_server.objects.selectors import NOTHING, Operator, Requirement, SelectingTerm, Selector, compile_selector
 
 HOSTNAME: Final = "kubernetes.io/hostname"

@@ -11,10 +11,8 @@ from dataclasses import field, replace
 from typing import Any, Final
 
 from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
-from berth_server.kinds.pod.model.objects import INLINE_DISKS, Volume
-from berth_server.kinds.pod.model.volume_objects import PersistentVolumeSpec
-from berth_server.objects.frozen import Frozen
-from berth_server.objects.read_only import read_only
+from berth_server.kinds.pod.model.objects import INLINE_DISKS, PersistentVolumeSpec, Volume
+from berth_server.objects.frozen import Frozen, read_only
 from berth_server.objects.sensitive import PSEUDONYM
 
 ZONE: Final = "topology.kubernetes.io/zone"

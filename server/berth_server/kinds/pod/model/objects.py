@@ -2,6 +2,12 @@
 
 Fields that may be malformed in a manifest, such as selectors, quantities and tolerations, stay untyped, so that their
 parsers can report the error with its path.
+
+JOINED volume_objects (PersistentVolumeClaimSpec, StorageStatus, ClaimOwner, ClaimMeta, PersistentVolumeClaim, CSIVolumeSource, ClaimReference, PersistentVolumeSpec, PersistentVolume, CSINodeDriver, CSINodeSpec, CSINode):
+The structs to which PersistentVolumeClaims, PersistentVolumes and CSINodes are decoded.
+
+They have only the fields that Berth reads. Fields that may be malformed in a manifest, such as selectors and
+quantities, stay untyped, so that one bad field does not make the whole object undecodable.
 """
 
 from operator import attrgetter
@@ -13,7 +19,7 @@ from typing_extensions import override
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.kinds.pod.model.reports import ContainerState, EarlierState, NodeCondition
 from berth_server.objects import resources
-from berth_server.objects.resources import Resource
+from berth_server.objects.resources import ObjectMeta, Resource
 
 POD: Final = "Pod"
 """The kind of the items."""
@@ -23,6 +29,26 @@ RESIZE_PENDING: Final = "PodResizePending"
 """The condition with which a kubelet says that it has deferred the resize of a Pod, or finds it infeasible."""
 EVALUATION_COMPLETED: Final = "SchedulerEvaluationCompleted"
 """The condition with which Berth says that a deferred resize fits its Node, so that nobody else need be evicted."""
+
+
+INLINE_DISKS: Final = (
+    "gce_persistent_disk",
+    "aws_elastic_block_store",
+    "azure_disk",
+    "cinder",
+    "portworx_volume",
+    "iscsi",
+    "rbd",
+)
+"""The Volume fields that declare a disk inline."""
+_placement_sources: Final = attrgetter("persistent_volume_claim", "ephemeral", "image", *INLINE_DISKS)
+"""Returns all fields of a Volume that affect placement, except `projected`, in one fast call."""
+
+
+# The Pods of one template repeat their largest fields, such as `resources`. The subclasses below leave those fields as
+# raw JSON, so that `parse_pod` can decode them once for all Pods of the template.
+
+_NULL: Final = msgspec.Raw(b"null")
 
 
 class SecurityContext(msgspec.Struct, frozen=True, gc=False, rename="camel", omit_defaults=True):
@@ -105,18 +131,6 @@ class Volume(msgspec.Struct, frozen=True, gc=False, rename="camel"):
         return False
 
 
-INLINE_DISKS: Final = (
-    "gce_persistent_disk",
-    "aws_elastic_block_store",
-    "azure_disk",
-    "cinder",
-    "portworx_volume",
-    "iscsi",
-    "rbd",
-)
-"""The Volume fields that declare a disk inline."""
-_placement_sources: Final = attrgetter("persistent_volume_claim", "ephemeral", "image", *INLINE_DISKS)
-"""Returns all fields of a Volume that affect placement, except `projected`, in one fast call."""
 _NO_SOURCES: Final = _placement_sources(Volume())
 
 
@@ -231,12 +245,6 @@ def _without_restarts(containers: list[ContainerStatus] | None) -> list[Containe
 _NO_RESOURCES: Final = PodStatus()
 
 
-# The Pods of one template repeat their largest fields, such as `resources`. The subclasses below leave those fields as
-# raw JSON, so that `parse_pod` can decode them once for all Pods of the template.
-
-_NULL: Final = msgspec.Raw(b"null")
-
-
 class _RawContainer(Container, frozen=True, rename="camel"):
     resources: msgspec.Raw = _NULL
     ports: msgspec.Raw = _NULL
@@ -325,3 +333,108 @@ class Namespace(Resource, frozen=True, rename="camel"):
     """A Namespace. Berth reads its labels to evaluate namespaceSelector."""
 
     kind: ClassVar[str] = "Namespace"
+
+
+class PersistentVolumeClaimSpec(msgspec.Struct, frozen=True, rename="camel"):
+    """The fields that Berth reads from the `spec` of a PersistentVolumeClaim."""
+
+    volume_name: str | None = None
+    access_modes: list[str] | None = None
+    storage_class_name: str | None = None
+    resources: Any = None
+    selector: Any = None
+    volume_mode: str | None = None
+    volume_attributes_class_name: str | None = None
+
+
+class StorageStatus(msgspec.Struct, frozen=True):
+    """The field that Berth reads from the `status` of a PersistentVolumeClaim or a PersistentVolume."""
+
+    phase: str | None = None
+
+
+class ClaimOwner(msgspec.Struct, frozen=True):
+    """One entry of a claim's `metadata.ownerReferences`."""
+
+    uid: str | None = None
+    controller: bool | None = None
+
+
+class ClaimMeta(ObjectMeta, frozen=True, rename="camel"):
+    """The fields of a claim's `metadata` that Berth reads."""
+
+    owner_references: list[ClaimOwner] | None = None
+    finalizers: Any = None
+
+
+class PersistentVolumeClaim(Resource, frozen=True, rename="camel"):
+    """A claim. It is bound if it names a volume and the volume controller has completed the binding."""
+
+    kind: ClassVar[str] = "PersistentVolumeClaim"
+    metadata: ClaimMeta
+    spec: PersistentVolumeClaimSpec | None = None
+    status: StorageStatus | None = None
+
+
+class CSIVolumeSource(msgspec.Struct, frozen=True, rename="camel"):
+    """The CSI driver of a volume, and the driver's ID for that volume."""
+
+    driver: str = ""
+    volume_handle: str = ""
+
+
+class ClaimReference(msgspec.Struct, frozen=True):
+    """The claim that a volume is bound to or reserved for."""
+
+    namespace: str | None = None
+    name: str | None = None
+    uid: str | None = None
+
+
+class PersistentVolumeSpec(msgspec.Struct, frozen=True, rename="camel"):
+    """The fields that Berth reads from the `spec` of a PersistentVolume."""
+
+    capacity: Any = None
+    access_modes: list[str] | None = None
+    claim_ref: ClaimReference | None = None
+    storage_class_name: str | None = None
+    volume_mode: str | None = None
+    volume_attributes_class_name: str | None = None
+    node_affinity: Any = None
+    csi: CSIVolumeSource | None = None
+    gce_persistent_disk: Any = None
+    aws_elastic_block_store: Any = None
+    azure_disk: Any = None
+    cinder: Any = None
+    portworx_volume: Any = None
+    iscsi: Any = None
+    fc: Any = None
+    vsphere_volume: Any = None
+
+
+class PersistentVolume(Resource, frozen=True, rename="camel"):
+    """A volume. Its node affinity and its zone and region labels restrict the Nodes of the Pods that use it."""
+
+    kind: ClassVar[str] = "PersistentVolume"
+    spec: PersistentVolumeSpec | None = None
+    status: StorageStatus | None = None
+
+
+class CSINodeDriver(msgspec.Struct, frozen=True, rename="camel"):
+    """One CSI driver on a Node. `allocatable["count"]` is its attach limit."""
+
+    name: str = ""
+    allocatable: Any = None
+
+
+class CSINodeSpec(msgspec.Struct, frozen=True, rename="camel"):
+    """`spec` of a CSINode."""
+
+    drivers: list[CSINodeDriver] | None = None
+
+
+class CSINode(Resource, frozen=True, rename="camel"):
+    """The CSI drivers and attach limits of the Node with the same name."""
+
+    kind: ClassVar[str] = "CSINode"
+    spec: CSINodeSpec | None = None

@@ -10,15 +10,19 @@ Its fields serve four purposes:
 - Devices: `made_claims`, `extended_claim`, `allocates` and `keeps_devices`.
 - What the Pod's controller will do: `failed_by_node` and `deletion_cost`.
 - What is wrong with the Pod: `stall`, `obstacles`, `restarts`, `deletion` and `defaulted`.
+
+JOINED limit_ranger (DefaultedResource, defaulted_resources):
+Reads the annotation in which the API server lists the defaults that LimitRanges have given a Pod.
+
+Only this annotation shows that a stored Pod's request comes from a LimitRange, and not from the Pod's author.
 """
 
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import replace
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from berth_server.kinds.pod.model.finalizers import deletion_of
-from berth_server.kinds.pod.model.limit_ranger import LIMIT_RANGER, defaulted_resources
 from berth_server.kinds.pod.model.node_selectors import parse_int64
 from berth_server.kinds.pod.model.objects import RESIZE_PENDING, PodCondition, PodSpec, PodStatus
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
@@ -33,6 +37,8 @@ from berth_server.objects.item import Item
 RUNTIME_LABEL: Final = "runtime"
 """The label of kruntimes' Runtime Pods, which are the candidates for Runs."""
 _DELETION_COST: Final = "controller.kubernetes.io/pod-deletion-cost"
+
+LIMIT_RANGER: Final = "kubernetes.io/limit-ranger"
 
 
 class Routing(Frozen):
@@ -191,3 +197,25 @@ def _with_generated_claims(routing: Routing, status: PodStatus) -> Routing:
     if for_extended_resources is not None:
         extended_claim = for_extended_resources.resource_claim_name or ""
     return replace(routing, made_claims=made_claims, extended_claim=extended_claim)
+
+
+class DefaultedResource(NamedTuple):
+    """One value that a LimitRange has set."""
+
+    container: str
+    part: str
+    """`requests` or `limits`."""
+    resource: str
+
+
+def defaulted_resources(annotation: str) -> Iterator[DefaultedResource]:
+    """Read `LimitRanger plugin set: cpu, memory request for container app; cpu limit for init container setup`."""
+    _prefix, _, entries = annotation.partition(": ")
+    for entry in entries.split("; "):
+        values, _, container = entry.partition(" for ")  # "cpu, memory request" and "container app"
+        resources, _, part = values.rpartition(" ")  # "cpu, memory" and "request"
+        if not container or part not in ("request", "limit"):
+            continue
+        _, _, container_name = container.rpartition(" ")
+        for resource in resources.split(", "):
+            yield DefaultedResource(container_name, f"{part}s", resource)

@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 
 from berth_server.objects.clock import SECOND
-from berth_server.objects.read_only import read_only
+from berth_server.objects.frozen import read_only
 from berth_server.objects.sensitive import OMITTED
 from berth_server.objects.timestamps import micros
 

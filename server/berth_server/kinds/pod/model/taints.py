@@ -12,8 +12,7 @@ from typing import Any, Final
 
 from berth_server.kinds.pod.model.node_selectors import parse_int64
 from berth_server.objects.faults import Faults
-from berth_server.objects.frozen import Frozen
-from berth_server.objects.read_only import read_only
+from berth_server.objects.frozen import Frozen, read_only
 
 NO_SCHEDULE: Final = "NoSchedule"
 NO_EXECUTE: Final = "NoExecute"

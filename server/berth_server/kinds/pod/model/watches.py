@@ -6,9 +6,8 @@ resource. `writes` has the further rights that Berth needs, and `write_limitatio
 
 from typing import Final
 
-from berth_server.kinds.pod.model.objects import Namespace, Node, Pod
+from berth_server.kinds.pod.model.objects import CSINode, Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod
 from berth_server.kinds.pod.model.pod_selectors import WORKLOADS
-from berth_server.kinds.pod.model.volume_objects import CSINode, PersistentVolume, PersistentVolumeClaim
 from berth_server.objects.followed import Api, Followed, Role
 
 _NO_VOLUMES: Final = "Pods with persistent volume claims are not bound"

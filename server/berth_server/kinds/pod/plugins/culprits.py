@@ -11,8 +11,7 @@ import numpy as np
 
 from berth_server.framework.contracts import NO_ROW, Nearest
 from berth_server.kinds.pod.model.affinity import HOSTNAME, Term
-from berth_server.kinds.pod.model.node_masks import Mask, term_rows
-from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
+from berth_server.kinds.pod.model.node_selectors import Mask, NodeOperator, NodeRequirement, NodeTerm, term_rows
 from berth_server.kinds.pod.model.spec import HostPort, PodNeeds
 from berth_server.state.view import Rows, View
 

@@ -10,22 +10,29 @@ from typing import ClassVar, Final
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.binding import PreBindStep, Releaser
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Nearest, Refusal, Score, WarmsUp
+from berth_server.framework.contracts import (
+    MAX_NODE_SCORE,
+    Codes,
+    Nearest,
+    PreBindStep,
+    Refusal,
+    Releaser,
+    Score,
+    WarmsUp,
+)
 from berth_server.framework.fast_paths import Alike
 from berth_server.kinds.pod.devices import claim_writes, explain, extended
+from berth_server.kinds.pod.devices.claim_writes import release
 from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.pod_claims import pod_claims
 from berth_server.kinds.pod.devices.pre_filter import demand_of
 from berth_server.kinds.pod.devices.reasons import REASONS, WORDS, DeviceReason, DeviceRefusal
-from berth_server.kinds.pod.devices.release import release
 from berth_server.kinds.pod.devices.warm_up import index_devices, warm_up
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
 from berth_server.kinds.pod.plugins.arguments import timeout_argument
-from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import NODE_CHANGED, POD_REMOVED
+from berth_server.kinds.pod.plugins.base import NODE_CHANGED, POD_REMOVED, Flat
 from berth_server.objects.assumptions import Assumptions
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.changes import ChangeKind

@@ -15,9 +15,17 @@ preferred terms of both, with a negative weight for anti-affinity.
 `prepare` does all the work, for all rows, and `filter` and `score` only read its arrays. The methods `class_key`,
 `signature`, `exclusions`, `copy_key` and `repulsion` serve the framework's shortcuts for equal Pods. They say which
 Pods this plugin cannot tell apart, and what placing one of them changes for the next.
+
+JOINED affinity_terms (term_matches_pod, covers_namespace, count_matching_pods, placed_terms_matching, kept_places_matching, kept_places_repelling):
+Finds the Pods that inter-pod affinity terms match, for the plugin InterPodAffinity.
+
+Matching goes both ways: the new Pod's terms match other Pods, and the terms of other Pods match the new Pod. The other
+Pods are either placed on a Node, or still wait and have a kept place on one.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
+from functools import reduce
+from operator import and_
 from typing import ClassVar
 
 import numpy as np
@@ -26,23 +34,15 @@ from typing_extensions import override
 from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE, Codes, PreferenceScore, Score
 from berth_server.framework.fast_paths import Alike, Excluding, Repeatable
 from berth_server.kinds.pod.kept_places import kept_domains
-from berth_server.kinds.pod.model.affinity import Affinities, Term, TermRole
+from berth_server.kinds.pod.model.affinity import Affinities, PlacedTerm, Term, TermRole
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.plugins.affinity_terms import (
-    CountedTerms,
-    count_matching_pods,
-    covers_namespace,
-    kept_places_matching,
-    kept_places_repelling,
-    placed_terms_matching,
-    term_matches_pod,
-)
 from berth_server.kinds.pod.plugins.arguments import Percent, parse_argument
-from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import NEIGHBOURS_CHANGED
+from berth_server.kinds.pod.plugins.base import NEIGHBOURS_CHANGED, Flat
 from berth_server.kinds.pod.plugins.nodes import Mask
+from berth_server.kinds.pod.related import NAMESPACE, namespace_labels
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
+from berth_server.objects.selectors import EVERYTHING, NOTHING
 from berth_server.queue.events import QueueingHints
 from berth_server.state.kept_places import KeptRow
 from berth_server.state.pool import Int64s
@@ -54,6 +54,9 @@ _ANTI_AFFINITY = 2
 _EXISTING_ANTI_AFFINITY = 3
 
 _NO_TERMS = Affinities()
+
+CountedTerms = list[tuple[PlacedTerm, Int64s]]
+"""Terms of placed Pods, each with the number of Pods that have the term on each Node."""
 
 
 class _Prepared(Frozen):
@@ -304,3 +307,68 @@ def _matches_own_terms(item: Item, terms: tuple[Term, ...], view: View) -> bool:
 def _pods_in_domain_of_row(term: Term, pods_per_node: Int64s, view: View) -> Int64s:
     """Return for each row the number of Pods in its domain of the term's topology key."""
     return view.domains(term.topology_key).around(pods_per_node)
+
+
+def term_matches_pod(term: Term, item: Item, view: View) -> bool:
+    """Whether the term selects the Pod, by its namespace and its labels."""
+    return term.matches(item.namespace, namespace_labels(view, item.namespace), item.labels)
+
+
+def covers_namespace(term: Term, namespace: str, view: View) -> bool:
+    """Whether one of the new Pod's own terms covers a namespace.
+
+    An unknown namespace is covered only if the term lists it by name or selects all namespaces. `term_matches_pod`
+    differs in that: it treats an unknown namespace as one without labels, which a selector with NotIn matches too.
+    """
+    if namespace in term.namespaces or term.namespace_selector == EVERYTHING:
+        return True
+    labels = view.related(NAMESPACE, "", namespace)
+    return labels is not None and term.namespace_selector.matches(labels)
+
+
+def count_matching_pods(terms: tuple[Term, ...], view: View) -> Int64s:
+    """Count the placed Pods on each Node that match all of the terms."""
+    selector = reduce(and_, [term.selector for term in terms])
+
+    # Without a namespace selector, the first term's list bounds the namespaces that all terms cover.
+    first = terms[0]
+    namespaces = first.namespaces if first.namespace_selector == NOTHING else view.namespaces(selector)
+    covered = [namespace for namespace in namespaces if _all_cover_namespace(terms, namespace, view)]
+    return view.counts(selector, *covered)
+
+
+def _all_cover_namespace(terms: tuple[Term, ...], namespace: str, view: View) -> bool:
+    return all(covers_namespace(term, namespace, view) for term in terms)
+
+
+def placed_terms_matching(item: Item, view: View) -> CountedTerms:
+    """Return the terms of placed Pods that match this Pod."""
+    labels = item.labels
+    namespace = item.namespace
+    labels_of_namespace = namespace_labels(view, namespace)
+    return view.terms_selecting(item, lambda placed: placed.term.matches(namespace, labels_of_namespace, labels))
+
+
+def kept_places_matching(terms: tuple[Term, ...], view: View) -> list[KeptRow]:
+    """Return the kept places whose recipient matches all of the terms, on Nodes that have the topology keys."""
+    kept_places = []
+    for row, recipient in view.kept_places:
+        if all(term_matches_pod(term, recipient, view) and _has_topology_key(term, row, view) for term in terms):
+            kept_places.append((row, recipient))
+    return kept_places
+
+
+def kept_places_repelling(item: Item, view: View) -> dict[str, list[KeptRow]]:
+    """Return the kept places whose recipient's required anti-affinity matches this Pod, by topology key."""
+    by_key: dict[str, list[KeptRow]] = {}
+    for row, recipient in view.kept_places:
+        if not recipient.effects:
+            continue
+        for term in needs_of(recipient).affinities.repelled:
+            if term_matches_pod(term, item, view) and _has_topology_key(term, row, view):
+                by_key.setdefault(term.topology_key, []).append((row, recipient))
+    return by_key
+
+
+def _has_topology_key(term: Term, row: int, view: View) -> bool:
+    return bool(view.domains(term.topology_key).present[row])

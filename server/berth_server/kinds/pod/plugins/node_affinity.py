@@ -17,18 +17,19 @@ from berth_server.framework.contracts import (
 )
 from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.kinds.pod.model.affinity import HOSTNAME
-from berth_server.kinds.pod.model.node_masks import Mask, any_term, term_rows
 from berth_server.kinds.pod.model.node_selectors import (
+    Mask,
     NodeTerm,
+    any_term,
     compile_node_selector,
     names_its_nodes,
     preferred_nodes,
+    term_rows,
 )
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
 from berth_server.kinds.pod.model.untyped import REQUIRED_TERMS
 from berth_server.kinds.pod.plugins.arguments import parse_argument
-from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import NODE_CHANGED
+from berth_server.kinds.pod.plugins.base import NODE_CHANGED, Flat
 from berth_server.kinds.pod.plugins.nodes import nodes_selected_by
 from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen

@@ -9,8 +9,7 @@ from typing_extensions import override
 from berth_server.framework.contracts import Codes, Filter
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import NODE_CHANGED
+from berth_server.kinds.pod.plugins.base import NODE_CHANGED, Flat
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item

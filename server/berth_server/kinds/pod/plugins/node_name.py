@@ -7,7 +7,7 @@ import numpy as np
 from typing_extensions import override
 
 from berth_server.framework.contracts import Codes, Filter
-from berth_server.kinds.pod.plugins.flat import Flat
+from berth_server.kinds.pod.plugins.base import Flat
 from berth_server.objects.item import Item
 from berth_server.queue.events import ADDED, QueueingHints
 from berth_server.state.view import Rows, View

@@ -9,8 +9,7 @@ from typing_extensions import override
 from berth_server.framework.contracts import Codes, Filter
 from berth_server.framework.fast_paths import Excluding
 from berth_server.kinds.pod.model.spec import HostPort, needs_of
-from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import POD_REMOVED
+from berth_server.kinds.pod.plugins.base import POD_REMOVED, Flat
 from berth_server.kinds.pod.plugins.nodes import Mask, nodes_with_conflict
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints

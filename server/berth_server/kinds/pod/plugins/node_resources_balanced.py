@@ -18,16 +18,17 @@ from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError
 from berth_server.framework.fast_paths import RowScore
 from berth_server.kinds.pod.model.requests import CPU, MEMORY
 from berth_server.kinds.pod.plugins.arguments import WeightedResource, parse_argument
-from berth_server.kinds.pod.plugins.cpu_and_memory import (
+from berth_server.kinds.pod.plugins.usage import (
     CPU_AND_MEMORY,
     Capacities,
     Float64s,
+    ScoredResources,
+    cached_by_row,
     node_capacities,
+    select_scored_resources,
     usage_on_row,
     usage_on_rows,
 )
-from berth_server.kinds.pod.plugins.scored_resources import ScoredResources, select_scored_resources
-from berth_server.kinds.pod.plugins.usage_cache import cached_by_row
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s, of_rows
 from berth_server.state.view import Rows, View

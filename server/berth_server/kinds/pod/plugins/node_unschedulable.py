@@ -10,8 +10,7 @@ from berth_server.framework.contracts import Codes, Filter
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import UNSCHEDULABLE, tolerated
-from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import NODE_CHANGED, NODE_READABLE
+from berth_server.kinds.pod.plugins.base import NODE_CHANGED, NODE_READABLE, Flat
 from berth_server.kinds.pod.plugins.nodes import any_unschedulable, unschedulable
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints

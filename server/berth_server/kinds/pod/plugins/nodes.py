@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.kinds.pod.model.node import facts_of
-from berth_server.kinds.pod.model.node_masks import any_term
+from berth_server.kinds.pod.model.node_selectors import any_term
 from berth_server.kinds.pod.model.spec import PodNeeds
 from berth_server.kinds.pod.model.taints import Taint, Toleration, first_untolerated
 from berth_server.objects.candidate import Candidate

@@ -3,33 +3,131 @@
 A hard constraint (DoNotSchedule) rejects Nodes, which `spread_filter` computes. A soft constraint (ScheduleAnyway) only
 ranks Nodes, which `spread_score` computes. This file decides which constraints apply: a Pod without any of its own gets
 the profile's defaults, with the selector that `default_spread` finds.
+
+JOINED spread_filter (spread_filter_codes, domain_counts):
+The filter of PodTopologySpread, which enforces the constraints with `whenUnsatisfiable: DoNotSchedule`.
+
+With the Pod added, the Node's domain may have at most `maxSkew` more matching Pods than the emptiest domain. With 2, 2
+and 1 Pods in three zones and `maxSkew: 1`, only the third zone is feasible. Kubernetes calls the number of Pods in the
+emptiest domain the global minimum. It counts as 0 if there are fewer domains than `minDomains`.
+
+Not every Node counts for its domain: see `_Scope`. A Node that lacks the topology key is rejected for that reason.
+
+A waiting Pod that has a kept place on a Node counts only while that Node is evaluated, as a nominated Pod does in
+kube-scheduler. With a kept place in the third zone above, its Node sees 2, 2 and 2 Pods. All other Nodes see 2, 2 and
+1.
+
+JOINED spread_score (SoftSpreads, scores_from_penalties):
+The score of PodTopologySpread, which follows the constraints with `whenUnsatisfiable: ScheduleAnyway`.
+
+For each constraint, a Node gets a penalty: the number of matching Pods in its domain times log(number of domains + 2),
+plus `maxSkew` - 1. The Node with the lowest sum of penalties scores best. The formulas are kube-scheduler's. Only the
+domains of the Nodes that are being scored count for that number. There are three special cases:
+
+- With the hostname as the key, each Node is a domain of its own, so its Pods need no summing.
+- Under the Pod's own constraints or a profile's defaults, a Node that lacks any of the topology keys is ignored: it
+  scores 0, and its Pods count for no domain.
+- Under the built-in defaults, such a Node is scored. It only gets no penalty for the key that it lacks.
+
+JOINED spread_counts (matching_pods_per_node, nodes_with_all_keys, nodes_included_by_policies):
+Which Pods and Nodes a topology spread constraint counts, in the filter and in the score of PodTopologySpread.
 """
 
+import math
+from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
-from typing import ClassVar
+from typing import Any, ClassVar, Final
 
+import numpy as np
+from numpy.typing import NDArray
 from typing_extensions import override
 
-from berth_server.framework.contracts import ArgumentError, Codes, Configurable, PreferenceScore, Score
+from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Configurable, PreferenceScore, Score
 from berth_server.framework.fast_paths import Skippable
-from berth_server.kinds.pod.model.affinity import DeclaringPod
+from berth_server.kinds.pod.model.affinity import HOSTNAME, DeclaringPod
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
 from berth_server.kinds.pod.model.spread import Spread, parse_spreads
+from berth_server.kinds.pod.model.taints import IGNORES_PREEMPTING
+from berth_server.kinds.pod.plugins.base import NEIGHBOURS_CHANGED, SELECTORS_CHANGED, Flat
 from berth_server.kinds.pod.plugins.default_spread import SYSTEM_DEFAULTS, default_selector, with_required_defaults
-from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import NEIGHBOURS_CHANGED, SELECTORS_CHANGED
-from berth_server.kinds.pod.plugins.spread_counts import matching_pods_per_node
-from berth_server.kinds.pod.plugins.spread_filter import REASONS, spread_filter_codes
-from berth_server.kinds.pod.plugins.spread_score import SoftSpreads, scores_from_penalties
+from berth_server.kinds.pod.plugins.nodes import Mask, nodes_selected_by, tolerated
 from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
+from berth_server.objects.selectors import Selector
 from berth_server.queue.events import QueueingHints
-from berth_server.state.pool import Int64s
+from berth_server.state.pool import ABSENT, Int64s
 from berth_server.state.view import Rows, View
 
 _MESSAGE = "node(s) didn't match pod topology spread constraints"
+
+REASONS: Final = ("MissingTopologyLabel", "TopologySpread")
+# A rejection code is a position in REASONS, counted from 1.
+_MISSING_LABEL: Final = 1
+_SKEWED: Final = 2
+
+_Floats = NDArray[np.floating[Any]]
+
+_IGNORED: Final = -1
+"""In place of a penalty: the Node lacks a topology key, or the Pod has no ScheduleAnyway constraint. It scores 0."""
+
+
+class SoftSpreads(Frozen):
+    """The ScheduleAnyway constraints of one Pod, with their matching Pods."""
+
+    spreads: tuple[Spread, ...]
+    """The Pod's own constraints, or the defaults. The selectors of the defaults are placeholders."""
+    pods_per_node: tuple[Int64s, ...]
+    """For each constraint, the number of matching Pods on each row."""
+    ignores_nodes_without_key: bool
+    """Whether a Node that lacks a topology key is ignored. The built-in defaults skip only the missing key."""
+
+    def penalties(self, needs: PodNeeds, view: View, rows: Rows) -> Int64s:
+        """Return the sum of penalties of each row, or _IGNORED."""
+        if not self.spreads:
+            return np.full(len(rows), _IGNORED, np.int64)
+
+        keys = tuple(spread.topology_key for spread in self.spreads)
+        has_all_keys = view.facet(("labelled", keys), lambda _: nodes_with_all_keys(self.spreads, view))
+        if not self.ignores_nodes_without_key or has_all_keys.all():
+            return self._sum_penalties(needs, view, rows, counted_nodes=None)
+
+        is_scored = has_all_keys[rows]
+        penalties = np.full(len(rows), _IGNORED, np.int64)
+        penalties[is_scored] = self._sum_penalties(needs, view, rows[is_scored], counted_nodes=has_all_keys)
+        return penalties
+
+    def _sum_penalties(self, needs: PodNeeds, view: View, rows: Rows, counted_nodes: Mask | None) -> Int64s:
+        """Add up the penalties of all constraints. Only Pods on `counted_nodes` count; None means all."""
+        sums = np.zeros(len(rows), np.float64)
+        for spread, pods_per_node in zip(self.spreads, self.pods_per_node, strict=True):
+            domains = _scored_domains(view, spread.topology_key)
+            if spread.topology_key == HOSTNAME:
+                penalties = _penalties_by_node(spread, pods_per_node, rows)
+            else:
+                is_counted = nodes_included_by_policies(spread, needs, view)
+                if counted_nodes is not None:
+                    is_counted = is_counted & counted_nodes
+                penalties = _penalties_by_domain(spread, domains, pods_per_node, is_counted, rows)
+
+            if domains.has_label is not None:
+                # With the built-in defaults, a Node that lacks this key gets no penalty for it.
+                penalties *= domains.has_label[rows]
+            sums += penalties
+
+        sums += 0.5  # the conversion to integers then rounds to the nearest
+        return sums.astype(np.int64)
+
+    def matching_pods_around(self, view: View, row: int) -> int:
+        """Return the number of matching Pods in the Node's domains, summed over the constraints."""
+        total = 0
+        for spread, pods_per_node in zip(self.spreads, self.pods_per_node, strict=True):
+            domains = view.domains(spread.topology_key)
+            domain = int(domains.codes[row])
+            if domain != ABSENT:
+                total += int(domains.sums(pods_per_node)[domain])
+        return total
 
 
 class _Spreading(Frozen):
@@ -162,3 +260,207 @@ def _parse_default_constraints(raw: object) -> tuple[tuple[Spread, ...], tuple[S
     if any(spread.selector.requirements is not None for spread in (*hard, *soft)):
         raise ArgumentError("defaultConstraints: remove labelSelector; each Pod's Services and controller provide it")
     return hard, soft
+
+
+class _Scope(Frozen):
+    """The Nodes and domains that a constraint counts. They depend only on labels and taints."""
+
+    is_counted: Mask
+    """The Nodes that the constraint's policies include, and that have the keys of all DoNotSchedule constraints."""
+    counted_domains: Rows
+    """The codes of the domains that have a counted Node."""
+    unlabelled_rows: Rows
+    """The Nodes that lack the constraint's topology key."""
+
+
+def spread_filter_codes(needs: PodNeeds, item: Item, view: View) -> Codes:
+    """Return the code of each row under the constraints `needs.spreads`."""
+    codes = np.zeros(len(view.columns), np.uint8)
+    # Each constraint overwrites the codes so far. The Pod's first failing one must set the reason, so it comes last.
+    for spread in reversed(needs.spreads):
+        scope = _scope_of(spread, needs, view)
+        np.putmask(codes, _nodes_above_max_skew(spread, scope, item, view), _SKEWED)
+        codes[scope.unlabelled_rows] = _MISSING_LABEL
+    return codes
+
+
+def domain_counts(spread: Spread, item: Item, view: View) -> dict[str, int]:
+    """Return the number of matching Pods in each domain that a constraint counts, by the label's value."""
+    domains = view.domains(spread.topology_key)
+    scope = _scope_of(spread, needs_of(item), view)
+    pods_per_domain = _pods_per_domain(spread, scope, item, view).tolist()
+    counted_domains = set(scope.counted_domains.tolist())
+    return {value: int(pods_per_domain[code]) for value, code in domains.values.items() if code in counted_domains}
+
+
+def _nodes_above_max_skew(spread: Spread, scope: _Scope, item: Item, view: View) -> Mask:
+    """Return the Nodes on which the Pod would exceed `maxSkew`."""
+    domains = view.domains(spread.topology_key)
+    pods_per_domain = _pods_per_domain(spread, scope, item, view)
+    minimum = _global_minimum(spread, scope, pods_per_domain)
+    pods_in_domain_of_row = domains.spread(pods_per_domain)  # copies each domain's count to its rows
+
+    # Add the waiting Pods that have a kept place, each to its own row only.
+    for row, recipients in _recipients_by_row(spread, item, view).items():
+        if not scope.is_counted[row]:
+            continue
+        with_recipients = pods_per_domain.copy()
+        with_recipients[domains.codes[row]] += recipients
+        # They can also raise the minimum for this row. All rows are compared with one minimum below, so the rise is
+        # subtracted from the row's count instead.
+        rise_of_minimum = _global_minimum(spread, scope, with_recipients) - minimum
+        pods_in_domain_of_row[row] += recipients - rise_of_minimum
+
+    most_allowed = minimum + spread.max_skew
+    if spread.selector.matches(item.labels):
+        most_allowed -= 1  # the Pod itself will count in its domain
+    return pods_in_domain_of_row > most_allowed
+
+
+def _pods_per_domain(spread: Spread, scope: _Scope, item: Item, view: View) -> Int64s:
+    """Return the number of matching Pods on the counted Nodes of each domain, indexed by the domain's code."""
+    pods_per_node = matching_pods_per_node(spread.selector, item, view)
+    return view.domains(spread.topology_key).sums(pods_per_node, scope.is_counted)
+
+
+def _global_minimum(spread: Spread, scope: _Scope, pods_per_domain: Int64s) -> int:
+    if len(scope.counted_domains) < spread.min_domains:
+        return 0
+    counts = pods_per_domain.take(scope.counted_domains)
+    return counts.item(counts.argmin())
+
+
+def _recipients_by_row(spread: Spread, item: Item, view: View) -> Mapping[int, int]:
+    """Count, by row, the waiting Pods that have a kept place there and match the constraint's selector."""
+    rows = []
+    for row, recipient in view.kept_places:
+        if recipient.namespace == item.namespace and spread.selector.matches(recipient.labels):
+            rows.append(row)
+    return Counter(rows) if rows else {}
+
+
+def _scope_of(spread: Spread, needs: PodNeeds, view: View) -> _Scope:
+    """Return the scope of a constraint, from a cache."""
+    all_keys = tuple(constraint.topology_key for constraint in needs.spreads)
+    # So that more Pods share an entry, the cache key has a field of the Pod only if a policy reads that field.
+    affinity = (needs.selector, needs.nodes) if spread.honors_affinity else None
+    tolerations = needs.tolerations if spread.honors_taints else None
+    cache_key = ("spread scope", spread.topology_key, all_keys, affinity, tolerations)
+    return view.facet(cache_key, lambda _: _compute_scope(spread, needs, view))
+
+
+def _compute_scope(spread: Spread, needs: PodNeeds, view: View) -> _Scope:
+    domains = view.domains(spread.topology_key)
+    is_counted = nodes_with_all_keys(needs.spreads, view) & nodes_included_by_policies(spread, needs, view)
+    has_label = domains.present
+    return _Scope(
+        is_counted,
+        counted_domains=np.unique(domains.codes[is_counted]).astype(np.intp),
+        unlabelled_rows=np.flatnonzero(~has_label),
+    )
+
+
+def scores_from_penalties(penalties: Int64s) -> Int64s:
+    """Scale the penalties so that the lowest scores 100, and the highest 100 * lowest / highest."""
+    lowest = penalties.item(penalties.argmin())
+    highest = penalties.item(penalties.argmax())
+    if lowest == _IGNORED:
+        # The ignored Nodes score 0, and the others are scaled among themselves.
+        scores = np.zeros(len(penalties), np.int64)
+        if highest != _IGNORED:
+            is_scored = penalties != _IGNORED
+            scores[is_scored] = scores_from_penalties(penalties[is_scored])
+        return scores
+
+    if lowest == highest:
+        return np.full(len(penalties), MAX_NODE_SCORE, np.int64)
+    return (highest + lowest - penalties) * MAX_NODE_SCORE // highest
+
+
+class _ScoredDomains(Frozen):
+    """The domains of a topology key. As in kube-scheduler's score, a missing label counts as the empty value."""
+
+    code_of_row: Rows
+    """The number of each row's domain."""
+    code_limit: int
+    """Every code is below this number."""
+    has_label: Mask | None
+    """The Nodes that have the label, or None if all have it."""
+    domain_count: int
+    """The number of domains that have a Node."""
+    nodes_in_smallest_domain: int
+
+    def count_distinct(self, codes: Rows) -> int:
+        """Return the number of different domains in `codes`, which has one entry for each Node of a subset."""
+        nodes_left_out = len(self.code_of_row) - len(codes)
+        if nodes_left_out < self.nodes_in_smallest_domain:
+            return self.domain_count  # no domain can have been left out entirely
+        occurs = np.zeros(self.code_limit, np.bool_)
+        occurs[codes] = True
+        return int(np.count_nonzero(occurs))
+
+
+def _penalties_by_node(spread: Spread, pods_per_node: Int64s, rows: Rows) -> _Floats:
+    """Return the penalty of each of `rows`, for a constraint under which each Node is a domain of its own."""
+    penalties: _Floats = pods_per_node.take(rows) * math.log(len(rows) + 2)
+    penalties += spread.max_skew - 1
+    return penalties
+
+
+def _penalties_by_domain(
+    spread: Spread, domains: _ScoredDomains, pods_per_node: Int64s, is_counted: Mask, rows: Rows
+) -> _Floats:
+    """Return the penalty of each of `rows`, from the matching Pods on the counted Nodes of its domain."""
+    has_counted_pods = (pods_per_node != 0) & is_counted
+    (occupied_rows,) = has_counted_pods.nonzero()
+    pods_per_domain = np.bincount(
+        domains.code_of_row[occupied_rows], weights=pods_per_node[occupied_rows], minlength=domains.code_limit
+    )
+
+    domain_of_row = domains.code_of_row.take(rows)
+    penalty_per_pod = math.log(domains.count_distinct(domain_of_row) + 2)
+    penalty_of_domain = pods_per_domain * penalty_per_pod + (spread.max_skew - 1)
+    return penalty_of_domain.take(domain_of_row)
+
+
+def _scored_domains(view: View, key: str) -> _ScoredDomains:
+    return view.facet(("scored domains", key), lambda _: _compute_scored_domains(view, key))
+
+
+def _compute_scored_domains(view: View, key: str) -> _ScoredDomains:
+    domains = view.domains(key)
+    # A Node without the label joins the domain of the empty value. If there is none, such Nodes get a new code.
+    new_code = len(domains.values)
+    code_without_label = domains.values.get("", new_code)
+    code_of_row = np.where(domains.present, domains.codes, code_without_label).astype(np.intp)
+
+    _, nodes_per_domain = np.unique(code_of_row, return_counts=True)
+    return _ScoredDomains(
+        code_of_row,
+        code_limit=new_code + 1,
+        has_label=None if domains.present.all() else domains.present,
+        domain_count=len(nodes_per_domain),
+        nodes_in_smallest_domain=min(nodes_per_domain.tolist(), default=0),
+    )
+
+
+def matching_pods_per_node(selector: Selector, item: Item, view: View) -> Int64s:
+    """Count the matching Pods of the Pod's namespace on each Node. Terminating Pods do not count."""
+    return view.counts(selector, item.namespace, leaving=False)
+
+
+def nodes_with_all_keys(spreads: Sequence[Spread], view: View) -> Mask:
+    """Return the Nodes that have the topology key of every constraint."""
+    has_all_keys = np.ones(len(view.columns), np.bool_)
+    for spread in spreads:
+        has_all_keys &= view.domains(spread.topology_key).present
+    return has_all_keys
+
+
+def nodes_included_by_policies(spread: Spread, needs: PodNeeds, view: View) -> Mask:
+    """Return the Nodes whose Pods count under the constraint's `nodeAffinityPolicy` and `nodeTaintsPolicy`."""
+    is_included = nodes_selected_by(view, needs) if spread.honors_affinity else np.ones(len(view.columns), np.bool_)
+    if spread.honors_taints:
+        # The taint with which Berth guards a Node during a preemption does not remove the Node from the counts.
+        is_included &= tolerated(view, (*needs.tolerations, IGNORES_PREEMPTING))
+    return is_included

@@ -17,8 +17,7 @@ from berth_server.kinds.pod.model.taints import (
     first_untolerated,
     tolerated,
 )
-from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import NODE_CHANGED
+from berth_server.kinds.pod.plugins.base import NODE_CHANGED, Flat
 from berth_server.kinds.pod.plugins.nodes import Mask, evaluate_taints
 from berth_server.kinds.pod.plugins.nodes import tolerated as tolerated_rows
 from berth_server.objects.frozen import Frozen

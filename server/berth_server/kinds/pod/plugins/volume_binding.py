@@ -11,12 +11,10 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.binding import PreBindStep, Reserve
-from berth_server.framework.contracts import Codes, Nearest, Score
+from berth_server.framework.contracts import Codes, Nearest, PreBindStep, Reserve, Score
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING, needs_of
 from berth_server.kinds.pod.plugins.arguments import ShapePoint, parse_argument, score_table
-from berth_server.kinds.pod.plugins.flat import Flat
-from berth_server.kinds.pod.plugins.hints import STORAGE_CHANGED
+from berth_server.kinds.pod.plugins.base import STORAGE_CHANGED, Flat
 from berth_server.kinds.pod.volumes.choices import next_step
 from berth_server.kinds.pod.volumes.facts import VOLUME
 from berth_server.kinds.pod.volumes.planning import VolumePlan, plan_volumes

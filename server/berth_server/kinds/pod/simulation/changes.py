@@ -16,7 +16,7 @@ from typing import Final
 
 from typing_extensions import override
 
-from berth_server.framework.simulation import KindSimulation
+from berth_server.framework.kind import KindSimulation
 from berth_server.kinds.pod.devices.stored import replica_slices
 from berth_server.kinds.pod.eligibility import Ownership, with_routing
 from berth_server.kinds.pod.model.affinity import HOSTNAME

@@ -1,4 +1,10 @@
-"""Checks that a CSI driver has reported enough capacity for the claims that it would provision.
+"""Charges a Pod's claims to the free capacity that a CSI driver has reported for their StorageClass.
+
+A driver's report, a CSIStorageCapacity, lags behind. If another Pod got 60 GiB a second ago, the report still shows
+that storage as free. This module collects such unreported storage, so that it is not given away twice.
+
+JOINED capacity (Unreported, ClassCapacity, no_longer_new, replica_reports):
+Checks that a CSI driver has reported enough capacity for the claims that it would provision.
 
 A *report* is a CSIStorageCapacity, and a row is the index of a Node. kube-scheduler compares each claim with the
 reports alone, so ten claims of 60 GiB all fit a report of 100 GiB. Berth also subtracts the Pod's other claims, the
@@ -11,18 +17,19 @@ has two limits: its `capacity` for all volumes together, and its `maximumVolumeS
 subtracted, and `replica_reports` gives a Node that a simulation adds the reports of the Node that it copies.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Final, NamedTuple
 
 import numpy as np
 
-from berth_server.kinds.pod.model.node_masks import Mask
-from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
-from berth_server.kinds.pod.volumes.affinities import affinity_row_pairs, cached
-from berth_server.kinds.pod.volumes.facts import CapacityReport, VolumeFacts
-from berth_server.kinds.pod.volumes.index import StorageIndex
+from berth_server.kinds.pod.kept_places import Assumed
+from berth_server.kinds.pod.model.node_selectors import Mask, NodeOperator, NodeRequirement, NodeTerm
+from berth_server.kinds.pod.volumes.choices import VolumeChoice
+from berth_server.kinds.pod.volumes.facts import CLAIM, CapacityReport, VolumeFacts
+from berth_server.kinds.pod.volumes.index import StorageIndex, affinity_row_pairs, cached
 from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity
+from berth_server.objects.assumptions import ClaimKey
 from berth_server.objects.clock import SECOND
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.quantity import MAX_UNITS
@@ -49,6 +56,72 @@ class Unreported(NamedTuple):
     size: int
     created: int | None = None
     """The wall time at which the volume was created, or None if it is still being provisioned."""
+
+
+_ClaimStorage = tuple[ClaimKey, Unreported]
+
+
+class ClassProvisioning:
+    """What one Pod would have provisioned from one StorageClass, on each row.
+
+    `charged_bytes` is always the sum of the claims that `charge` has subtracted from `capacity` on the row.
+    """
+
+    def __init__(self, view: View, class_name: str, assumed: Assumed, own_claims: Collection[ClaimKey]) -> None:
+        """`assumed` has the choices that were made for other Pods' claims. `own_claims` are this Pod's claims."""
+        self.capacity = ClassCapacity(view, class_name, _unreported_storage(view, class_name, assumed, own_claims))
+        self.charged_bytes = np.zeros(len(view.columns), np.int64)
+
+    def charge(self, size: int, rows: Mask) -> Mask:
+        """Charge a claim of `size` bytes on `rows`, and return those of them on which it does not fit."""
+        lacks_capacity = self.capacity.charge(size, rows)
+        self.charged_bytes += np.where(rows & ~lacks_capacity, size, 0)
+        return lacks_capacity
+
+
+def _unreported_storage(
+    view: View, class_name: str, assumed: Assumed, own_claims: Collection[ClaimKey]
+) -> list[Unreported]:
+    """Return the unreported storage of other Pods' claims, ordered by claim.
+
+    A claim is first chosen for provisioning, then being provisioned, and then bound to a new volume. If a claim shows
+    up in several of these stages, only the latest counts.
+    """
+    index = view.index(StorageIndex)
+    by_claim = dict(_chosen_for_provisioning(view, class_name, assumed))
+    by_claim.update(_being_provisioned(index, class_name))
+    by_claim.update(_newly_provisioned(view, index, class_name))
+
+    other_claims = by_claim.keys() - own_claims
+    return [by_claim[key] for key in sorted(other_claims)]
+
+
+def _chosen_for_provisioning(view: View, class_name: str, assumed: Assumed) -> Iterator[_ClaimStorage]:
+    """Yield the unbound claims for which Berth has decided to ask for a new volume."""
+    for key, assumption in assumed.items():
+        choice = assumption.value
+        assert isinstance(choice, VolumeChoice)
+        if choice.storage_class != class_name:
+            continue
+        claim = view.related(CLAIM, *key)
+        if claim is None or not claim.volume:
+            yield key, Unreported(choice.node, choice.size)
+
+
+def _being_provisioned(index: StorageIndex, class_name: str) -> Iterator[_ClaimStorage]:
+    """Yield the unbound claims whose annotation asks the provisioner for a volume on a Node."""
+    for key, claim in index.provisioning.get(class_name, {}).items():
+        yield key, Unreported(claim.selected_node or "", claim.request.size)
+
+
+def _newly_provisioned(view: View, index: StorageIndex, class_name: str) -> Iterator[_ClaimStorage]:
+    """Yield the claims that are bound to a volume which was created for them a short time ago."""
+    for volume_name, volume in index.new_volumes.get(class_name, {}).items():
+        assert volume.claim is not None
+        key = volume.claim.namespace, volume.claim.name
+        claim = view.related(CLAIM, *key)
+        if claim is not None and claim.volume == volume_name and claim.selected_node:
+            yield key, Unreported(claim.selected_node, volume.offer.size, created=volume.new_since)
 
 
 class _Reports(Frozen):

@@ -9,7 +9,7 @@ scheduler takes, is never overwritten, and a write that another component undoes
 
 from typing import Any, Final
 
-from berth_server.framework.binding import Await, Fail, PreBindStep, Send
+from berth_server.framework.contracts import Await, Fail, PreBindStep, Send
 from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.volumes.facts import CLAIM, SELECTED_NODE, VOLUME, ClaimFacts, VolumeFacts, volume_of
 from berth_server.objects.assumptions import Assumptions

@@ -8,12 +8,11 @@ from dataclasses import field
 from typing import Final
 
 from berth_server.kinds.pod.model.node_selectors import NodeTerm
+from berth_server.kinds.pod.model.objects import CSINode, PersistentVolume, PersistentVolumeClaim
 from berth_server.kinds.pod.model.reports import Stall
 from berth_server.kinds.pod.model.spec import ClaimUse
-from berth_server.kinds.pod.model.volume_objects import CSINode, PersistentVolume, PersistentVolumeClaim
 from berth_server.kinds.pod.volumes.objects import CSIDriver, StorageClass
-from berth_server.objects.frozen import Frozen
-from berth_server.objects.read_only import read_only
+from berth_server.objects.frozen import Frozen, read_only
 from berth_server.objects.related import Referring
 from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.objects.sensitive import PSEUDONYM

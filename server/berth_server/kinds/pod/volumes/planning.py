@@ -16,36 +16,52 @@ The first pass leaves a claim no free choice in three cases. The first that appl
 - A volume's `claimRef` names the claim.
 
 Both passes record in `VolumeRejections` the rows that they rule out. The rows that remain are feasible.
+
+JOINED scoring (storage_scores):
+Scores Nodes by how much of the storage a Pod's claims would use there, as kube-scheduler's VolumeBinding does.
+
+Each StorageClass has a utilization on each row: the bytes that the claims request, as a percentage of the bytes that
+are on offer. The plugin's configuration maps that percentage to a score. A row gets the mean score of its classes.
+
+JOINED rejections (VolumeRejections):
+Records on which Nodes a Pod's claims cannot get a volume, and why, so that the rejection can be explained later.
 """
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
+from berth.amounts import rounded
+from berth_server.framework.contracts import FEASIBLE
 from berth_server.kinds.pod.kept_places import Assumed, with_kept_claims
-from berth_server.kinds.pod.model.node_masks import Mask
+from berth_server.kinds.pod.model.node_selectors import Mask
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING
-from berth_server.kinds.pod.volumes.affinities import rows_matching_affinity
+from berth_server.kinds.pod.volumes.capacity import ClassProvisioning
 from berth_server.kinds.pod.volumes.choices import VolumeChoice
+from berth_server.kinds.pod.volumes.claims import WaitingClaim, waiting_claims
 from berth_server.kinds.pod.volumes.existing_volumes import (
     VolumeByRow,
     only_volume,
     pre_bound_volume,
     smallest_free_volumes,
 )
-from berth_server.kinds.pod.volumes.facts import NO_PROVISIONER, VOLUME, driver_named
-from berth_server.kinds.pod.volumes.index import StorageIndex
+from berth_server.kinds.pod.volumes.facts import NO_PROVISIONER, VOLUME, ClaimFacts, driver_named
+from berth_server.kinds.pod.volumes.index import StorageIndex, rows_matching_affinity
 from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity
-from berth_server.kinds.pod.volumes.provisioning import ClassProvisioning
-from berth_server.kinds.pod.volumes.rejections import VolumeRejections
-from berth_server.kinds.pod.volumes.scoring import storage_scores
-from berth_server.kinds.pod.volumes.waiting import WaitingClaim, waiting_claims
 from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
+
+_FULL_PERCENT: Final = 100
+
+# The codes of the VolumeBinding plugin's reasons, in the order of its `REASONS`.
+_NO_VOLUME_TO_BIND: Final = 1
+_INSUFFICIENT_STORAGE: Final = 2
 
 
 def plan_volumes(item: Item, view: View) -> "VolumePlan | None":
@@ -257,3 +273,139 @@ class VolumePlan:
             storage_class=claim.facts.storage_class,
             size=claim.facts.request.size,
         )
+
+
+class _StorageUse(NamedTuple):
+    """The use of one class on each of the scored rows. The bytes are floats, so that their sums cannot overflow."""
+
+    requested_bytes: NDArray[np.float64]
+    offered_bytes: NDArray[np.float64]
+    is_used: Mask
+    """Whether a claim gets storage of this class on the row. If not, the class is left out of the row's mean."""
+
+    def plus(self, other: "_StorageUse") -> "_StorageUse":
+        return _StorageUse(
+            self.requested_bytes + other.requested_bytes,
+            self.offered_bytes + other.offered_bytes,
+            self.is_used | other.is_used,
+        )
+
+    def utilization(self) -> Int64s:
+        """Return the percentage from 0 to 100. Storage without a known capacity counts as full."""
+        percent = _FULL_PERCENT * self.requested_bytes // np.maximum(self.offered_bytes, 1)
+        bounded_percent = np.clip(percent, 0, _FULL_PERCENT).astype(np.int64)
+        return np.where(self.offered_bytes > 0, bounded_percent, _FULL_PERCENT)
+
+
+def storage_scores(
+    rows: Rows,
+    existing_volumes: Iterable[tuple[ClaimFacts, VolumeByRow]],
+    provisioned_classes: Sequence[ClassProvisioning],
+    score_by_utilization: Int64s,
+) -> Int64s:
+    """Return the score of each of `rows`.
+
+    On a row on which some claim gets an existing volume, the requests are compared with the sizes of those volumes.
+    On the other rows they are compared with the capacity that the drivers have reported.
+    """
+    volume_uses = _use_of_existing_volumes(existing_volumes, rows)
+    score_sums, class_counts = _sum_scores(volume_uses, len(rows), score_by_utilization)
+
+    if provisioned_classes:
+        capacity_uses = [_use_of_reported_capacity(provisioning, rows) for provisioning in provisioned_classes]
+        capacity_sums, capacity_counts = _sum_scores(capacity_uses, len(rows), score_by_utilization)
+        has_existing_volume = class_counts > 0
+        score_sums = np.where(has_existing_volume, score_sums, capacity_sums)
+        class_counts = np.where(has_existing_volume, class_counts, capacity_counts)
+
+    return _divide_and_round(score_sums, class_counts)
+
+
+def _use_of_existing_volumes(claims: Iterable[tuple[ClaimFacts, VolumeByRow]], rows: Rows) -> list[_StorageUse]:
+    """Add up the claims and their volumes for each class."""
+    use_by_class: dict[str, _StorageUse] = {}
+    for claim, volumes in claims:
+        has_volume, volume_sizes = volumes.sizes_on(rows)
+        requested_bytes = np.where(has_volume, float(claim.request.size), 0.0)
+        use = _StorageUse(requested_bytes, volume_sizes.astype(np.float64), has_volume)
+
+        earlier_use = use_by_class.get(claim.storage_class)
+        use_by_class[claim.storage_class] = use if earlier_use is None else earlier_use.plus(use)
+    return list(use_by_class.values())
+
+
+def _use_of_reported_capacity(provisioning: ClassProvisioning, rows: Rows) -> _StorageUse:
+    requested_bytes = provisioning.charged_bytes[rows].astype(np.float64)
+    reported_bytes = provisioning.capacity.last_charged_capacity[rows].astype(np.float64)
+    return _StorageUse(requested_bytes, reported_bytes, is_used=requested_bytes > 0)
+
+
+def _sum_scores(uses: Iterable[_StorageUse], row_count: int, score_by_utilization: Int64s) -> tuple[Int64s, Int64s]:
+    """Return each row's sum of the scores of its classes, and the number of classes in that sum."""
+    score_sums = np.zeros(row_count, np.int64)
+    class_counts = np.zeros(row_count, np.int64)
+    for use in uses:
+        scores = score_by_utilization[use.utilization()]
+        score_sums += np.where(use.is_used, scores, 0)
+        class_counts += use.is_used
+    return score_sums, class_counts
+
+
+def _divide_and_round(sums: Int64s, counts: Int64s) -> Int64s:
+    """Return `sums / counts`, rounded to the nearest integer. The mean of no scores is 0."""
+    means: Int64s = (2 * sums + counts) // np.maximum(2 * counts, 1)
+    return means
+
+
+class _Rejection(NamedTuple):
+    """The rows that one check of one claim has rejected."""
+
+    is_rejected: Mask
+    text: str
+    """The whole explanation. If the check was about capacity, only the claim's title, which `explain` completes."""
+    available_bytes: Int64s | None
+    """If the check was about capacity, the size of the largest claim that fits on each row."""
+
+
+class VolumeRejections:
+    """The rejected rows of one Pod. A row keeps its first rejection, so it belongs to at most one `_Rejection`."""
+
+    def __init__(self, row_count: int) -> None:
+        self.codes = np.full(row_count, FEASIBLE, np.uint8)
+        self._rejections: list[_Rejection] = []
+
+    def reject_for_no_volume(self, rows: Mask, text: str) -> None:
+        """Reject rows on which a claim can get neither an existing volume nor a new one."""
+        self._reject(rows, _NO_VOLUME_TO_BIND, text, available_bytes=None)
+
+    def reject_for_capacity(self, rows: Mask, claim_title: str, available_bytes: Int64s) -> None:
+        """Reject rows on which the driver has too little storage left to provision a claim."""
+        self._reject(rows, _INSUFFICIENT_STORAGE, claim_title, available_bytes)
+
+    def _reject(self, rows: Mask, code: int, text: str, available_bytes: Int64s | None) -> None:
+        is_newly_rejected = rows & (self.codes == FEASIBLE)
+        self.codes[is_newly_rejected] = code
+        self._rejections.append(_Rejection(is_newly_rejected, text, available_bytes))
+
+    def explain(self, row: int) -> str:
+        """Name the claim for which a row was rejected, and the cause."""
+        rejection = next(rejection for rejection in self._rejections if rejection.is_rejected[row])
+        if rejection.available_bytes is None:
+            return rejection.text
+        free_storage = rounded(POD, "storage", rejection.available_bytes.item(row))
+        return f"{rejection.text} exceeds the free storage of {free_storage}"
+
+    def nearest_row(self, rows: Rows) -> int:
+        """Return the one of these rejected rows that fits the most claims, and among those has the most storage left.
+
+        If none of the rows lacks capacity, return the first.
+        """
+        # The claims were checked in order, so the rows of a later rejection have fitted more of them.
+        for rejection in reversed(self._rejections):
+            if rejection.available_bytes is None:
+                continue
+            short_rows = rows[rejection.is_rejected[rows]]
+            if len(short_rows):
+                available_bytes = rejection.available_bytes[short_rows]
+                return int(short_rows[available_bytes.argmax()])
+        return int(rows[0])

@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from berth_server.kinds.pod.model.objects import PersistentVolumeClaim
 from berth_server.kinds.pod.model.spec import ClaimUse, NewClaim, needs_of
-from berth_server.kinds.pod.model.volume_objects import PersistentVolumeClaim
 from berth_server.kinds.pod.volumes.facts import ClaimFacts, claim_of, default_class
 from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.translation import claim_facts

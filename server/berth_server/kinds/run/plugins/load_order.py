@@ -5,22 +5,43 @@ ones, and Fractions are slow. So the rows are first ordered by their loads as nu
 rows that these measures cannot tell apart are then compared as Fractions.
 
 This module has what the two types of measures share. `integer_loads` has the usual type, and `float_loads` the other.
+
+JOINED float_loads (FloatLoadOrder):
+Orders the loads of Runtime Pods as floats, for a pool whose capacities have no small common denominator.
+
+Rounding can split equal loads or merge different ones. So rows whose largest utilizations are nearly equal are compared
+again as Fractions.
+
+JOINED exact_loads (ExactLoads):
+Compares the loads of Runtime Pods as Fractions, where int64 would overflow or floats are too close to tell apart.
+
+A Pod that uses 1 of 2 `runs` and 1 of 3 GPUs has the load (1/2, 5/6). Fractions are slow, so a load is computed only
+once for all Pods with the same use and capacity, such as the idle Pods of a Deployment.
 """
 
+import math
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from typing import Any, ClassVar, NamedTuple
+from fractions import Fraction
+from itertools import pairwise
+from typing import Any, ClassVar, Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
+from typing_extensions import override
 
-from berth_server.kinds.run.plugins.exact_loads import ExactLoads
+from berth_server.framework.contracts import NO_ROW
 from berth_server.objects.quantity import MAX_REQUEST, MAX_UNITS
-from berth_server.state.pool import Int64s
+from berth_server.state.pool import Int64s, of_rows
 from berth_server.state.view import Rows, View
 
 Measures = Sequence[NDArray[Any]]
 """Two arrays: the largest utilization of each row, and the sum of its utilizations."""
+
+_RELATIVE_TOLERANCE: Final = 1e-12
+"""This is far above the rounding error of float64, which is below 1e-15 for each resource."""
+
+Load = tuple[Fraction, Fraction]
 
 
 class NeighbourComparison(NamedTuple):
@@ -72,7 +93,7 @@ class LoadOrder(ABC):
         """Compare each of the sorted rows with the next."""
 
     @property
-    def exact_loads(self) -> ExactLoads:
+    def exact_loads(self) -> "ExactLoads":
         """The same loads as Fractions."""
         return ExactLoads(self._capacity, self._used, self._requested)
 
@@ -132,3 +153,110 @@ def _uncertain_stretches(is_uncertain: NDArray[np.bool_]) -> list[tuple[int, int
     padded = np.concatenate(([False], is_uncertain, [False]))
     edges = np.flatnonzero(padded[1:] != padded[:-1]).tolist()  # a stretch's start, its end, the next start, and so on
     return list(zip(edges[0::2], edges[1::2], strict=True))
+
+
+class FloatLoadOrder(LoadOrder):
+    """Measures utilizations as float64."""
+
+    __slots__ = ()
+
+    INFEASIBLE: ClassVar[float] = math.inf
+
+    @override
+    def measure(self, rows: Rows | slice) -> Measures:
+        units = self._add_requests(of_rows(self._used, rows))
+        capacity = self._capacity[:, rows]
+        # A resource for which a row has no capacity keeps the utilization 0.
+        utilizations = np.divide(units, capacity, out=np.zeros(units.shape), where=capacity > 0)
+        return [utilizations.max(axis=0, initial=0.0), utilizations.sum(axis=0)]
+
+    @override
+    def measure_row(self, row: int, *, feasible: bool) -> tuple[float, float]:
+        largest, totals = self.measure(slice(row, row + 1))
+        if not feasible:
+            return self.INFEASIBLE, float(totals[0])
+        return float(largest[0]), float(totals[0])
+
+    @override
+    def as_exact_integers(self, measures: Measures) -> None:
+        return None
+
+    @override
+    def least_loaded(self, measures: Measures) -> int:
+        largest, _totals = measures
+        if not len(largest):
+            return NO_ROW
+        minimum = largest.item(largest.argmin())
+        if minimum == self.INFEASIBLE:
+            return NO_ROW
+        rows_near_minimum = np.flatnonzero(largest <= minimum * (1 + _RELATIVE_TOLERANCE))
+        return self.exact_loads.least_loaded(rows_near_minimum)
+
+    @override
+    def _compare_neighbours(self, sorted_largest: NDArray[Any], sorted_totals: NDArray[Any]) -> NeighbourComparison:
+        gaps = np.diff(sorted_largest)
+        is_near = gaps <= sorted_largest[1:] * _RELATIVE_TOLERANCE
+        return NeighbourComparison(differs=~is_near, is_uncertain=is_near)
+
+
+class ExactLoads:
+    """The loads that the rows of a pool would have with one Run's requests added."""
+
+    __slots__ = ("_capacity", "_requested", "_used")
+
+    def __init__(self, capacity: Int64s, used: Int64s, requested: list[int]) -> None:
+        """`capacity` and `used` are indexed by resource and row, and `requested` by resource."""
+        self._capacity = capacity
+        self._used = used
+        self._requested = requested
+
+    def utilizations(self, row: int) -> list[tuple[int, int]]:
+        """Return (use including the requests, capacity) for each resource for which the row has capacity."""
+        utilizations = []
+        for resource, requested in enumerate(self._requested):
+            capacity = self._capacity.item(resource, row)
+            if capacity > 0:
+                utilizations.append((self._used.item(resource, row) + requested, capacity))
+        return utilizations
+
+    def load_of(self, row: int) -> Load:
+        """Return the load of one row."""
+        ratios = [Fraction(units, capacity) for units, capacity in self.utilizations(row)]
+        return max(ratios, default=Fraction(0)), sum(ratios, Fraction(0))
+
+    def least_loaded(self, rows: Rows) -> int:
+        """Return the first of these rows that has the smallest load."""
+        if len(rows) == 1 or self._are_identical(rows):
+            return int(rows[0])
+        loads = self._loads_of(rows)
+        return int(rows[loads.index(min(loads))])
+
+    def sort(self, rows: Rows) -> tuple[Rows, NDArray[np.bool_]]:
+        """Return the indexes that sort `rows` by load, and whether each sorted load differs from the next."""
+        if self._are_identical(rows):
+            return np.arange(len(rows)), np.zeros(len(rows) - 1, np.bool_)
+        loads = self._loads_of(rows)
+        order = sorted(range(len(rows)), key=lambda index: loads[index])
+        differs_from_next = [loads[index] != loads[next_index] for index, next_index in pairwise(order)]
+        return np.array(order, np.intp), np.array(differs_from_next, np.bool_)
+
+    def _are_identical(self, rows: Rows) -> bool:
+        """Whether all rows have the same use and capacity, and therefore the same load."""
+        amounts = self._use_and_capacity(rows)
+        return bool((amounts == amounts[0]).all())
+
+    def _loads_of(self, rows: Rows) -> list[Load]:
+        """Return the load of each row. Rows with equal use and capacity share one computation."""
+        known_loads: dict[bytes, Load] = {}
+        loads = []
+        for row, amounts in zip(rows.tolist(), self._use_and_capacity(rows), strict=True):
+            key = amounts.tobytes()
+            if key not in known_loads:
+                known_loads[key] = self.load_of(row)
+            loads.append(known_loads[key])
+        return loads
+
+    def _use_and_capacity(self, rows: Rows) -> Int64s:
+        """Return one line for each of `rows`, with its use of every resource and then its capacities."""
+        stacked = np.vstack((self._used[:, rows], self._capacity[:, rows]))
+        return np.ascontiguousarray(stacked.T)

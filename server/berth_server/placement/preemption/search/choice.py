@@ -21,16 +21,15 @@ from berth_server.objects.related import RelatedKey
 from berth_server.placement.preemption.search import upstream
 from berth_server.placement.preemption.search.cost import Solution, cost_of
 from berth_server.placement.preemption.search.filter_summaries import LayoutChangedError
-from berth_server.placement.preemption.search.fullness import scored_resources
+from berth_server.placement.preemption.search.group_search import VictimSearch
+from berth_server.placement.preemption.search.harm import scored_resources
 from berth_server.placement.preemption.search.index import OccupantIndex, current_index
 from berth_server.placement.preemption.search.item_search import ItemSearch
 from berth_server.placement.preemption.search.problem import Problem, resources_of
 from berth_server.placement.preemption.search.result import BudgetUse, Preemption
 from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.sparing import find_needed
-from berth_server.placement.preemption.search.units import Units
-from berth_server.placement.preemption.search.victim_search import VictimSearch
-from berth_server.placement.preemption.search.victim_unit import Unit
+from berth_server.placement.preemption.search.units import Unit, Units
 
 
 class ClusterChangedError(Exception):

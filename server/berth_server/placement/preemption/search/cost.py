@@ -12,8 +12,7 @@ from typing import Final, NamedTuple
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
-from berth_server.placement.preemption.search.units import Units
-from berth_server.placement.preemption.search.victim_unit import Unit, importance
+from berth_server.placement.preemption.search.units import Unit, Units, importance
 
 NO_PRIORITY: Final = -(2**62)
 """The highest victim priority if there is no victim. It is below every real one, so evicting nobody is cheapest."""

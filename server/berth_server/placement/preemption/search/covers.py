@@ -12,7 +12,7 @@ from math import inf
 from operator import ge, sub
 from typing import Final
 
-from berth_server.placement.preemption.search.victim_unit import Unit
+from berth_server.placement.preemption.search.units import Unit
 
 Amounts = Sequence[float]
 Cover = tuple[Unit, ...]

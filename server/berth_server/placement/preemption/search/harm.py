@@ -1,25 +1,103 @@
-"""Decides between sets of victims that cost the same.
+"""Keeps the best solution that a search for victims has found, and says which other costs are still worth a try.
+
+A lower cost always wins. Between equal costs the lower `Harm` wins, but a uniform cluster has thousands of such ties.
+So a search spends only MAX_TIE_WORK on ties, and starts that count again whenever it finds a cheaper solution.
+The module `work` explains how the effort is counted.
+
+JOINED harm (Harm, HarmMeter):
+Decides between sets of victims that cost the same.
 
 For example, either of two Pods of priority 0 would free enough. One serves traffic and the other is not ready. Both
 have the same `Cost`, but evicting the second does less harm. The fields of `Harm` are the criteria, in their order.
+
+JOINED fullness (scored_resources, Fullness):
+Computes how full a topology domain gets with a preemptor. Among equal plans, the one in the fullest domain wins.
+
+The formula is that of `groups.algorithm.scores`, which chooses the domain when nobody is evicted. As in kube-scheduler,
+items of lower priority do not count, whether this plan evicts them or not. For a gang of 3 cpu, a rack of 6 cpu with 2
+cpu of equal priority is 83 % full, and a rack of 4 cpu that has only lower priorities is 75 % full.
 """
 
+from collections import Counter
 from collections.abc import Collection, Sequence
 from math import inf
 from typing import Final, NamedTuple
 
+import numpy as np
+
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.scores import MAX_SCORE
 from berth_server.groups.model.outcome import Placed, Region
-from berth_server.placement.preemption.search.cost import NO_PRIORITY, count_broken_gangs, rank_whole_groups
-from berth_server.placement.preemption.search.fullness import ONE_DOMAIN, Fullness
+from berth_server.objects.item import Item
+from berth_server.placement.preemption.search.cost import (
+    NO_PRIORITY,
+    Cost,
+    Solution,
+    count_broken_gangs,
+    rank_whole_groups,
+)
+from berth_server.placement.preemption.search.item_arrays import Floats, ItemArrays
 from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.steps import SearchScope, SearchStep
-from berth_server.placement.preemption.search.victim_unit import Unit
-from berth_server.placement.preemption.search.work import STEP_WORK
-from berth_server.state.domains import topology_value
-from berth_server.state.view import View
+from berth_server.placement.preemption.search.units import Unit
+from berth_server.placement.preemption.search.work import MAX_TIE_WORK, STEP_WORK
+from berth_server.state.pool import topology_value
+from berth_server.state.view import Rows, View
 
 _FILTERED_ROWS_PER_WORK: Final = 100
 """Filtering this many rows for a victim's replacement counts as a work of 1."""
+
+ONE_DOMAIN: Final = np.zeros(1, np.intp)
+"""The `starts` for rows that all belong to one domain."""
+
+
+class BestSoFar:
+    """The best solution of one search. Only `replace` changes it, so `harm` always belongs to `solution`."""
+
+    def __init__(self, solution: Solution | None, *, hard_budgets: bool) -> None:
+        self.solution = solution
+        self.harm: Harm | None = None
+        """The harm of `solution`. Computing it runs the filters, so the search fills it in only at the first tie."""
+        self.tie_work = 0
+        """The work that was spent since the solution last got cheaper."""
+        self._hard_budgets = hard_budgets
+
+    def replace(self, solution: Solution, harm: "Harm | None" = None) -> None:
+        """Make a solution the best one. If the solution has won a tie, pass its `harm`."""
+        if self.is_beaten_by(solution.cost):
+            self.harm = None
+            self.tie_work = 0
+        else:
+            self.harm = harm
+        self.solution = solution
+
+    def is_beaten_by(self, cost: Cost) -> bool:
+        """Whether a cost is lower than the best one. Any cost is lower while there is no solution."""
+        return self.solution is None or cost < self.solution.cost
+
+    def can_win(self, cost: Cost) -> bool:
+        """Whether a solution with this cost could become the best one."""
+        return self.is_allowed(cost) and self.can_beat_or_tie(cost)
+
+    def is_allowed(self, cost: Cost) -> bool:
+        """Return False if a cost breaks a budget while budgets are a hard limit."""
+        return not (cost.violations and self._hard_budgets)
+
+    def can_beat_or_tie(self, cost: Cost) -> bool:
+        """Whether a cost is lower than the best one, or is equal and the tie is still worth deciding."""
+        if self.solution is None or cost < self.solution.cost:
+            return True
+        if cost.items == 0:
+            return False  # a solution without victims does no harm, so no tie can beat it
+        return cost == self.solution.cost and self.tie_work < MAX_TIE_WORK
+
+    def breaks_budget(self) -> bool:
+        """Whether there is a solution, and it evicts more than a budget allows."""
+        return self.solution is not None and self.solution.cost.violations > 0
+
+    def keeps_budgets(self) -> bool:
+        """Whether there is a solution, and it stays within all budgets."""
+        return self.solution is not None and self.solution.cost.violations == 0
 
 
 class Harm(NamedTuple):
@@ -53,7 +131,7 @@ class Harm(NamedTuple):
 class HarmMeter:
     """Computes the harm of the solutions for one preemptor."""
 
-    def __init__(self, scenario: Scenario, steps: Sequence[SearchStep], view: View, fullness: Fullness) -> None:
+    def __init__(self, scenario: Scenario, steps: Sequence[SearchStep], view: View, fullness: "Fullness") -> None:
         self._scenario = scenario
         self._scopes = [step for step in steps if isinstance(step, SearchScope)]
         self._view = view
@@ -119,3 +197,60 @@ class HarmMeter:
 
 def _count_ready(unit: Unit) -> int:
     return sum(1 for item in unit.items if not item.unready)
+
+
+def scored_resources(context: PlacementContext, members: Sequence[Item], view: View) -> dict[str, str]:
+    """Return the resources of the pool that count for fullness, each with the name under which its use is recorded."""
+    member_by_template = {item.template: item for item in members}
+    use_names = {}
+    for item in member_by_template.values():
+        for share in context.kinds.of(item).eligibility.shares(item):
+            if share.resource in view.columns.resources:
+                use_names[share.resource] = share.use
+    return use_names
+
+
+class Fullness:
+    """The fullness of the domains of one pool, for one preemptor."""
+
+    def __init__(
+        self, context: PlacementContext, members: Sequence[Item], view: View, arrays: ItemArrays, priority: int
+    ) -> None:
+        """`arrays` must record the `scored_resources` of the members. `priority` is the preemptor's."""
+        self._context = context
+        self._capacity: dict[str, Floats] = {}
+        self._staying: dict[str, Floats] = {}
+        """For each resource, the use on each row (candidate) by the items that the preemptor does not outrank."""
+        index_of = view.columns.resources
+        for resource, use_name in scored_resources(context, members, view).items():
+            capacity = view.columns.capacity[index_of[resource]]
+            used = view.used[index_of[use_name]] if use_name in index_of else 0
+            (used_by_lower_priorities,) = arrays.up_to(priority - 1, [resource]).sums
+            staying = np.maximum(used - used_by_lower_priorities, 0.0)
+            self._capacity[resource] = np.maximum(capacity, 0.0)
+            self._staying[resource] = np.where(capacity > 0, staying, 0.0)
+
+    def of_domains(self, members: Sequence[Item], rows: Rows, starts: Rows) -> Floats:
+        """Return how full each of some domains gets with these members, from 0 to 100, averaged over the resources.
+
+        `rows` has the rows of all those domains, one domain after another, and `starts` says where each begins.
+        """
+        requested = self._total_requests(members)
+        percent_sums = np.zeros(len(starts))
+        resource_counts = np.zeros(len(starts))
+        for resource in self._capacity:
+            # `reduceat` adds up the rows of each domain.
+            capacity = np.add.reduceat(self._capacity[resource][rows], starts)
+            staying = np.add.reduceat(self._staying[resource][rows], starts)
+            used = np.minimum(staying + requested[resource], capacity)
+            percent_sums += used * MAX_SCORE // np.maximum(capacity, 1.0)
+            # A resource that a domain does not have is left out of that domain's average.
+            resource_counts += capacity > 0
+        return percent_sums // np.maximum(resource_counts, 1.0)
+
+    def _total_requests(self, members: Sequence[Item]) -> Counter[str]:
+        requested = Counter[str]()
+        for item in members:
+            for share in self._context.kinds.of(item).eligibility.shares(item):
+                requested[share.resource] += share.amount
+        return requested

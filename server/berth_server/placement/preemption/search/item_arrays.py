@@ -21,7 +21,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.objects.item import Item
-from berth_server.placement.preemption.search.victim_unit import ITEM_LEVEL
+from berth_server.placement.preemption.search.units import ITEM_LEVEL
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 

@@ -20,27 +20,46 @@ Every set of victims goes to `_offer`, the only method that replaces the best so
 
 Bounds are too low for groups that go whole, for victims that share a budget, and for victims that a filter requires. So
 if more rows can still win after MAX_SEARCHED, the search only samples the rest, as kube-scheduler does.
+
+JOINED item_ranking (rank_by_least_cost):
+Ranks the rows (candidates) for an item without a group, by the least that their victims can cost.
+
+For example, "two Pods of priority 0" on Node a ranks before "one Pod of priority 100" on Node b. These costs are lower
+bounds that come from the index of the pool, so no real victim is read.
+
+Among equal bounds, a row that can lose single items goes before one that must lose a whole group. Then the row that
+needs fewer victims goes first, by the estimate before it is rounded up.
+
+`problem.capacity` estimates with the admitted items as possible victims: those up to a priority, which
+`switch_admitted_to` sets for all later estimates.
+
+JOINED row_deficit (RowDeficit):
+Chooses victims on one row (candidate) by arithmetic alone, for an item without a group.
+
+For example, the row lacks 3 cpu, and the evictable Pods have 1, 2 and 3 cpu. Together they free 3 cpu too much, so the
+two small Pods can be spared, and the large one is the victim.
 """
 
 from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 from math import inf
-from operator import itemgetter
+from operator import ge, itemgetter, sub
 from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.groups.model.outcome import Placed
-from berth_server.placement.preemption.search.best import BestSoFar
-from berth_server.placement.preemption.search.cost import Cost, Solution, cost_of
-from berth_server.placement.preemption.search.filter_summaries import FILTER_PASSED, FilterSummary
-from berth_server.placement.preemption.search.harm import Harm
-from berth_server.placement.preemption.search.item_ranking import rank_by_least_cost
+from berth_server.objects.item import Item
+from berth_server.placement.preemption.search.capacity import FreeCapacity
+from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost, Solution, cost_of
+from berth_server.placement.preemption.search.covers import Covers, worth_per_item
+from berth_server.placement.preemption.search.filter_summaries import FILTER_PASSED, FilterSummary, Mask
+from berth_server.placement.preemption.search.harm import BestSoFar, Harm
+from berth_server.placement.preemption.search.item_arrays import Floats
 from berth_server.placement.preemption.search.problem import Problem
 from berth_server.placement.preemption.search.row_covers import CoverRequest
-from berth_server.placement.preemption.search.row_deficit import RowDeficit
-from berth_server.placement.preemption.search.victim_unit import Unit
+from berth_server.placement.preemption.search.units import BudgetAllowances, Unit
 from berth_server.placement.preemption.search.work import (
     MAX_ALIKE_ROWS,
     SKIP_WORK,
@@ -57,6 +76,8 @@ MAX_SAMPLE: Final = 100
 
 It is kube-scheduler's minCandidateNodesAbsolute.
 """
+
+_ROWS_PER_PAUSE: Final = 1024
 
 
 class ItemSearch:
@@ -318,3 +339,108 @@ def _spread_positions(count: int) -> Iterator[int]:
     stride = count // MAX_SAMPLE + 1
     for offset in range(stride):
         yield from range(offset, count, stride)
+
+
+async def rank_by_least_cost(problem: Problem) -> tuple[Rows, Int64s]:
+    """Return the rows that could take the problem's only member, the cheapest first, and lower bounds on their costs.
+
+    The bounds are indexed by [field of `Cost`, position in the rows].
+    """
+    (member,) = problem.members
+    capacity = problem.capacity
+    highest_victim_priority = problem.priorities[-1]
+    capacity.switch_admitted_to(highest_victim_priority)
+    rows, needs = problem.ranking.unrounded_needs(member)
+    is_rejected = _rejected_by_any_filter(problem.filter_summaries[member.item.uid], rows)
+    requests = capacity.request_array(member.item)
+
+    least_violations, least_priority, least_victims = await _bounds_by_capacity(problem, requests, rows)
+    # A row that lacks no capacity needs no victim at all, or at least one if a filter rejects it all the same.
+    has_capacity = least_victims == 0
+    least_priority[has_capacity & ~is_rejected] = NO_PRIORITY
+    least_victims[has_capacity & is_rejected] = 1
+    bounds = np.array([least_violations, least_priority, least_victims])
+
+    if capacity.has_whole_groups and len(rows):
+        # A single item of a higher priority than a row's bound is no alternative to evicting a group there.
+        capacity.switch_admitted_to(_priority_of_every_row(capacity, rows, least_priority))
+    unit_levels = capacity.unit_levels_of_rows(requests, rows)
+
+    # `lexsort` sorts by its last key first: by cost, then single items before whole groups, then by need.
+    order = np.lexsort((needs, unit_levels, least_victims, least_priority, least_violations))
+    return rows[order], bounds[:, order]
+
+
+def _rejected_by_any_filter(filter_summary: FilterSummary, rows: Rows) -> Mask:
+    """Return for each of `rows` whether it rejects the member before any eviction, for capacity or anything else."""
+    codes = filter_summary.verdicts[:, rows]  # indexed by [filter, position in the rows]
+    is_rejected: Mask = np.logical_or.reduce(codes != FILTER_PASSED)
+    return is_rejected
+
+
+def _priority_of_every_row(capacity: FreeCapacity, rows: Rows, priorities: Int64s) -> Int64s:
+    """Spread the `priorities` of `rows` over the whole pool. All other rows get NO_PRIORITY."""
+    priority_by_row = np.full(len(capacity.columns), NO_PRIORITY)
+    priority_by_row[rows] = priorities
+    return priority_by_row
+
+
+async def _bounds_by_capacity(problem: Problem, requests: Floats, rows: Rows) -> Int64s:
+    """Return the least cost of freeing the requests on each row."""
+    # `problem.priorities` starts with NO_PRIORITY, which no victim has. But `least_costs` needs at least one priority.
+    victim_priorities = problem.priorities[1:] or [NO_PRIORITY]
+
+    bounds = np.zeros((len(Cost._fields), len(rows)), np.int64)
+    for start in range(0, len(rows), _ROWS_PER_PAUSE):
+        part = slice(start, start + _ROWS_PER_PAUSE)
+        bounds[:, part] = problem.capacity.least_costs(requests, rows[part], victim_priorities)
+        await problem.scenario.context.pause()
+    return bounds
+
+
+class RowDeficit:
+    """What one row lacks for one item, and the ways to free that."""
+
+    def __init__(self, capacity: FreeCapacity, item: Item, row: int) -> None:
+        self._capacity = capacity
+        self._row = row
+        self._deficit = capacity.deficit(item, row)
+
+    def victims_after_sparing(self, units: Sequence[Unit]) -> list[Unit] | None:
+        """Spare each unit, in order, that need not go. Return the others, or None if even all free too little."""
+        freed_by_each = [self._freed_by(unit) for unit in units]
+        slack = []  # for each resource, what all units together free beyond the deficit
+        for lacking, *amounts in zip(self._deficit, *freed_by_each, strict=True):
+            slack.append(sum(amounts) - lacking)
+        if min(slack, default=0) < 0:
+            return None
+
+        victims = []
+        for unit, freed in zip(units, freed_by_each, strict=True):
+            can_stay = all(map(ge, slack, freed))
+            if can_stay:
+                slack = list(map(sub, slack, freed))
+            else:
+                victims.append(unit)
+        return victims
+
+    def order_for_sparing(self, units: Sequence[Unit], budgets: BudgetAllowances) -> list[Unit]:
+        """Sort units so that those that would break a budget come first, and then the smallest."""
+
+        def size(unit: Unit) -> tuple[float, bool]:
+            # Among equals, those with a budget come first: a later preemptor may need what the budget allows.
+            return worth_per_item(unit, self._freed_by(unit), self._deficit), not unit.budgets
+
+        smallest_first = sorted(units, key=size)
+        violations = budgets.violations_by_unit(reversed(smallest_first))  # the largest would be evicted first
+        breaking = [unit for unit in smallest_first if violations[unit]]
+        harmless = [unit for unit in smallest_first if not violations[unit]]
+        return breaking + harmless
+
+    def list_covers(self, units: Sequence[Unit], max_units: float) -> Covers:
+        """Return the minimal sets of at most `max_units` that free enough. `units` has the most important first."""
+        offers = [(unit, self._freed_by(unit)) for unit in reversed(units)]
+        return Covers(self._deficit, offers, max_units)
+
+    def _freed_by(self, unit: Unit) -> list[float]:
+        return self._capacity.freed_by(unit)[self._row]

@@ -15,8 +15,7 @@ from berth_server.placement.preemption.search.choice import budget_uses
 from berth_server.placement.preemption.search.cost import cost_of, count_broken_gangs, rank_whole_groups
 from berth_server.placement.preemption.search.covers import Cover, Covers
 from berth_server.placement.preemption.search.result import Preemption
-from berth_server.placement.preemption.search.units import Units
-from berth_server.placement.preemption.search.victim_unit import Unit
+from berth_server.placement.preemption.search.units import Unit, Units
 from berth_server.state.cluster import ClusterState
 
 

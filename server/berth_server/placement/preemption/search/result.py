@@ -11,7 +11,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.placement.preemption.search.cost import Cost
-from berth_server.placement.preemption.search.victim_unit import Unit
+from berth_server.placement.preemption.search.units import Unit
 from berth_server.state.view_sources import Departed
 
 

@@ -11,7 +11,7 @@ from typing import TypeVar
 from berth_server.framework.standing import capacity_not_kept
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.outcome import Placed
-from berth_server.placement.preemption.search.victim_unit import Unit
+from berth_server.placement.preemption.search.units import Unit
 
 T = TypeVar("T")
 

@@ -11,29 +11,57 @@ An item that a caller has reserved is chosen as if it ran, but only loses its pl
 there is no unit. Terminating items are never victims, because their capacity becomes free without an eviction.
 
 `PreemptionPlanner` creates one `Units` for each search, with the `VictimRules` that follow from its settings.
+
+JOINED victim_unit (Unit, importance):
+A victim unit: the items that preemption can evict only together.
+
+Most units are one Pod. A gang whose disruption mode is `all` is one unit, even if its Pods run on many Nodes.
+
+JOINED victim_rules (InFlight, VictimRules):
+What a search must know besides the cluster state: the rules for victims, and what is already under way.
+
+The search reads no settings and remembers no earlier preemption, so its caller passes both in as `VictimRules`. For
+example, a Pod was evicted a moment ago, and the watch still shows it as running. `InFlight.evicting` keeps the next
+search from evicting it again, and `InFlight.spent` charges that eviction to its PodDisruptionBudget.
+
+With the defaults, any item of lower priority may be evicted, and nothing is under way.
+
+JOINED budgets (BudgetAllowances):
+Counts evictions against PodDisruptionBudgets.
+
+An eviction beyond what a budget allows is a violation. For example, a budget allows one eviction and covers three
+victims. The first victim uses the allowance up, and the other two are violations.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Set as AbstractSet
+from dataclasses import replace
 from math import inf
 from typing import Final
+
+import msgspec
+from msgspec import Struct
 
 from berth_server.groups.model.assembly import members_below
 from berth_server.groups.model.faults import MAX_DEPTH
 from berth_server.groups.model.seats import seat_of
+from berth_server.objects.budget import BUDGET, Budget
+from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
-from berth_server.placement.preemption.search.budgets import BudgetAllowances
-from berth_server.placement.preemption.search.victim_rules import VictimRules
-from berth_server.placement.preemption.search.victim_unit import (
-    COMPOSITE_LEVEL,
-    ITEM_LEVEL,
-    POD_GROUP_LEVEL,
-    Unit,
-    importance,
-)
+from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.cluster import ClusterState
+from berth_server.state.pool import WHOLE_POOL
+from berth_server.state.reservation_records import Reservation
+from berth_server.state.view import View
 
 _BELOW_ALL_PRIORITIES: Final = -(2**63)
+
+ITEM_LEVEL: Final = 0
+POD_GROUP_LEVEL: Final = 1
+COMPOSITE_LEVEL: Final = 2
+
+EvictionsByBudget = dict[RelatedKey, int]
 
 
 def items_on(state: ClusterState, candidate: str) -> list[Item]:
@@ -75,7 +103,7 @@ class Units:
     Each unit is built on first use, and is the same object afterwards.
     """
 
-    def __init__(self, state: ClusterState, priority: int, rules: VictimRules) -> None:
+    def __init__(self, state: ClusterState, priority: int, rules: "VictimRules") -> None:
         self.state = state
         self.priority = priority
         self.rules = rules
@@ -84,7 +112,7 @@ class Units:
         """The units so far, by the UID of their item or group. None means that it may not be evicted."""
         self._by_candidate: dict[str, list[Unit]] = {}
 
-    def on(self, candidate: str) -> list[Unit]:
+    def on(self, candidate: str) -> "list[Unit]":
         """Return the units that have an item on a candidate, the most important first."""
         if candidate not in self._by_candidate:
             units = {self.unit_of(item) for item in items_on(self.state, candidate)}
@@ -93,7 +121,7 @@ class Units:
             self._by_candidate[candidate] = sorted(here, key=importance)
         return self._by_candidate[candidate]
 
-    def unit_of(self, item: Item) -> Unit | None:
+    def unit_of(self, item: Item) -> "Unit | None":
         """Return an item's unit, or None if the item may not be evicted."""
         if self.state.groups.priority_of(item) >= self.priority or self.is_leaving(item):
             return None
@@ -112,14 +140,14 @@ class Units:
         """Whether an item is terminating, or has just been evicted."""
         return item.terminating or item.uid in self.rules.in_flight.evicting
 
-    def reprieve_order(self, units: Iterable[Unit]) -> list[Unit]:
+    def reprieve_order(self, units: "Iterable[Unit]") -> "list[Unit]":
         """Sort units as kube-scheduler tries to spare them: those that break a budget first, then by importance."""
         violations = self.budgets.violations_by_unit(sorted(units, key=importance))
         breaking = [unit for unit, count in violations.items() if count]
         harmless = [unit for unit, count in violations.items() if not count]
         return breaking + harmless
 
-    def _unit_of_group(self, group: Group) -> Unit | None:
+    def _unit_of_group(self, group: Group) -> "Unit | None":
         """Return the unit of the assigned or reserved members below a group, except those that are leaving."""
         if group.uid not in self._by_uid:
             members = []
@@ -130,7 +158,7 @@ class Units:
             self._by_uid[group.uid] = self._build_unit(members, group)
         return self._by_uid[group.uid]
 
-    def _unit_of_reserved_tree(self, root_uid: str) -> Unit | None:
+    def _unit_of_reserved_tree(self, root_uid: str) -> "Unit | None":
         """Return the unit of a tree that a caller has reserved. Its reservations end together, whatever its mode."""
         if root_uid not in self._by_uid:
             members = []
@@ -144,7 +172,7 @@ class Units:
             self._by_uid[root_uid] = self._build_unit(members, group=None)
         return self._by_uid[root_uid]
 
-    def _build_unit(self, items: list[Item], group: Group | None) -> Unit | None:
+    def _build_unit(self, items: list[Item], group: Group | None) -> "Unit | None":
         """Build the unit of these items, or return None if they may not all be evicted."""
         priority = _BELOW_ALL_PRIORITIES
         started = inf
@@ -183,3 +211,158 @@ class Units:
         # A reserved item that is not a caller's is being bound, so its unit is not complete yet.
         has_place = item.uses_capacity or item.uid in self.rules.in_flight.revocable
         return has_place and self.rules.can_evict(item)
+
+
+class Unit(Struct, frozen=True, eq=False):
+    """Items that are evicted together. It compares by identity."""
+
+    items: tuple[Item, ...]
+    candidates: tuple[str, ...]
+    """The UID of each item's candidate."""
+    priority: int
+    budgets: tuple[tuple[RelatedKey, ...], ...]
+    """For each item that a budget covers, the keys of its budgets."""
+    group: Group | None
+    """The group of mode `all` that makes the items a unit."""
+    level: int
+    """What is evicted: ITEM_LEVEL, POD_GROUP_LEVEL or COMPOSITE_LEVEL."""
+    started: float
+    """When its first item started. The creation time stands in for an unknown start."""
+    exempt: int
+    """How many items a budget selects but does not charge for, because they have not started or are not ready."""
+
+
+def importance(unit: Unit) -> tuple[int, int, int, float, str]:
+    """Return a sort key that puts the unit most worth keeping first, as kube-scheduler does."""
+    return -unit.priority, -unit.level, -len(unit.items), unit.started, unit.items[0].uid
+
+
+class InFlight(Frozen):
+    """What this process knows of earlier preemptions and of reservations, and the watches do not show."""
+
+    evicting: AbstractSet[str] = frozenset()
+    """The UIDs of earlier victims that the watch does not show as terminating yet."""
+    spent: Mapping[tuple[str, int], int] = msgspec.field(default_factory=dict)
+    """The evictions that a budget's status does not show yet, by the budget's UID and version."""
+    protects: Callable[[Item], bool] = lambda _: False
+    """Whether an item must not be chosen, for example because the API server has refused to evict it."""
+    pre_binding: AbstractSet[str] = frozenset()
+    """The UIDs of the reserved items that wait for their claims. Those of lower priority give way if needed."""
+    revocable: Mapping[str, Reservation] = msgspec.field(default_factory=dict)
+    """The reservations of callers, by the item's UID. Such an item is chosen as if it ran, but only loses its place."""
+    waited_in_vain: AbstractSet[str] = frozenset()
+    """The UIDs of the preemptors for which the devices or volumes of ended items were not released in time."""
+    may_taint: bool = True
+    """False while the API server refuses the taints of preemptions."""
+    stuck: AbstractSet[str] = frozenset()
+    """The UIDs of the terminating items that the server has given up on, whatever the wall clock says."""
+
+
+class VictimRules(Frozen):
+    """What limits the choice of victims, besides priority."""
+
+    # A placed item can keep a pending one off other candidates too, for example by an anti-affinity for a zone.
+    blocking_keys: Callable[[Item, Item], Iterable[str]] = lambda _placed, _pending: ()
+    """Returns the topology keys of anti-affinity terms and spread constraints between a placed and a pending item."""
+    blocking_candidates: Callable[[Item, View], Iterable[str]] = lambda _pending, view: view.columns.uids
+    """Returns the UIDs of the candidates that may run an item with `blocking_keys` for the pending one."""
+    blocking_filters: AbstractSet[str] = frozenset()
+    """The names of the filters whose rejections end only if an item with `blocking_keys` goes."""
+    reach_of: Callable[[Item, Item], Iterable[str]] = lambda _placed, _pending: (WHOLE_POOL,)
+    """Returns the topology keys within whose domains a placed item matters to a pending one, for good or bad."""
+    reach_filters: AbstractSet[str] = frozenset()
+    """The names of the filters that `reach_of` describes."""
+
+    can_evict: Callable[[Item], bool] = lambda _: True
+    """Whether an item of lower priority may be a victim."""
+    can_await: Callable[[Item], bool] = lambda _: True
+    """Whether a plan may count on the capacity of an item that is leaving."""
+    hard_budgets: bool = False
+    """Whether no eviction may exceed a budget."""
+    in_flight: InFlight = msgspec.field(default_factory=InFlight)
+
+
+class BudgetAllowances:
+    """What the budgets allow during one search. The budgets of a namespace are read once, on first use."""
+
+    def __init__(
+        self, state: ClusterState, recent_evictions: Mapping[tuple[str, int], int], reserved_uids: Container[str]
+    ) -> None:
+        """`recent_evictions` has those that a budget's status does not show yet, by the budget's UID and version.
+
+        `reserved_uids` are the items that callers have reserved.
+        """
+        self._state = state
+        self._recent_evictions = recent_evictions
+        self._reserved_uids = reserved_uids
+        self._by_namespace: dict[tuple[str, str], list[Related]] = {}
+        self.by_key: dict[RelatedKey, Related] = {}
+        """The budgets that have been read so far, as they were then."""
+        self.allowed: EvictionsByBudget = {}
+        """The evictions that each of those budgets allows."""
+
+    def covering(self, item: Item) -> tuple[RelatedKey, ...]:
+        """Return the budgets against which the eviction of an item counts."""
+        as_counted = item
+        if not item.assigned and item.uid in self._reserved_uids:
+            as_counted = replace(item, phase="Running", unready=False)  # a caller's reserved item counts as if it ran
+        return tuple(budget.key for budget in self._in_namespace_of(item) if budget.value.covers(as_counted))
+
+    def will_cover_once_ready(self, item: Item) -> bool:
+        """Whether a budget selects an item that has not started or is not ready."""
+        if not item.unready and item.phase != "Pending":
+            return False
+        return any(budget.value.selector.matches(item.labels) for budget in self._in_namespace_of(item))
+
+    def count_violations(self, units: Iterable[Unit]) -> int:
+        """Count the violations if all of `units` are evicted."""
+        charged: EvictionsByBudget = {}
+        return sum(self.charge(unit, charged) for unit in units if unit.budgets)
+
+    def violations_by_unit(self, units: Iterable[Unit]) -> dict[Unit, int]:
+        """Return each unit's violations, if all of `units` are evicted in this order."""
+        charged: EvictionsByBudget = {}
+        return {unit: self.charge(unit, charged) for unit in units}
+
+    def charge(self, unit: Unit, charged: EvictionsByBudget) -> int:
+        """Add a unit's evictions to `charged`. Return how many of them are violations."""
+        violations = 0
+        for budgets_of_item in unit.budgets:
+            is_violation = False
+            for key in budgets_of_item:
+                charged[key] = charged.get(key, 0) + 1
+                if charged[key] > self.allowed[key]:
+                    is_violation = True
+            if is_violation:
+                violations += 1
+        return violations
+
+    def find_spent(self, kind: str) -> dict[RelatedKey, Budget]:
+        """Return the budgets that allow no further eviction, in the namespaces that have placed items of a kind."""
+        state = self._state
+        spent = {}
+        for placed_kind, namespace in state.occupancy.targets:
+            if placed_kind != kind:
+                continue
+            for key in state.references.keys_to(kind, BUDGET, namespace):
+                budget = state.related[key]
+                if self._allowed_by(budget) == 0:
+                    spent[key] = budget.value
+        return spent
+
+    def _in_namespace_of(self, item: Item) -> list[Related]:
+        budgets = self._by_namespace.get((item.kind, item.namespace))
+        if budgets is not None:
+            return budgets
+        keys = sorted(self._state.references.keys_to(item.kind, BUDGET, item.namespace))
+        budgets = [self._state.related[key] for key in keys]
+        self._by_namespace[item.kind, item.namespace] = budgets
+        for budget in budgets:
+            self.by_key[budget.key] = budget
+            self.allowed[budget.key] = self._allowed_by(budget)
+        return budgets
+
+    def _allowed_by(self, budget: Related) -> int:
+        allowed_by_status: int = budget.value.allowed
+        not_shown_yet = self._recent_evictions.get((budget.uid, budget.version), 0)
+        return max(allowed_by_status - not_shown_yet, 0)

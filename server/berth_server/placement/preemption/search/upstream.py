@@ -32,12 +32,12 @@ from berth_server.placement.preemption.search.cost import Solution, cost_of
 from berth_server.placement.preemption.search.filter_summaries import FILTER_PASSED
 from berth_server.placement.preemption.search.item_arrays import Floats
 from berth_server.placement.preemption.search.scenario import Scenario
-from berth_server.placement.preemption.search.victim_unit import Unit, importance
+from berth_server.placement.preemption.search.units import Unit, importance
 from berth_server.state.pool import Columns
 from berth_server.state.view import Rows
 
 if TYPE_CHECKING:
-    from berth_server.placement.preemption.search.budgets import EvictionsByBudget
+    from berth_server.placement.preemption.search.units import EvictionsByBudget
 
 _UNITS_PER_SORT: Final = 2048
 """How many units are sorted in one step. Sorting a whole cluster at once would block the event loop."""

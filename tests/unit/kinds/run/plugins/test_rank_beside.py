@@ -5,7 +5,7 @@ from random import Random
 import numpy as np
 import pytest
 
-from berth_server.kinds.run.plugins.rank_beside import best_beside
+from berth_server.kinds.run.plugins.least_loaded import best_beside
 from testkit.seeds import base_seed
 
 

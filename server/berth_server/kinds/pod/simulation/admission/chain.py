@@ -3,27 +3,45 @@
 A question about a manifest must be answered for the Pod that would be stored. For example, a RuntimeClass adds overhead
 and a node selector. The result, an `Admitted`, has the changed manifest, the first reason for a refusal, and the
 *charges*: what the Pod counts against each quota. The caller checks whether the quotas have enough left.
+
+JOINED cost (check_policies, check_constraints):
+Refuses a manifest that would block the event loop. One Pod is admitted, and then evaluated, without a pause.
+
+The size of a manifest does not bound that time, because some entries are compared with every Node, Pod or policy.
+
+So the constraints of a Pod are weighed by the time that they take. `model.points` has the weights. These limits are
+Berth's own, and no rule of the API server.
 """
 
 import itertools
+from collections import Counter
 from collections.abc import Mapping
+from typing import Final
 
 import msgspec
 
 from berth_server.kinds.pod.model.objects import POD, Namespace
-from berth_server.kinds.pod.simulation.admission import claims, cost, defaults, limits, quotas, validation
-from berth_server.kinds.pod.simulation.admission.claim_usage import CLAIM_KINDS
+from berth_server.kinds.pod.model.points import CLAIM, CONTAINER, LABEL, PORT_OR_DISK, RESOURCE, selector_points
+from berth_server.kinds.pod.simulation.admission import claims, defaults, limits, quotas, validation
+from berth_server.kinds.pod.simulation.admission.claims import CLAIM_KINDS
 from berth_server.kinds.pod.simulation.admission.class_plugins import (
     AdmissionNotes,
     PriorityPlugin,
     apply_runtime_class,
 )
 from berth_server.kinds.pod.simulation.admission.policies import JSON, LimitRange, Policies, ResourceQuota
-from berth_server.kinds.pod.simulation.admission.values import fill_missing
-from berth_server.objects.admission import Admitted
+from berth_server.kinds.pod.simulation.admission.values import containers, fill_missing, objects_in_list
+from berth_server.objects.admission import Admitted, TooCostlyError
 from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
 from berth_server.objects.template import at
 from berth_server.state.indexes import Indexes
+
+MAX_COMPARED_BYTES: Final = 256 * 2**10
+"""The limit on the size of a namespace's LimitRanges and quotas, times the containers and claims of one manifest."""
+MAX_POINTS: Final = 256
+"""The limit on the constraints of a manifest's Pod. A caller can send any number of manifests, so it is low."""
+_DISKS: Final = frozenset(("awsElasticBlockStore", "gcePersistentDisk", "iscsi", "rbd"))
+"""The volumes that can conflict with those of other Pods."""
 
 
 def admit(manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Indexes) -> Admitted:
@@ -34,7 +52,7 @@ def admit(manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Index
         return Admitted(manifest)
     namespace = at(pod, "metadata").get("namespace", "")
     policies = indexes.get(Policies)
-    cost.check_policies(spec, namespace, policies)
+    check_policies(spec, namespace, policies)
 
     # 1. The steps that change the Pod.
     notes = AdmissionNotes()
@@ -70,7 +88,7 @@ def _mutate_pod(pod: JSON, limit_ranges: Mapping[str, JSON], policies: Policies,
     priority.apply(spec)
     defaults.default_tolerations(spec)
     apply_runtime_class(spec, policies, notes)
-    cost.check_constraints(pod)
+    check_constraints(pod)
     defaults.default_pod_resources(spec)
 
 
@@ -96,7 +114,7 @@ def admit_group(manifest: bytes, related: Mapping[RelatedKey, Related], indexes:
         return Admitted(manifest)
     namespace = at(group, "metadata").get("namespace", "")
     policies = indexes.get(Policies)
-    cost.check_policies(spec, namespace, policies)
+    check_policies(spec, namespace, policies)
 
     notes = AdmissionNotes()
     own_preemption_policy = spec.get("preemptionPolicy")
@@ -117,8 +135,92 @@ def admit_related(resource: str, manifest: bytes, related: Mapping[RelatedKey, R
     content = msgspec.json.decode(manifest)
     if resource in CLAIM_KINDS:
         namespace = content["metadata"]["namespace"]
-        cost.check_policies({}, namespace, indexes.get(Policies))
+        check_policies({}, namespace, indexes.get(Policies))
         return claims.ClaimAdmission(related, indexes, namespace).admit(resource, content)
     if resource == Namespace.kind:
         fill_missing(content, ("metadata", "labels"), {"kubernetes.io/metadata.name": content["metadata"]["name"]})
     return Admitted(msgspec.json.encode(content))
+
+
+def check_policies(spec: JSON, namespace: str, policies: Policies) -> None:
+    """Raise TooCostlyError if it would take too long to apply the namespace's LimitRanges and quotas to a spec.
+
+    Every rule is applied to every container and claim, and a caller can supply both the rules and the spec.
+    """
+    parts = _count_containers(spec) + _count_volume_claims(spec) + _count_resource_claims(spec)
+    size = policies.size(LimitRange, namespace) + policies.size(ResourceQuota, namespace)
+    if max(parts, 1) * size > MAX_COMPARED_BYTES:
+        raise TooCostlyError(
+            f"its containers and claims ({parts:,}) times the bytes of the LimitRanges and ResourceQuotas of its"
+            f" namespace ({size:,}) exceed the limit of {MAX_COMPARED_BYTES:,}: use fewer of either"
+        )
+
+
+def check_constraints(pod: JSON) -> None:
+    """Raise TooCostlyError if the constraints of a Pod, with those that admission has added, are above MAX_POINTS."""
+    points = _points_by_field(pod)
+    if points.total() > MAX_POINTS:
+        field, field_points = points.most_common(1)[0]
+        raise TooCostlyError(
+            f"the constraints of its Pod count {points.total():,} points, and the limit is {MAX_POINTS}:"
+            f" use fewer entries in {field} ({field_points:,} points)"
+        )
+
+
+def _points_by_field(pod: JSON) -> Counter[str]:
+    """Return the points of each part of the Pod, under the name that an error gives to the part.
+
+    CLAIM, PORT_OR_DISK, LABEL, CONTAINER and RESOURCE are the points of one such entry.
+    """
+    spec = pod["spec"]
+    points = Counter[str]()
+    for field in ("nodeSelector", "affinity", "topologySpreadConstraints"):
+        points[field] = selector_points(field, spec.get(field))
+    # Default spreading uses the selector of the controller. For a Pod that Berth has built from a workload's manifest,
+    # that selector is in an extra field of the owner reference.
+    points["selector"] = selector_points("", at(pod, "metadata").get("ownerReferences"))
+
+    points["volumes and volumeClaimTemplates"] = CLAIM * _count_volume_claims(spec)
+    points["resourceClaims"] = CLAIM * _count_resource_claims(spec)
+    points["volumes"] = PORT_OR_DISK * _count_disks(spec)
+    points["ports"] = PORT_OR_DISK * _count_host_ports(spec)
+    points["labels"] = LABEL * len(at(pod, "metadata", "labels"))
+    points["containers"] = CONTAINER * _count_containers(spec)
+    points["resources"] = RESOURCE * len(_resource_names(spec))
+    return points
+
+
+def _count_containers(spec: JSON) -> int:
+    return len(list(containers(spec)))
+
+
+def _count_volume_claims(spec: JSON) -> int:
+    """Count the volumes that need a claim. A StatefulSet's volumeClaimTemplates have become such volumes by now."""
+    volumes = objects_in_list(spec.get("volumes"))
+    return sum(1 for volume in volumes if "persistentVolumeClaim" in volume or "ephemeral" in volume)
+
+
+def _count_resource_claims(spec: JSON) -> int:
+    return len(objects_in_list(spec.get("resourceClaims")))
+
+
+def _count_disks(spec: JSON) -> int:
+    volumes = objects_in_list(spec.get("volumes"))
+    return sum(1 for volume in volumes if not _DISKS.isdisjoint(volume))
+
+
+def _count_host_ports(spec: JSON) -> int:
+    count = 0
+    for container in containers(spec):
+        for port in objects_in_list(container.get("ports")):
+            if port.get("hostPort"):
+                count += 1
+    return count
+
+
+def _resource_names(spec: JSON) -> set[str]:
+    names = set(at(spec, "overhead"))
+    for pod_or_container in (spec, *containers(spec)):
+        resources = at(pod_or_container, "resources")
+        names.update(at(resources, "requests"), at(resources, "limits"))
+    return names

@@ -14,7 +14,7 @@ import msgspec
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.followed import Api, Followed, Role
-from berth_server.objects.read_only import read_only
+from berth_server.objects.frozen import read_only
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
 from berth_server.objects.sensitive import OMITTED

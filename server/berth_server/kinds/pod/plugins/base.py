@@ -1,0 +1,73 @@
+"""The base class of the Pod filters, which turns a rejection code into kube-scheduler's message.
+
+"Flat" means that the filter does not rank the Nodes that it rejects: a Node has a taint or it has not. A filter that
+can tell which Node came closest, such as NodeResourcesFit, overrides `nearest`.
+
+JOINED hints ():
+The queueing hints that the Pod filters share: the events after which a rejected Pod is retried.
+
+All Nodes form one pool of candidates, so every `Scope` used here covers the whole cluster. In the names of the events,
+a candidate is a Node, and a target is a placed Pod.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, ClassVar, Final
+
+from berth_server.framework.contracts import Nearest
+from berth_server.objects.changes import ChangeKind
+from berth_server.queue.events import ADDED, QueueingHint, Scope
+from berth_server.state.view import Rows, View
+
+# Each set below has ADDED, the hint for a new Node.
+NODE_CHANGED: Final = frozenset({ADDED, QueueingHint(ChangeKind.CANDIDATE_CHANGED, Scope.POOL)})
+"""A Node was added, or its labels, taints or cordon changed."""
+NODE_READABLE: Final = NODE_CHANGED | {QueueingHint(ChangeKind.CANDIDATE_AVAILABLE, Scope.POOL)}
+"""As NODE_CHANGED, or a malformed Node became readable."""
+MORE_CAPACITY: Final = frozenset(
+    {
+        ADDED,
+        QueueingHint(ChangeKind.CANDIDATE_CAPACITY, Scope.POOL),
+        QueueingHint(ChangeKind.CAPACITY_RELEASED, Scope.POOL),
+    }
+)
+"""A Node was added, its capacity changed, or capacity in use was released."""
+POD_REMOVED: Final = frozenset({ADDED, QueueingHint(ChangeKind.TARGET_REMOVED, Scope.NAMESPACE)})
+"""A Node was added, or a Pod that may have conflicted was removed."""
+NEIGHBOURS_CHANGED: Final = frozenset(
+    {
+        *NODE_CHANGED,
+        QueueingHint(ChangeKind.CANDIDATE_REMOVED, Scope.POOL),
+        QueueingHint(ChangeKind.TARGET_ADDED, Scope.NAMESPACE),
+        QueueingHint(ChangeKind.TARGET_REMOVED, Scope.NAMESPACE),
+        QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE),
+    }
+)
+"""Matching Pods or topology domains were added or removed, or a namespace's labels changed."""
+SELECTORS_CHANGED: Final = NODE_CHANGED | {QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE)}
+"""A Node changed, or a Service or controller did. Their selectors decide whether default spread constraints apply."""
+STORAGE_CHANGED: Final = SELECTORS_CHANGED
+"""A Node or a storage object changed, or a reservation gave up its volumes."""
+VOLUMES_FREED: Final = STORAGE_CHANGED | POD_REMOVED
+"""As STORAGE_CHANGED, or a Pod was removed that may have used a volume or an attach slot."""
+
+
+class Flat:
+    """A filter that has one fixed message per reason and treats all rejected Nodes as equally far from fitting."""
+
+    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
+    MESSAGES: ClassVar[tuple[str, ...]] = ()
+    """kube-scheduler's message for each entry of REASONS."""
+
+    def words(self, prepared: Any, view: View, row: int, code: int) -> tuple[str, ...]:
+        """Return kube-scheduler's messages for one row. Only NodeResourcesFit can return more than one."""
+        del prepared, view, row  # only the overrides need them
+        return (self.MESSAGES[code - 1],)  # code 0 means feasible, so the reasons count from 1
+
+    def detail(self, prepared: Any, view: View, row: int, code: int) -> str:
+        """Return the messages in one line."""
+        return ", ".join(self.words(prepared, view, row, code))
+
+    def nearest(self, prepared: Any, view: View, rows: Rows, code: int) -> Nearest | None:
+        """Return the first Node as an example, so that the user sees the message."""
+        row = int(rows[0])
+        return Nearest(row, self.detail(prepared, view, row, code))

@@ -1,1 +1,0 @@
-"""One-line defects that a state machine or the unit tests must find. See docs/contributing/testing.md."""
