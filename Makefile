@@ -173,8 +173,9 @@ test-release: node-tools ## Use only the files of make release: install the whee
 chart-docs: venv ## Regenerate the table of values in charts/berth/README.md
 	@$(BIN)/python -m tools.generators.chart_values
 
+# Build kubelet and kube-proxy for the test node.
 .PHONY: node-tools
-node-tools: apiserver helm grpcurl ## Build kubelet and kube-proxy for the test node
+node-tools: apiserver helm grpcurl
 	@$(BIN)/python -m testkit.node.binaries
 
 .PHONY: node
@@ -184,10 +185,6 @@ node: node-tools ## Install, break, upgrade and remove the chart on a real one-n
 .PHONY: node-shell
 node-shell: node-tools ## Open a shell on that cluster, with the image imported; leaving it removes the cluster
 	@$(BIN)/python -m testkit.node.launch -m testkit.node.daemons
-
-.PHONY: sizing
-sizing: apiserver ## Measure memory and CPU of a replica at 1,000, 10,000 and 100,000 Runs and Pods
-	@$(BIN)/python -m benchmarks.sizing
 
 # --- checks ------------------------------------------------------------------------------------------------------
 
@@ -283,11 +280,6 @@ test-neighbours: apiserver ## Build Kueue, Karpenter, JobSet, LeaderWorkerSet an
 	@$(BIN)/python -m testkit.neighbours.binaries
 	@unshare --map-root-user --net sh -ec 'ip link set lo up; $(BIN)/pytest -q -n 2 -k "$(ONLY)" tests/cluster/test_kueue_and_karpenter.py tests/cluster/test_operators.py tests/cluster/test_kuberay.py'
 
-.PHONY: judge-gate
-judge-gate: apiserver helm ## Compare the gate with 100 real Helm upgrades beside Kueue; SEED draws others, and OTHER is a second berth to ask
-	@$(BIN)/python -c 'from testkit.neighbours.binaries import TOOLS; TOOLS.build()'
-	@unshare --map-root-user --net sh -ec 'ip link set lo up; $(BIN)/python -m testkit.cluster.forecasts $(or $(SEED),88417) 100 build/forecasts helm $(OTHER)'
-
 # The batches mostly wait, so each gets a worker, however many cores there are.
 .PHONY: test-upstream
 test-upstream: upstream-suite helm ## Kubernetes' own [sig-scheduling] e2e specs, with Berth as the only scheduler (6 minutes)
@@ -302,28 +294,34 @@ test-integration: apiserver ## Kubernetes' own integration tests with Berth as t
 test-programs: venv ## Print which programs of test-all are missing, then build or install them
 	@$(BIN)/python -m testkit.programs.prepare
 
+# Build etcd and the control plane of 1.38 with Go (12 minutes, once), or find them in KUBEBUILDER_ASSETS.
 .PHONY: apiserver
-apiserver: venv ## Build etcd and the control plane of 1.38 with Go (12 minutes, once), or find them in KUBEBUILDER_ASSETS
+apiserver: venv
 	@$(BIN)/python -m testkit.cluster.binaries
 
+# The same for 1.37, or find them in KUBEBUILDER_ASSETS_1_37.
 .PHONY: apiserver-1.37
-apiserver-1.37: venv ## The same for 1.37, or find them in KUBEBUILDER_ASSETS_1_37
+apiserver-1.37: venv
 	@$(BIN)/python -m testkit.cluster.binaries 1.37
 
+# Install Kubernetes 1.34 from conda-forge with micromamba, or find it in KUBEBUILDER_ASSETS_1_34.
 .PHONY: apiserver-1.34
-apiserver-1.34: venv ## Install Kubernetes 1.34 from conda-forge with micromamba, or find it in KUBEBUILDER_ASSETS_1_34
+apiserver-1.34: venv
 	@$(BIN)/python -m testkit.cluster.binaries 1.34
 
+# Build the [sig-scheduling] specs of Kubernetes' e2e suite with Go.
 .PHONY: upstream-suite
-upstream-suite: apiserver ## Build the [sig-scheduling] specs of Kubernetes' e2e suite with Go
+upstream-suite: apiserver
 	@$(BIN)/python -m testkit.cluster.upstream
 
+# Build Kubernetes' integration tests of its scheduler with Go.
 .PHONY: integration-suite
-integration-suite: apiserver ## Build Kubernetes' integration tests of its scheduler with Go
+integration-suite: apiserver
 	@$(BIN)/python -m testkit.cluster.integration --build
 
+# Install helm and kubectl from conda-forge with micromamba, or find them on the PATH.
 .PHONY: helm
-helm: venv ## Install helm and kubectl from conda-forge with micromamba, or find them on the PATH
+helm: venv
 	@$(BIN)/python -m testkit.chart.binaries
 
 # The package of Prometheus has the program, and a server that nobody wants started here.
@@ -332,72 +330,25 @@ $(BIN)/promtool: | $(VENV)/.installed
 	@folder=$$(mktemp -d); trap 'rm -rf "$$folder"' EXIT; cd "$$folder" && apt-get download -qq -o APT::Sandbox::User=root prometheus > /dev/null \
 	  && dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin/promtool && mv usr/bin/promtool $(CURDIR)/$@
 
+# Take promtool, which tests the alerts, out of Debian's package of Prometheus.
 .PHONY: promtool
-promtool: $(BIN)/promtool ## Take promtool, which tests the alerts, out of Debian's package of Prometheus
+promtool: $(BIN)/promtool
 	@:
 
 .PHONY: test-fast
 test-fast: venv ## The tests of make test that start no server process
 	@$(BIN)/pytest -q -n auto -m "not ($(HEAVY) or e2e)"
 
-.PHONY: soak
-soak: venv ## Run 20,000 new histories of the state machine (a million steps), or HISTORIES, and print the report
-	$(BIN)/python -m testkit.machine $(HISTORIES)
-
-.PHONY: soak-random
-soak-random: venv ## The unit and property tests at full size, with a new seed
-	@$(NEW_SEED) $(BIN)/pytest -q -n auto -m "not (cluster or programs)" tests/unit tests/property
-
 .PHONY: mutants
-mutants: venv ## Plant every defect in testkit/mutants, or those in ONLY; a state machine or a test must find each
-	@$(BIN)/python -m testkit.mutants $(ONLY)
-
-.PHONY: random-mutants
-random-mutants: venv ## Draw COUNT mutants of the folders in PACKAGE, and print those that the quick TESTS miss; SEED repeats a draw
-	@test -n "$(PACKAGE)" || { echo "name a folder, as in: make random-mutants PACKAGE=server/berth_server/queue" >&2; exit 1; }
+mutants: venv ## Draw COUNT mutants of the folders in PACKAGE, and print those that the quick TESTS miss; SEED repeats a draw
+	@test -n "$(PACKAGE)" || { echo "name a folder, as in: make mutants PACKAGE=server/berth_server/queue" >&2; exit 1; }
 	@$(UV) run --quiet --no-project --python $(BIN)/python --with-requirements requirements/mutation.lock \
 	  python -m testkit.mutation $(PACKAGE) $(COUNT:%=--count %) $(SEED:%=--seed %) $(if $(TESTS),--tests $(TESTS))
-
-.PHONY: soak-leader
-soak-leader: apiserver ## Let leaders fail ROUNDS times in each way, under load on a real API server, and print the report
-	@$(BIN)/python -m testkit.soaks.leader $(ROUNDS)
-
-.PHONY: soak-day
-soak-day: apiserver ## A day of churn in virtual time on a real API server; fails if memory, tasks, descriptors or series grow
-	@$(BIN)/python -m testkit.soaks.day
-
-.PHONY: soak-churn
-soak-churn: apiserver ## Everything at once for DURATION seconds: real controllers, two replicas, faults, and a checker
-	@$(BIN)/python -m testkit.churn $(DURATION) $(if $(BESIDE),--beside $(BESIDE)) $${BERTH_SEED:+--seed $$BERTH_SEED}
-
-.PHONY: soak-lives
-soak-lives: apiserver ## 300 new histories of gangs under the real controllers; every wave must start whole
-	@$(BIN)/python -m testkit.lives 300 --seed $${BERTH_SEED:-$$RANDOM}
-
-.PHONY: soak-harm
-soak-harm: apiserver ## 150 new histories of gangs; whatever starts under the berth-server at the path EARLIER must start now
-	@$(BIN)/python -m testkit.lives 150 --rounds 6 --seed $${BERTH_SEED:-$$RANDOM} --earlier "$${EARLIER:?set it to the berth-server of a release}"
-
-.PHONY: agree-groups
-agree-groups: apiserver ## Compare WORLDS random worlds of groups with kube-scheduler 1.38
-	@$(NEW_SEED) BERTH_GROUP_WORLDS=$(WORLDS) $(BIN)/pytest -q -n 0 tests/cluster/test_group_agreement.py
-
-.PHONY: agree-realistic
-agree-realistic: apiserver ## Compare 300 worlds of Pods that real controllers make with kube-scheduler 1.38
-	@$(NEW_SEED) BERTH_REALISTIC_WORLDS=300 $(BIN)/pytest -q -n 0 tests/cluster/test_realistic_agreement.py
 
 .PHONY: rules-docs
 rules-docs: venv ## Regenerate docs/generated/scheduler-rules.md and the known fields from Kubernetes' sources; needs Go
 	@$(BIN)/python -m tools.generators.scheduler_rules
 	@$(BIN)/python -m tools.generators.manifest_fields
-
-.PHONY: fuzz
-fuzz: venv ## Send INPUTS that nobody would send on purpose to both ports of a server, and print what came back
-	@$(BIN)/python -m testkit.soaks.fuzz $(INPUTS)
-
-.PHONY: soak-drivers
-soak-drivers: venv ## Kill a hundred drivers at random moments while others drive; each Run must be placed once
-	@$(NEW_SEED) BERTH_KILLS=100 $(BIN)/pytest -q -n 0 tests/e2e/test_driving.py
 
 .PHONY: test-pythons
 test-pythons: venv ## The fast tests on every other Python of this machine, from 3.11 on
@@ -411,30 +362,6 @@ test-newest: venv ## The first case of each unit test on the newest of them
 test-lowest: venv ## The same tests with the lowest version of each dependency that pyproject.toml allows
 	@$(BIN)/python -m testkit.programs.pythons --lowest
 
-.PHONY: bench
-bench: venv ## Measure, and print the table with goals
-	@$(BIN)/python -m benchmarks
-
-.PHONY: bench-runs
-bench-runs: apiserver ## Time Runs beside a loop that only writes; KR_SCHEDULER=PROGRAM races the scheduler of kruntimes too
-	@$(BIN)/python -m benchmarks.runs $(KR_SCHEDULER:%=--kruntimes %) $(ONLY)
-
-.PHONY: bench-headline
-bench-headline: apiserver ## Time the RPCs, and race kube-scheduler three times, on a lived-in cluster of 1,000 Nodes
-	@$(BIN)/python -m benchmarks.lived_in.headline
-
-.PHONY: bench-full-size
-bench-full-size: apiserver ## Race kube-scheduler on 5,000 Nodes with 150,000 Pods
-	@$(BIN)/python -m benchmarks.lived_in.full_size
-
-.PHONY: bench-lived-in
-bench-lived-in: apiserver ## Compare Berth with kube-scheduler on lived-in clusters, and look for cliffs
-	@$(BIN)/python -m benchmarks.lived_in
-
-.PHONY: bench-peers
-bench-peers: apiserver ## Compare Berth with kube-scheduler, both as shipped, and redraw the chart of the performance page
-	@$(BIN)/python -m benchmarks.peers --chart docs/images/peers.svg
-
 .PHONY: test-wheel
 test-wheel: venv ## Install into empty environments with pip and the docs' own lines, and use it as a new user does
 	@$(BIN)/python -m testkit.e2e.wheel
@@ -442,6 +369,53 @@ test-wheel: venv ## Install into empty environments with pip and the docs' own l
 .PHONY: ci
 ci: ## Everything that CI runs
 	@.ci/run
+
+# --- long runs: docs/contributing describes each NAME ------------------------------------------------------------
+
+# $(call named,TARGET,DEFAULT): the command in the variable TARGET.NAME, or an error that lists the names.
+names = $(sort $(patsubst $(1).%,%,$(filter $(1).%,$(.VARIABLES))))
+named = $(or $($(1).$(or $(NAME),$(2))),$(error choose NAME= from: $(call names,$(1))))
+# Only the command line sets NAME: some systems export the name of the host under it.
+NAME :=
+WITH_APISERVER := $(BIN)/python -m testkit.cluster.binaries > /dev/null &&
+
+soak.machine = $(BIN)/python -m testkit.machine $(HISTORIES)
+soak.random = $(NEW_SEED) $(BIN)/pytest -q -n auto -m "not (cluster or programs)" tests/unit tests/property
+soak.fuzz = $(BIN)/python -m testkit.soaks.fuzz $(INPUTS)
+soak.drivers = $(NEW_SEED) BERTH_KILLS=100 $(BIN)/pytest -q -n 0 tests/e2e/test_driving.py
+soak.leader = $(WITH_APISERVER) $(BIN)/python -m testkit.soaks.leader $(ROUNDS)
+soak.day = $(WITH_APISERVER) $(BIN)/python -m testkit.soaks.day
+soak.churn = $(WITH_APISERVER) $(BIN)/python -m testkit.soaks.churn $(DURATION) $(BESIDE:%=--beside %) $${BERTH_SEED:+--seed $$BERTH_SEED}
+soak.lives = $(WITH_APISERVER) $(BIN)/python -m testkit.soaks.lives 300 --seed $${BERTH_SEED:-$$RANDOM}
+soak.harm = $(WITH_APISERVER) $(BIN)/python -m testkit.soaks.lives 150 --rounds 6 --seed $${BERTH_SEED:-$$RANDOM} \
+  --earlier "$${EARLIER:?set it to the berth-server of a release}"
+
+.PHONY: soak
+soak: venv ## Run a long test with a new seed: NAME=machine (the default), random, fuzz, drivers, leader, day, churn, lives or harm
+	@$(call named,soak,machine)
+
+bench.parts = $(BIN)/python -m benchmarks $(ONLY:%=--only %)
+bench.runs = $(WITH_APISERVER) $(BIN)/python -m benchmarks.real_cluster.runs $(KR_SCHEDULER:%=--kruntimes %) $(ONLY)
+bench.headline = $(WITH_APISERVER) $(BIN)/python -m benchmarks.lived_in.headline
+bench.full-size = $(WITH_APISERVER) $(BIN)/python -m benchmarks.lived_in.full_size
+bench.lived-in = $(WITH_APISERVER) $(BIN)/python -m benchmarks.lived_in
+bench.peers = $(WITH_APISERVER) $(BIN)/python -m benchmarks.peers --chart docs/images/peers.svg
+bench.sizing = $(WITH_APISERVER) $(BIN)/python -m benchmarks.real_cluster.sizing
+
+.PHONY: bench
+bench: venv ## Measure: NAME=parts (the default), runs, headline, full-size, lived-in, peers or sizing
+	@$(call named,bench,parts)
+
+agree.groups = $(WITH_APISERVER) $(NEW_SEED) BERTH_GROUP_WORLDS=$(WORLDS) $(BIN)/pytest -q -n 0 tests/cluster/test_group_agreement.py
+agree.realistic = $(WITH_APISERVER) $(NEW_SEED) BERTH_REALISTIC_WORLDS=300 $(BIN)/pytest -q -n 0 tests/cluster/test_realistic_agreement.py
+# SEED draws other upgrades, and OTHER is a second berth to ask.
+agree.gate = $(WITH_APISERVER) $(BIN)/python -m testkit.chart.binaries \
+  && $(BIN)/python -c 'from testkit.neighbours.binaries import TOOLS; TOOLS.build()' \
+  && unshare --map-root-user --net sh -ec 'ip link set lo up; $(BIN)/python -m testkit.cluster.forecasts $(or $(SEED),88417) 100 build/forecasts helm $(OTHER)'
+
+.PHONY: agree
+agree: venv ## Compare random cases with the real program: NAME=groups or realistic (kube-scheduler), or gate (Helm)
+	@$(call named,agree)
 
 # --- try it ------------------------------------------------------------------------------------------------------
 
@@ -467,8 +441,9 @@ $(VENV)/.grpcurl-$(GRPCURL_VERSION): | $(VENV)/.installed
 	else echo "grpcurl needs micromamba or Go, and neither is here: see https://go.dev/dl" >&2; exit 1; fi
 	@touch $@
 
+# Install grpcurl into .venv/bin, from conda-forge with micromamba, or else with Go.
 .PHONY: grpcurl
-grpcurl: $(VENV)/.grpcurl-$(GRPCURL_VERSION) ## Install grpcurl into .venv/bin, from conda-forge with micromamba, or else with Go
+grpcurl: $(VENV)/.grpcurl-$(GRPCURL_VERSION)
 	@:
 
 .PHONY: clean

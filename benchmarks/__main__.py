@@ -8,32 +8,32 @@ from typing import Any
 
 import yaml
 
-from benchmarks.cluster import cluster
-from benchmarks.crowding import crowding
-from benchmarks.decisions import decisions
-from benchmarks.freeing import freeing
-from benchmarks.gang_steps import gang_steps
-from benchmarks.gangs import gangs
-from benchmarks.history import history
-from benchmarks.hopeless_gang import hopeless_gang
-from benchmarks.latency import latency
-from benchmarks.linting import linting
+from benchmarks.commands.linting import linting
+from benchmarks.commands.reading import reading
+from benchmarks.commands.starting import starting
+from benchmarks.in_process.decisions import decisions
+from benchmarks.in_process.freeing import freeing
+from benchmarks.in_process.gang_steps import gang_steps
+from benchmarks.in_process.gangs import gangs
+from benchmarks.in_process.history import history
+from benchmarks.in_process.memory import memory
+from benchmarks.in_process.plugins import plugins
+from benchmarks.in_process.previews import previews
+from benchmarks.in_process.simulating import simulating
+from benchmarks.in_process.starvation import starvation
+from benchmarks.in_process.waiting_gangs import waiting_gangs
 from benchmarks.lived_in.holds import holds
 from benchmarks.lived_in.leader import leader
 from benchmarks.lived_in.steering import steering
-from benchmarks.measure import Figure, yardstick
-from benchmarks.memory import memory
-from benchmarks.plugins import plugins
-from benchmarks.previews import previews
-from benchmarks.reading import reading
-from benchmarks.remote_driving import remote_driving
-from benchmarks.serving import serving
-from benchmarks.simulating import simulating
-from benchmarks.starting import starting
-from benchmarks.starvation import starvation
-from benchmarks.streaming import streaming
-from benchmarks.waiting_gangs import waiting_gangs
-from benchmarks.watching import watching
+from benchmarks.processes.crowding import crowding
+from benchmarks.processes.serving import serving
+from benchmarks.processes.streaming import streaming
+from benchmarks.processes.watching import watching
+from benchmarks.real_cluster.cluster import cluster
+from benchmarks.real_cluster.hopeless_gang import hopeless_gang
+from benchmarks.real_cluster.latency import latency
+from benchmarks.real_cluster.remote_driving import remote_driving
+from benchmarks.support.measure import Figure, yardstick
 
 LIMITS = Path(__file__).parent / "limits.yaml"
 SUITES: dict[str, Callable[[], Iterable[Figure]]] = {

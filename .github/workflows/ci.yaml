@@ -7,7 +7,7 @@ on:
 permissions:
   contents: read
 jobs:
-  # This job reports most faults within minutes. It needs nothing but Python.
+  # This job reports most faults within minutes.
   quick:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
@@ -19,6 +19,10 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
+      - uses: actions/setup-go@v6  # make lint generates and vets the Go stubs
+        with:
+          go-version-file: go/go.mod
+          cache-dependency-path: go/go.sum
       - run: make lint
       - run: make test
   ci:

@@ -38,7 +38,7 @@ class Figures:
 
 def main() -> None:
     """Measure each size, and Berth alone on a tenth of it."""
-    parser = argparse.ArgumentParser(prog="make bench-lived-in")
+    parser = argparse.ArgumentParser(prog="make bench NAME=lived-in")
     parser.add_argument("sizes", type=int, nargs="*", default=SIZES, metavar="NODES", help="at least 200")
     sizes = parser.parse_args().sizes
     if min(sizes) < SIZES[0]:

@@ -56,7 +56,7 @@ class SmallPods(LivedIn):
 
 def main() -> None:
     """Load the cluster once, and give both schedulers the same work."""
-    parser = argparse.ArgumentParser(prog="make bench-full-size")
+    parser = argparse.ArgumentParser(prog="make bench NAME=full-size")
     parser.add_argument("--nodes", type=int, default=NODES)
     nodes = parser.parse_args().nodes
     if find() is None:

@@ -26,7 +26,7 @@ RUNS: Final = 3
 def main() -> None:
     """Load the cluster once, and print each table."""
     tables = {"calls": calls.table, "race": _race}
-    parser = argparse.ArgumentParser(prog="make bench-headline")
+    parser = argparse.ArgumentParser(prog="make bench NAME=headline")
     parser.add_argument("--nodes", type=int, default=1_000)
     parser.add_argument("--only", choices=tables)
     options = parser.parse_args()

@@ -11,11 +11,11 @@ from typing import Final
 import yaml
 
 import berth
-from benchmarks.live import on_api_server
 from benchmarks.lived_in.callers import PATIENCE_SECONDS
 from benchmarks.lived_in.leader import update_statuses
-from benchmarks.measure import Figure
 from benchmarks.peers.schedulers import cpu_seconds
+from benchmarks.real_cluster.live import on_api_server
+from benchmarks.support.measure import Figure
 from berth.client.holding import Held, HeldItem
 from berth_server.kube.client.connection import MERGE_PATCH
 from berth_server.objects.item import PLACED_BY

@@ -17,10 +17,10 @@ from typing import Final
 import msgspec
 import yaml
 
-from benchmarks.live import on_api_server
 from benchmarks.lived_in.callers import PATIENCE_SECONDS, Callers
 from benchmarks.lived_in.step_meter import Step
-from benchmarks.measure import Figure
+from benchmarks.real_cluster.live import on_api_server
+from benchmarks.support.measure import Figure
 from berth_server.api.ports import NotFoundError
 from berth_server.kube.client.connection import MERGE_PATCH
 from berth_server.placement.recovery import sweep

@@ -8,11 +8,11 @@ from datetime import UTC, datetime
 from random import Random
 from statistics import mean
 
-from benchmarks.live import on_api_server
 from benchmarks.lived_in import loads
 from benchmarks.lived_in.track import Load, Track, started
-from benchmarks.measure import Figure
 from benchmarks.peers.schedulers import berth
+from benchmarks.real_cluster.live import on_api_server
+from benchmarks.support.measure import Figure
 from testkit.builders import Json
 from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.processes import Cluster

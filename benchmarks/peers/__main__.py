@@ -24,7 +24,7 @@ NODES: Final = 5000
 
 def main() -> int:
     """Run the selected cases."""
-    parser = argparse.ArgumentParser(prog="make bench-peers")
+    parser = argparse.ArgumentParser(prog="make bench NAME=peers")
     parser.add_argument(
         "--only", choices=[case.key for case in _cases(NODES)], action="append", help="run this case alone; repeatable"
     )

@@ -7,10 +7,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from benchmarks import node_worlds
 from benchmarks.peers.case import NAMESPACE, Case, World, nodes, pod, priority_class, scaled
 from benchmarks.peers.pods import plain
 from benchmarks.peers.timing import PODS, create_object
+from benchmarks.support import node_worlds
 from testkit.cluster.api import JSON, Api
 
 _RUNNING_PER_NODE: Final = 10

@@ -16,10 +16,10 @@ from typing import Final
 
 import msgspec
 
+from benchmarks.commands.starting import COMMAND
 from benchmarks.peers.case import NAMESPACE, Case, World, nodes, pod, priority_class
 from benchmarks.peers.schedulers import Scheduler, cpu_seconds, fail_on_exit, peak_bytes
-from benchmarks.starting import COMMAND
-from benchmarks.usage import usage_of
+from benchmarks.support.usage import usage_of
 from berth_server.api.ports import ThrottledError
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH
 from testkit.cluster.api import JSON, Api, admin

@@ -9,7 +9,7 @@ import yaml
 from testkit.image import building
 from testkit.node.launch import REPOSITORY, main
 from testkit.paths import ROOT
-from tools.compat import RELEASES
+from testkit.releases import RELEASES
 
 
 def export(folder: Path) -> None:

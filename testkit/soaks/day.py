@@ -1,4 +1,4 @@
-"""Simulates 24 hours of churn in under an hour, and prints a report: `make soak-day`."""
+"""Simulates 24 hours of churn in under an hour, and prints a report: `make soak NAME=day`."""
 
 import secrets
 import sys
@@ -16,7 +16,7 @@ from testkit.cluster.binaries import MISSING, find
 from testkit.cluster.gates import workload_flags
 from testkit.cluster.processes import Cluster, running
 from testkit.cluster.rounds import CRDS
-from testkit.endurance.day import day_on, grown
+from testkit.soaks.endurance.day import day_on, grown
 
 
 async def soak(cluster: Cluster | Path, hours: int, seed: int) -> list[str]:

@@ -1,4 +1,4 @@
-"""Runs many rounds of each leader fault in random order, and prints a report: `make soak-leader`."""
+"""Runs many rounds of each leader fault in random order, and prints a report: `make soak NAME=leader`."""
 
 import asyncio
 import secrets

@@ -2,16 +2,16 @@
 
 import pytest
 
-from testkit.churn.checker.checking import ROUTED_MILESTONES, Checker, invariants
-from testkit.churn.checker.gangs import START_SECONDS, PartlyBoundGangs
-from testkit.churn.checker.liveness import NO_PROVISIONER, SELECTED_NODE, waiting_in_vain
-from testkit.churn.checker.outcomes import Outcomes
-from testkit.churn.checker.placeholders import SPARE
-from testkit.churn.checker.preemption import LEASE_NAME
-from testkit.churn.checker.state import GUARD_TAINT, Change, State, key_of
 from testkit.cluster.realistic.plan import manifest
 from testkit.cluster.realistic.storage import csi, pinned
 from testkit.oracle.pods.world import HOST
+from testkit.soaks.churn.checker.checking import ROUTED_MILESTONES, Checker, invariants
+from testkit.soaks.churn.checker.gangs import START_SECONDS, PartlyBoundGangs
+from testkit.soaks.churn.checker.liveness import NO_PROVISIONER, SELECTED_NODE, waiting_in_vain
+from testkit.soaks.churn.checker.outcomes import Outcomes
+from testkit.soaks.churn.checker.placeholders import SPARE
+from testkit.soaks.churn.checker.preemption import LEASE_NAME
+from testkit.soaks.churn.checker.state import GUARD_TAINT, Change, State, key_of
 
 TAINT = {"key": "dedicated", "effect": "NoSchedule"}
 PORT = {"ports": [{"hostPort": 80}]}

@@ -1,8 +1,8 @@
-"""A short run of the churn test; `make soak-churn` is the long one."""
+"""A short run of the churn test; `make soak NAME=churn` is the long one."""
 
 import pytest
 
-from testkit.churn.run import churn
+from testkit.soaks.churn.run import churn
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1200)]
 

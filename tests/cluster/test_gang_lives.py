@@ -1,9 +1,9 @@
-"""Generated lives of gangs under the real controllers. `make soak-lives` runs many more."""
+"""Generated lives of gangs under the real controllers. `make soak NAME=lives` runs many more."""
 
 import pytest
 
-from testkit.lives.life import SORTS
-from testkit.lives.run import live
+from testkit.soaks.lives.life import SORTS
+from testkit.soaks.lives.run import live
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 

@@ -1,4 +1,4 @@
-"""Binds 2,000 Pods to 1,000 Nodes on a real API server. `make bench-peers` measures the speed."""
+"""Binds 2,000 Pods to 1,000 Nodes on a real API server. `make bench NAME=peers` measures the speed."""
 
 import pytest
 

@@ -16,7 +16,7 @@ from testkit.cli import Cluster
 from testkit.e2e.process import DEADLINE, environment, serving
 from testkit.groups.group_objects import member_run, pod_group
 from testkit.pods import node_json, pod_json
-from tools.compat import RELEASES
+from testkit.releases import RELEASES
 
 HERE = Path(__file__).parent
 

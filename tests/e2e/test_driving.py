@@ -1,6 +1,6 @@
 """Driver processes are killed at random points, others take over, and each Run is placed once.
 
-`BERTH_KILLS` sets how many are killed; `make soak-drivers` kills a hundred.
+`BERTH_KILLS` sets how many are killed; `make soak NAME=drivers` kills a hundred.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""Send the server a few thousand fuzzed inputs; `make fuzz` sends a hundred thousand."""
+"""Send the server a few thousand fuzzed inputs; `make soak NAME=fuzz` sends a hundred thousand."""
 
 import asyncio
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from berth_server.objects.item import Item
-from testkit.endurance.day import Sample, day_on, grown
+from testkit.soaks.endurance.day import Sample, day_on, grown
 
 FIRST = Sample(mib=100.0, blocks=1000, tasks=10, descriptors=20, series=300)
 

@@ -1,11 +1,12 @@
 """The state machine in CI: the same 2,000 histories of 50 steps in every run."""
 
 import re
+import shutil
 
 import pytest
 
 from testkit.machine.holds.troubles import TROUBLES
-from testkit.machine.process import CI_HISTORIES, run_machine, span
+from testkit.machine.process import CI_HISTORIES, ROOT, run_machine, span
 
 SHARD = 250
 WANT_EVENTS = (
@@ -36,6 +37,18 @@ def test_no_history_violates_an_invariant(shard: range) -> None:
     assert ran.returncode == 0, ran.stderr
     assert int(ran.stdout.split()[0].replace(",", "")) >= 50 * len(shard)
     assert [event for event in WANT_EVENTS if event not in ran.stdout] == []
+
+
+@pytest.mark.slow
+def test_the_machine_finds_a_planted_defect(tmp_path) -> None:
+    """A machine that finds nothing may be blind. This server frees the capacity of a write that may have landed."""
+    server = shutil.copytree(ROOT / "server", tmp_path / "server")
+    binder = server / "berth_server/placement/binding/binder.py"
+    right = "return self._handle_unknown_outcome(reservation, error)"
+    wrong = "return self.abort(reservation, End.REFUSED, self._record_failure(reservation, error))"
+    assert right in binder.read_text()
+    binder.write_text(binder.read_text().replace(right, wrong))
+    assert re.match(r"history \d+: CAP: ", run_machine(span(CI_HISTORIES), server=server).stdout)
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""`make random-mutants` counts a mutant as killed only if a test fails because of it."""
+"""`make mutants` counts a mutant as killed only if a test fails because of it."""
 
 import textwrap
 

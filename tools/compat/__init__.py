@@ -1,6 +1,1 @@
 """Checks that everything released keeps working. `python -m tools.compat --help` describes its use."""
-
-from typing import Final
-
-RELEASES: Final = ("b25db46", "34482939", "0ca53d41", "0f26a100", "796af363", "12cef179")
-"""The released commits, oldest first. The snapshots hold all that they offered, and tests/compat runs their SDKs."""

@@ -8,7 +8,7 @@ either joins the latest run or begins a new one, by the rules in `joining`. Abov
 latest run if each has its minimum by itself, or if their Pods run in different topology domains.
 
 One controller can also have several runs, such as the steps of a workflow: see `leftovers`. The cases are in
-tests/unit/groups/model and tests/unit/placement/context, and testkit/lives generates more.
+tests/unit/groups/model and tests/unit/placement/context, and testkit/soaks/lives generates more.
 
 JOINED joining (joins_run, waits_as_copy):
 Decides whether a workload that uses a gang's name joins the gang's latest run, or begins a new run.

@@ -1,0 +1,1 @@
+"""Benchmarks of the scheduler's parts in this process, without gRPC or Kubernetes."""

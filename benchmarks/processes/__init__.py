@@ -1,0 +1,1 @@
+"""Benchmarks of a server process on loopback, without a real API server."""

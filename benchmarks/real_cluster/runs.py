@@ -1,0 +1,190 @@
+"""`make bench-runs`: times Runs on a real API server, beside a loop that only writes assignments.
+
+Each scheduler is a process with its defaults, and gets a new API server. The Runs of a burst exist before the scheduler
+starts, and one watch times them from the first assignment to the last. All Runtime Pods send heartbeats.
+"""
+
+import argparse
+import asyncio
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from functools import partial
+from statistics import median
+from typing import Final
+
+from benchmarks.peers import schedulers
+from benchmarks.real_cluster.live import on_api_server
+from benchmarks.support.measure import Figure
+from berth_server.kinds.run.objects import Run
+from testkit.builders import joins, term
+from testkit.cluster.api import JSON, Api, admin
+from testkit.cluster.kruntimes import add_pod, beating, in_parallel, run_manifest
+from testkit.cluster.observer import changes
+from testkit.cluster.processes import Cluster
+from testkit.cluster.rate import AT_ONCE, PODS, RUNS, assign
+
+BARE: Final = "bare loop"
+BERTH: Final = "Berth"
+LIMIT_SECONDS: Final = 120
+"""A slower scheduler is stopped, and gets the rate that it has had so far."""
+SINGLES: Final = 60
+GOAL: Final = 0.5
+"""Berth's least rate in one pool, as a multiple of the bare loop's."""
+
+
+@dataclass(frozen=True)
+class Case:
+    """The shape of a burst."""
+
+    namespaces: int = 1
+    capacity: int = RUNS
+    """Of each Runtime Pod. If not all Runs fit at once, each Run ends as soon as it is assigned."""
+    fields_of: Callable[[int], JSON] = lambda _: {}
+
+
+def _in_fives(number: int) -> JSON:
+    labels = {"set": str(number // 5)}
+    return {"labels": labels, "affinity": joins(term(**labels))}
+
+
+CASES: Final = {
+    "one-pool": Case(),
+    "ten-namespaces": Case(namespaces=10),
+    "affinity": Case(fields_of=_in_fives),
+    "a-tenth-fits": Case(capacity=RUNS // PODS // 10),
+}
+
+
+class Assignments:
+    """Notes when the watch shows each assignment, and fails if a Runtime Pod is overfilled."""
+
+    def __init__(self, api: Api, capacity: int, tasks: asyncio.TaskGroup) -> None:
+        self.times: dict[str, float] = {}
+        self._api = api
+        self._capacity = capacity
+        self._tasks = tasks
+        self._use: Counter[str | None] = Counter()
+        self._changed = asyncio.Event()
+
+    async def follow(self, cluster: Cluster, since: int) -> None:
+        """Watch until cancelled."""
+        async for event in changes(cluster, "Run", since):
+            assert isinstance(event.resource, Run)
+            self._note(event.resource)
+
+    def _note(self, run: Run) -> None:
+        if run.status is None:
+            return
+        pod = run.status.assigned_pod
+        if run.status.phase == "Succeeded":
+            self._use[pod] -= 1
+        elif run.status.phase == "Scheduled" and run.metadata.name not in self.times:
+            self.times[run.metadata.name] = time.monotonic()
+            self._changed.set()
+            self._use[pod] += 1
+            assert self._use[pod] <= self._capacity, f"{pod} is overfilled"
+            if self._capacity * PODS < RUNS:
+                ended = {"status": {"phase": "Succeeded"}}
+                self._tasks.create_task(self._api.patch("Run", run.metadata.namespace, run.metadata.name, ended))
+
+    async def reach(self, count: int) -> None:
+        """Wait for so many assignments. Raises TimeoutError."""
+        async with asyncio.timeout(LIMIT_SECONDS):
+            while len(self.times) < count:
+                self._changed.clear()
+                await self._changed.wait()
+
+
+async def _race(case: Case, who: str, cluster: Cluster) -> list[Figure]:
+    """Time one burst. `who` is BARE, BERTH, or the program of kruntimes' scheduler."""
+    async with admin(cluster) as api:
+        namespaces = [await api.new_namespace() for _ in range(case.namespaces)]
+        runs = await in_parallel(
+            api.create(run_manifest(namespaces[number % len(namespaces)], f"r{number}", **case.fields_of(number)))
+            for number in range(RUNS)
+        )
+        pods = await in_parallel(
+            add_pod(api, namespaces[number % len(namespaces)], f"p{number}", {"runs": case.capacity})
+            for number in range(PODS)
+        )
+        async with beating(api, pods), asyncio.TaskGroup() as tasks:
+            seen = Assignments(api, case.capacity, tasks)
+            following = tasks.create_task(seen.follow(cluster, cluster.revision()))
+            with ExitStack() as stack:
+                pids = _start(who, cluster, stack)
+                if who == BARE:
+                    await in_parallel((assign(api, run) for run in runs), AT_ONCE)
+                figures = [await _rate(seen, must_finish=who == BERTH)]
+                if pids:
+                    mebibytes = schedulers.peak_bytes(pids) / 2**20
+                    figures.append(Figure("memory", mebibytes, f"{mebibytes:.0f} MiB"))
+                if pids and len(seen.times) == RUNS:
+                    figures.append(await _single_wait(api, namespaces[0], seen))
+            following.cancel()
+    return figures
+
+
+def _start(who: str, cluster: Cluster, stack: ExitStack) -> Sequence[int]:
+    if who == BARE:
+        return ()
+    if who == BERTH:
+        return stack.enter_context(schedulers.berth(cluster, {"kinds": {}, "groups": {}}))
+    command = [who, f"--kubeconfig={cluster.kubeconfig()}", "--metrics-bind-address=0", "--health-probe-bind-address=0"]
+    return [stack.enter_context(schedulers.running(command, cluster.folder / "kruntimes.log"))]
+
+
+async def _rate(seen: Assignments, *, must_finish: bool) -> Figure:
+    await seen.reach(1)
+    with suppress(TimeoutError):
+        await seen.reach(RUNS)
+    count = len(seen.times)
+    assert count == RUNS or not must_finish, f"only {count} Runs were placed"
+    rate = count / (time.monotonic() - min(seen.times.values()))
+    return Figure("rate", rate, f"{count} Runs, {rate:.0f}/s")
+
+
+async def _single_wait(api: Api, namespace: str, seen: Assignments) -> Figure:
+    """Time single Runs after the burst, each from the start of its POST."""
+    waits = []
+    for number in range(1, SINGLES + 1):
+        await asyncio.sleep(0.1)
+        sent_at = time.monotonic()
+        await api.create(run_manifest(namespace, f"single-{number}"))
+        await seen.reach(RUNS + number)
+        waits.append(seen.times[f"single-{number}"] - sent_at)
+    return Figure("wait", median(waits), f"a single Run waits {1000 * median(waits):.0f} ms")
+
+
+def _measure(name: str, who: str) -> float:
+    """Print the figures of one race, and return its rate."""
+    figures = on_api_server(partial(_race, CASES[name], who))
+    print(f"{name}, {who}: {', '.join(figure.text for figure in figures)}", flush=True)
+    return figures[0].value
+
+
+def main() -> int:
+    """Return 1 if Berth misses the goal."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("cases", nargs="*", help=f"some of {', '.join(CASES)}")
+    parser.add_argument("--kruntimes", metavar="PROGRAM", help="also race this scheduler of kruntimes")
+    arguments = parser.parse_args()
+    if unknown := set(arguments.cases) - CASES.keys():
+        parser.error(f"there is no case {min(unknown)}: choose from {', '.join(CASES)}")
+
+    bare_rate = _measure("one-pool", BARE)
+    ratios = {}
+    for name in arguments.cases or CASES:
+        rate = _measure(name, BERTH)
+        ratios[name] = rate / bare_rate
+        print(f"  Berth is {ratios[name]:.2f} times as fast as the bare loop")
+        if arguments.kruntimes:
+            print(f"  Berth is {rate / _measure(name, arguments.kruntimes):.1f} times as fast as kruntimes")
+    return int(ratios.get("one-pool", GOAL) < GOAL)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
