@@ -16,7 +16,7 @@ from berth_server.kinds.pod.messages import PHRASES
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.replica import Replica
-from berth_server.placement.cycle.reads import filter_candidates, score_candidates
+from berth_server.placement.service import PlacementService
 from berth_server.state.cluster import ClusterState
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
@@ -32,6 +32,9 @@ ALL = 1000
 class PodService:
     """The read-only part of the service. Its caches for Pod classes last as long as this object."""
 
+    filter = PlacementService.filter
+    score = PlacementService.score
+
     def __init__(self, config: Config | None = None) -> None:
         clock = FakeClock()
         kinds = Kinds([pod_kind(Ownership())])
@@ -41,7 +44,7 @@ class PodService:
         self._versions = count(1)
         self._ingest = Ingest(DeafStore(), ClusterState(), kinds, clock, NullLog())
         engines = engines_of(config or Config(), kinds)
-        self._reader = Reader(self._ingest, kinds, engines, clock, Replica("test"))
+        self.reader = Reader(self._ingest, kinds, engines, clock, Replica("test"))
 
     def translate(self, objects: Iterable[Json]) -> None:
         """Replace all objects in the view with these."""
@@ -55,21 +58,21 @@ class PodService:
     async def judge(self, namespace: str, name: str) -> tuple[Verdict, str]:
         """Return the verdict for a known Pod, and the name of the chosen Node, or "" if there is none."""
         item = ExistingItem("Pod", namespace, name)
-        filtered = await filter_candidates(self._reader, FilterRequest(item, page_size=ALL))
-        scored = await score_candidates(self._reader, ScoreRequest(item, limit=ALL))
+        filtered = await self.filter(FilterRequest(item, page_size=ALL))
+        scored = await self.score(ScoreRequest(item, limit=ALL))
         assert all(each.startswith("DefaultPreemption") for each in filtered.diagnosis.caveats)
         return _verdict(filtered, scored), scored.chosen.name if scored.chosen else ""
 
     async def evaluate(self, namespace: str, name: str) -> tuple[Verdict, Diagnosis]:
         """Return the verdict for a known Pod, and the diagnosis, which may have caveats."""
         item = ExistingItem("Pod", namespace, name)
-        filtered = await filter_candidates(self._reader, FilterRequest(item, page_size=ALL))
-        scored = await score_candidates(self._reader, ScoreRequest(item, limit=ALL))
+        filtered = await self.filter(FilterRequest(item, page_size=ALL))
+        scored = await self.score(ScoreRequest(item, limit=ALL))
         return _verdict(filtered, scored), filtered.diagnosis
 
     async def weighted_scores(self, namespace: str, name: str) -> dict[str, dict[str, int]]:
         """Return the scores above 0 of a known Pod, by feasible Node and then by plugin."""
-        scored = await score_candidates(self._reader, ScoreRequest(ExistingItem("Pod", namespace, name), limit=ALL))
+        scored = await self.score(ScoreRequest(ExistingItem("Pod", namespace, name), limit=ALL))
         return {
             row.candidate.name: {score.plugin: score.weighted for score in row.scores if score.weighted}
             for row in scored.rows
@@ -77,9 +80,9 @@ class PodService:
 
     def decide(self, namespace: str, name: str) -> str:
         """Return the Node that the scheduling cycle chooses with its class cache, or "" if there is none."""
-        state = self._reader.state
-        cycle = self._reader.new_cycle(state.items[state.item_uids["Pod", namespace, name]])
-        row = self._reader.engine("", "Pod").decide(cycle).row
+        state = self.reader.state
+        cycle = self.reader.new_cycle(state.items[state.item_uids["Pod", namespace, name]])
+        row = self.reader.engine("", "Pod").decide(cycle).row
         return "" if row < 0 else cycle.view.columns.names[row]
 
     def _listing(self, kind: str, objects: Sequence[Json], version: int) -> Listing:

@@ -1,11 +1,18 @@
-"""The front door of the scheduler: implements the port `Service` with the packages that `scheduler` builds.
+"""The scheduler's front page: Filter, Score, Reserve and Bind, on a snapshot cache and a reservation store.
 
-The gRPC listener and the driver call these methods. A method decides nothing itself. It checks that this replica leads,
-if the call needs that, and passes the request to the package that does the work. `api.ports.Service` documents each
-call.
+    watch --> snapshot cache --> Filter --> Score --> Reserve --> Bind --> API server
+                   |               ^                     |          ^
+                   |               |   counts as used    v          |
+                   |               +------------- reservation store-+
+                   v
+                 queue --> Pop --> Plan (Filter, Score and Reserve in one call) --> Bind --> Done
 
-A request with an `attempt_id` comes from a driver, which has popped the item from the queue. A request without one
-comes from another caller, such as a controller, and gets the additional steps of the package `callers`.
+An *item* is a Run or a Pod, and a *candidate* is a Runtime Pod or a Node. Filter and Score only read. Reserve counts
+the item on a candidate at once, so the next decision need not wait for the API server. Bind writes the assignment, and
+the reservation ends when the watch shows that write.
+
+A *driver* takes items from the queue, and its requests have an `attempt_id`. Any other client, such as a controller,
+is a *caller*. Both use the methods below, which `api.ports.Service` documents.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -40,7 +47,8 @@ from berth_server.api.requests import (
 from berth_server.objects.item import Item
 from berth_server.placement.context.parts import ContextParts, Dependencies
 from berth_server.placement.cycle.descriptions import reservation_info
-from berth_server.placement.cycle.reads import filter_candidates, score_candidates
+from berth_server.placement.cycle.evaluation import Evaluation
+from berth_server.placement.cycle.reads import filter_result, score_result
 from berth_server.placement.queueing.hints import queueing_hints
 
 if TYPE_CHECKING:
@@ -59,6 +67,252 @@ if TYPE_CHECKING:
 
 class PlacementService(Service):
     """Implements `ports.Service`, on one event loop. Its attributes are for `app` and `inspection`."""
+
+    # --- the four calls ---------------------------------------------------------------------------------------------
+
+    @override
+    async def filter(self, request: FilterRequest) -> results.FilterResult:
+        """Say which candidates can take the item, and why each of the others cannot."""
+        item = await self.reader.locate_for_cycle(request.item, request.read)
+        cycle = self.reader.new_cycle(item, request.read.profile)  # the snapshot with its reservations, and the plugins
+        evaluation = Evaluation(self.reader, cycle)  # runs PreFilter and Filter on all candidates at once
+        return filter_result(evaluation, request)
+
+    @override
+    async def score(self, request: ScoreRequest) -> results.ScoreResult:
+        """Rank the candidates that pass the filters, and choose the best."""
+        item = await self.reader.locate_for_cycle(request.item, request.read)
+        cycle = self.reader.new_cycle(item, request.read.profile)
+        evaluation = Evaluation(self.reader, cycle)  # as for Filter, and then scores the feasible candidates
+        return score_result(evaluation, request)
+
+    @override
+    async def reserve(self, request: ReserveRequest) -> results.ReserveResult:
+        """Count the item on the named candidate, if it still fits there. A repeated call renews the reservation."""
+        read = ReadOptions(request.profile, deadline=request.deadline)
+        new_claims = self.callers.new_claims
+        with self._as_leader(), new_claims.transient_while_claims_are_missing(request.item):
+            await new_claims.wait_for_item(request.item, read)  # Kubernetes creates a Pod's claims after the Pod
+            item = await self.reader.locate(request.item, read)
+            # No await follows, so nobody can take the capacity between the filters and the reservation.
+            cycle = self.reader.new_cycle(item, request.profile)
+            reservation = self.cycle.reserver.take(cycle, request)
+            return results.ReserveResult(self.reader.snapshot(cycle), reservation_info(self.clock, reservation))
+
+    @override
+    async def bind(self, request: BindRequest) -> results.BindResult:
+        """Write a reservation to the API server as the item's assignment."""
+        self._begin_call()
+        binder = self.binding.binder
+        try:
+            found = await binder.find_reservation(request)
+            if isinstance(found, results.BindResult):
+                return found  # the item is assigned there already
+            binder.start(found, request)  # filters once more, prepares the claims, and sends a conditional write
+            return await binder.wait_for_outcome(found, request)
+        except PlacementError as error:
+            self.reader.require_leader()  # if the Lease is lost, that error replaces this one
+            # `what` is a reservation's ID, or an item with a candidate. If the ID has ended, the error gets the cause.
+            reservation_id = request.what if isinstance(request.what, str) else ""
+            raise self.callers.losses.add_cause(error, reservation_id, request.owner) from None
+
+    # --- a driver's loop: Pop, Plan, Bind, Done ---------------------------------------------------------------------
+
+    @override
+    async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
+        """Take the next entries from the queue, and begin an attempt for each."""
+        with self._as_leader():
+            return await self.queueing.work.pop(max_items=max_items, wait=wait, lease=lease)
+
+    @override
+    async def plan(self, request: PlanRequest) -> results.PlanResult:
+        """Filter, score and reserve in one step. If nothing fits, record why, and what will wake the item."""
+        with self._as_leader(writes=not request.dry_run):
+            reserves_for_caller = not (request.dry_run or request.attempt_id)
+            if reserves_for_caller:
+                # The Pod may be so new that Kubernetes has yet to create its claims.
+                await self.callers.new_claims.wait_for_item(request.item, request.read)
+            plan = await self.scheduler.planner.plan(request)
+            self.callers.answers.report_plan(request, plan)
+            return plan
+
+    @override
+    async def done(self, attempt_id: str) -> None:
+        """End an attempt. An entry that was not bound returns to the queue."""
+        self._begin_call()
+        await self.queueing.work.done(attempt_id)
+
+    @override
+    def abandon(self, attempt_ids: Sequence[str]) -> None:
+        self.queueing.work.abandon(attempt_ids)
+
+    @override
+    async def plan_batch(
+        self, batch: Sequence[PlanRequest | results.Failure], *, independent: bool = False
+    ) -> Sequence[results.PlanResult | results.Failure]:
+        reserves = any(isinstance(request, PlanRequest) and not request.dry_run for request in batch)
+        with self._as_leader(writes=reserves):
+            plans = await self.scheduler.planner.plan_batch(batch, independent=independent)
+            for request, plan in zip(batch, plans, strict=True):
+                if isinstance(request, PlanRequest) and not isinstance(plan, results.Failure):
+                    self.callers.answers.report_plan(request, plan)
+            return plans
+
+    # --- the same for a tree of groups, such as a gang --------------------------------------------------------------
+
+    @override
+    async def plan_group(self, request: PlanGroupRequest) -> PlanGroupResult:
+        return await self.groups.planner.plan(request)
+
+    @override
+    async def reserve_group(self, request: ReserveGroupRequest) -> ReserveGroupResult:
+        # Both waits can take seconds. So the due timers run after them, in the second block.
+        with self._as_leader(writes=False):
+            await self.groups.placer.wait_for_members(request)
+            if not request.attempt_id:
+                await self.callers.new_claims.wait_for_tree(request.what, request.read)
+        with self._as_leader():
+            result = await self.groups.placer.reserve(request)
+            self.callers.answers.report_group_plan(request, result.plan)
+            return result
+
+    @override
+    async def bind_group(self, request: BindGroupRequest) -> BindGroupResult:
+        self._begin_call()
+        try:
+            result = await self.binding.group_binder.bind(request)
+            self.callers.answers.raise_if_hold_was_lost(request, result)
+        except PlacementError as error:
+            self.reader.require_leader()  # if the Lease is lost, that error replaces this one
+            raise self.callers.answers.add_cause(error, request) from None
+        if not self.reader.replica.leader:
+            return self.callers.answers.after_lost_lease(result)
+        return result
+
+    @override
+    async def release_group(self, request: ReleaseGroupRequest) -> int:
+        with self._as_leader():
+            # This ends the caller's turn in the queue as well as its reservations.
+            return await self.callers.giving_up.release_group(request)
+
+    # --- the life of a caller's reservation -------------------------------------------------------------------------
+
+    @override
+    async def wait_for_reservation(self, request: WaitRequest) -> results.WaitResult:
+        with self._as_leader():
+            return await self.callers.line.wait(request)
+
+    @override
+    async def renew(self, request: RenewRequest) -> results.ReservationInfo:
+        with self._as_leader():
+            return await self.callers.renewer.renew(request)
+
+    @override
+    async def renew_batch(self, request: RenewBatchRequest) -> Mapping[str, results.Failure]:
+        with self._as_leader():
+            return await self.callers.renewer.renew_batch(request)
+
+    @override
+    async def transfer(self, request: TransferRequest) -> results.ReservationInfo:
+        with self._as_leader():
+            return await self.callers.transfers.transfer(request)
+
+    @override
+    async def release(self, request: ReleaseRequest) -> bool:
+        with self._as_leader():
+            if request.item is None:
+                return await self.cycle.reserver.release(request)
+            # The request names an item in place of an ID. End the item's turn in line, and look up the ID.
+            reservation_id = await self.callers.giving_up.give_up_item(request, request.item)
+            return await self.cycle.reserver.release(replace(request, reservation_id=reservation_id))
+
+    @override
+    def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
+        held = self.reservations.get(reservation_id)
+        return None if held is None else reservation_info(self.clock, held)
+
+    # --- what the calls share ---------------------------------------------------------------------------------------
+
+    @contextmanager
+    def _as_leader(self, *, writes: bool = True) -> Iterator[None]:
+        """Require leadership at the start and at the end of a call.
+
+        The process may be frozen in between, and lose the Lease. Only the next leader can then grant or end a hold.
+        Bind and BindGroup do not use this: they report a successful write even after leadership is lost.
+        """
+        self._begin_call(writes=writes)
+        try:
+            yield
+        except PlacementError:
+            self.reader.require_leader()  # if the Lease is lost, that error replaces this one
+            raise
+        self.reader.require_leader()
+
+    def _begin_call(self, *, writes: bool = True) -> None:
+        """Require leadership. If the call may write, run the due timers first, so that no expired hold counts."""
+        self.reader.require_leader()
+        if writes:
+            self.run_due_timers()
+
+    def run_due_timers(self) -> None:
+        """Run the timers that are due, and detect a jump of the wall clock, for which there is no timer."""
+        self.timers.catch_up()
+        self.ingest.pass_time(self.clock.monotonic())
+
+    # --- start, stop and health -------------------------------------------------------------------------------------
+
+    async def start(self, *, needs_all: bool = True) -> None:
+        """List the cluster's objects and start watching them.
+
+        With `needs_all=False`, the start goes on if the list of an optional kind fails or hangs.
+        """
+        await self.ingest.start(needs_all=needs_all)
+        # If this replica already leads, restore the reservations that the previous leader has stored.
+        if self._scheduler is not None:
+            self.callers.take_over()
+
+    async def derive_standing_reservations(self) -> None:
+        """Compute the standing reservations that the previous leader had. Call this once the replica leads.
+
+        Until it returns, calls get NO_LEADER, because they could take the capacity that is to be kept.
+        """
+        self.reader.replica.is_taking_over = True
+        try:
+            # Bring the trees' entries in the queue up to date first.
+            self.queueing.entries.flush()
+            await self.standing.take_over()
+        finally:
+            self.reader.replica.is_taking_over = False
+
+    async def follow(self) -> None:
+        """Wait for the watch tasks. If one crashes, raise its exception."""
+        await self.ingest.follow()
+
+    async def drain(self) -> None:
+        """Wait until all writes in flight have finished, without cancelling any."""
+        if self._scheduler is not None:
+            await self.writes.dispatcher.tasks.drain()
+
+    async def stop(self) -> None:
+        """Stop watching the cluster, and abandon the binds that wait for claims."""
+        if self._scheduler is not None:
+            self.writes.dispatcher.tasks.cancel()
+            self.cycle.warm_ups.cancel()
+            await self.binding.pre_binder.stop()
+        await self.ingest.stop()
+
+    def why_paused(self, item: Item | None = None) -> str:
+        """Return why the brake holds back the item, or else any workload. Return "" if it does not."""
+        if self._scheduler is None:
+            return ""
+        health = self._scheduler.binding.health
+        return health.reason() if item is None else health.reason_for(item)
+
+    def queue_counts(self) -> dict[str, int]:
+        """Return how many entries are in each state of the queue."""
+        return {} if self._scheduler is None else self._scheduler.queueing.work.counts()
+
+    # --- wiring -----------------------------------------------------------------------------------------------------
 
     def __init__(self, given: Dependencies, *, only_explains: bool = False) -> None:
         """With `only_explains`, the queue stays empty. That is enough for questions about items that are placed."""
@@ -146,214 +400,3 @@ class PlacementService(Service):
     def recovery(self) -> "RecoveryParts":
         """Runs the periodic checks."""
         return self.scheduler.recovery
-
-    def why_paused(self, item: Item | None = None) -> str:
-        """Return why the brake holds back the item, or else any workload. Return "" if it does not."""
-        if self._scheduler is None:
-            return ""
-        health = self._scheduler.binding.health
-        return health.reason() if item is None else health.reason_for(item)
-
-    def queue_counts(self) -> dict[str, int]:
-        """Return how many entries are in each state of the queue."""
-        return {} if self._scheduler is None else self._scheduler.queueing.work.counts()
-
-    # --- the service ----------------------------------------------------------------------------------------------
-
-    def run_due_timers(self) -> None:
-        """Run the timers that are due, and detect a jump of the wall clock, for which there is no timer."""
-        self.timers.catch_up()
-        self.ingest.pass_time(self.clock.monotonic())
-
-    async def start(self, *, needs_all: bool = True) -> None:
-        """List the cluster's objects and start watching them.
-
-        With `needs_all=False`, the start goes on if the list of an optional kind fails or hangs.
-        """
-        await self.ingest.start(needs_all=needs_all)
-        # If this replica already leads, restore the reservations that the previous leader has stored.
-        if self._scheduler is not None:
-            self.callers.take_over()
-
-    async def derive_standing_reservations(self) -> None:
-        """Compute the standing reservations that the previous leader had. Call this once the replica leads.
-
-        Until it returns, calls get NO_LEADER, because they could take the capacity that is to be kept.
-        """
-        self.reader.replica.is_taking_over = True
-        try:
-            # Bring the trees' entries in the queue up to date first.
-            self.queueing.entries.flush()
-            await self.standing.take_over()
-        finally:
-            self.reader.replica.is_taking_over = False
-
-    async def drain(self) -> None:
-        """Wait until all writes in flight have finished, without cancelling any."""
-        if self._scheduler is not None:
-            await self.writes.dispatcher.tasks.drain()
-
-    async def follow(self) -> None:
-        """Wait for the watch tasks. If one crashes, raise its exception."""
-        await self.ingest.follow()
-
-    async def stop(self) -> None:
-        """Stop watching the cluster, and abandon the binds that wait for claims."""
-        if self._scheduler is not None:
-            self.writes.dispatcher.tasks.cancel()
-            self.cycle.warm_ups.cancel()
-            await self.binding.pre_binder.stop()
-        await self.ingest.stop()
-
-    @override
-    async def filter(self, request: FilterRequest) -> results.FilterResult:
-        return await filter_candidates(self.reader, request)
-
-    @override
-    async def score(self, request: ScoreRequest) -> results.ScoreResult:
-        return await score_candidates(self.reader, request)
-
-    @override
-    async def plan(self, request: PlanRequest) -> results.PlanResult:
-        with self._as_leader(writes=not request.dry_run):
-            reserves_for_caller = not (request.dry_run or request.attempt_id)
-            if reserves_for_caller:
-                # The Pod may be so new that Kubernetes has yet to create its claims.
-                await self.callers.new_claims.wait_for_item(request.item, request.read)
-            plan = await self.scheduler.planner.plan(request)
-            self.callers.answers.report_plan(request, plan)
-            return plan
-
-    @override
-    async def plan_batch(
-        self, batch: Sequence[PlanRequest | results.Failure], *, independent: bool = False
-    ) -> Sequence[results.PlanResult | results.Failure]:
-        reserves = any(isinstance(request, PlanRequest) and not request.dry_run for request in batch)
-        with self._as_leader(writes=reserves):
-            plans = await self.scheduler.planner.plan_batch(batch, independent=independent)
-            for request, plan in zip(batch, plans, strict=True):
-                if isinstance(request, PlanRequest) and not isinstance(plan, results.Failure):
-                    self.callers.answers.report_plan(request, plan)
-            return plans
-
-    @override
-    async def plan_group(self, request: PlanGroupRequest) -> PlanGroupResult:
-        return await self.groups.planner.plan(request)
-
-    @override
-    async def reserve_group(self, request: ReserveGroupRequest) -> ReserveGroupResult:
-        # Both waits can take seconds. So the due timers run after them, in the second block.
-        with self._as_leader(writes=False):
-            await self.groups.placer.wait_for_members(request)
-            if not request.attempt_id:
-                await self.callers.new_claims.wait_for_tree(request.what, request.read)
-        with self._as_leader():
-            result = await self.groups.placer.reserve(request)
-            self.callers.answers.report_group_plan(request, result.plan)
-            return result
-
-    @override
-    async def bind_group(self, request: BindGroupRequest) -> BindGroupResult:
-        self._begin_call()
-        try:
-            result = await self.binding.group_binder.bind(request)
-            self.callers.answers.raise_if_hold_was_lost(request, result)
-        except PlacementError as error:
-            self.reader.require_leader()  # if the Lease is lost, that error replaces this one
-            raise self.callers.answers.add_cause(error, request) from None
-        if not self.reader.replica.leader:
-            return self.callers.answers.after_lost_lease(result)
-        return result
-
-    @override
-    async def release_group(self, request: ReleaseGroupRequest) -> int:
-        with self._as_leader():
-            # This ends the caller's turn in the queue as well as its reservations.
-            return await self.callers.giving_up.release_group(request)
-
-    @override
-    async def reserve(self, request: ReserveRequest) -> results.ReserveResult:
-        new_claims = self.callers.new_claims
-        with self._as_leader(), new_claims.transient_while_claims_are_missing(request.item):
-            await new_claims.wait_for_item(request.item, ReadOptions(request.profile, deadline=request.deadline))
-            return await self.cycle.reserver.reserve(request)
-
-    @override
-    async def renew(self, request: RenewRequest) -> results.ReservationInfo:
-        with self._as_leader():
-            return await self.callers.renewer.renew(request)
-
-    @override
-    async def renew_batch(self, request: RenewBatchRequest) -> Mapping[str, results.Failure]:
-        with self._as_leader():
-            return await self.callers.renewer.renew_batch(request)
-
-    @override
-    async def wait_for_reservation(self, request: WaitRequest) -> results.WaitResult:
-        with self._as_leader():
-            return await self.callers.line.wait(request)
-
-    @override
-    async def transfer(self, request: TransferRequest) -> results.ReservationInfo:
-        with self._as_leader():
-            return await self.callers.transfers.transfer(request)
-
-    @override
-    async def release(self, request: ReleaseRequest) -> bool:
-        with self._as_leader():
-            if request.item is None:
-                return await self.cycle.reserver.release(request)
-            # The request names an item in place of an ID. End the item's turn in line, and look up the ID.
-            reservation_id = await self.callers.giving_up.give_up_item(request, request.item)
-            return await self.cycle.reserver.release(replace(request, reservation_id=reservation_id))
-
-    @override
-    async def bind(self, request: BindRequest) -> results.BindResult:
-        self._begin_call()
-        try:
-            return await self.binding.binder.bind(request)
-        except PlacementError as error:
-            self.reader.require_leader()
-            # `what` is a reservation's ID, or an item with a candidate. If the ID has ended, the error gets the cause.
-            reservation_id = request.what if isinstance(request.what, str) else ""
-            raise self.callers.losses.add_cause(error, reservation_id, request.owner) from None
-
-    @override
-    def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
-        held = self.reservations.get(reservation_id)
-        return None if held is None else reservation_info(self.clock, held)
-
-    @override
-    async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
-        with self._as_leader():
-            return await self.queueing.work.pop(max_items=max_items, wait=wait, lease=lease)
-
-    @override
-    async def done(self, attempt_id: str) -> None:
-        self._begin_call()
-        await self.queueing.work.done(attempt_id)
-
-    @override
-    def abandon(self, attempt_ids: Sequence[str]) -> None:
-        self.queueing.work.abandon(attempt_ids)
-
-    @contextmanager
-    def _as_leader(self, *, writes: bool = True) -> Iterator[None]:
-        """Require leadership at the start and at the end of a call.
-
-        The process may be frozen in between, and lose the Lease. Only the next leader can then grant or end a hold.
-        Bind and BindGroup do not use this: they report a successful write even after leadership is lost.
-        """
-        self._begin_call(writes=writes)
-        try:
-            yield
-        except PlacementError:
-            self.reader.require_leader()  # if the Lease is lost, that error replaces this one
-            raise
-        self.reader.require_leader()
-
-    def _begin_call(self, *, writes: bool = True) -> None:
-        """Require leadership. If the call may write, run the due timers first, so that no expired hold counts."""
-        self.reader.require_leader()
-        if writes:
-            self.run_due_timers()

@@ -334,18 +334,27 @@ class Binder:
 
     async def bind(self, request: BindRequest, *, with_group: bool = False) -> BindResult:
         """Bind one item. BindGroup sets `with_group`, which allows the item to be the member of a group."""
+        found = await self.find_reservation(request)
+        if isinstance(found, BindResult):
+            return found
+        self.start(found, request, with_group=with_group)
+        return await self.wait_for_outcome(found, request)
+
+    async def find_reservation(self, request: BindRequest) -> Reservation | BindResult:
+        """Return the reservation to bind, or the whole result if the item is already assigned as requested."""
         self._attempts.of(request.attempt_id)  # raises if the driver's attempt is over
 
         # A request names either a reservation by its ID, or an item with a candidate.
         if isinstance(request.what, str):
-            reservation = self._reservation_by_id(request.what)
-        else:
-            item_ref, candidate = request.what
-            item = await self._reader.locate(item_ref, ReadOptions(deadline=request.deadline))
-            if self._is_assigned_to(item, candidate):
-                return BindResult(BindOutcome.ALREADY_BOUND, candidate, item.version)
-            reservation = self._find_or_reserve(item, item_ref, candidate, request)
+            return self._reservation_by_id(request.what)
+        item_ref, candidate = request.what
+        item = await self._reader.locate(item_ref, ReadOptions(deadline=request.deadline))
+        if self._is_assigned_to(item, candidate):
+            return BindResult(BindOutcome.ALREADY_BOUND, candidate, item.version)
+        return self._find_or_reserve(item, item_ref, candidate, request)
 
+    def start(self, reservation: Reservation, request: BindRequest, *, with_group: bool = False) -> None:
+        """Start the bind of a reservation that belongs to the request's owner."""
         check_owner(reservation, request.owner)
         if not with_group:
             check_single(reservation)  # raises for the member of a group
@@ -357,7 +366,6 @@ class Binder:
         # In any other state, an earlier call has already started the bind.
         if reservation.state is State.HELD:
             self._start_bind(reservation, with_group=with_group)
-        return await self._wait_for_outcome(reservation, is_from_driver=attempt is not None)
 
     def send(self, reservation: Reservation) -> None:
         """Start the write of a reservation that was checked since the last await. `bind` waits for its outcome."""
@@ -445,10 +453,10 @@ class Binder:
 
     # --- waiting for the outcome ----------------------------------------------------------------------------------
 
-    async def _wait_for_outcome(self, reservation: Reservation, *, is_from_driver: bool) -> BindResult:
+    async def wait_for_outcome(self, reservation: Reservation, request: BindRequest) -> BindResult:
         """Wait for a bind that has been started. The tasks are shielded, so that a cancelled call leaves them alone."""
         if reservation.state is State.PRE_BINDING:
-            if is_from_driver:
+            if request.attempt_id:
                 # Claims can take minutes, and a driver must go on with other entries.
                 raise waiting_for_claims(reservation.item.title)
             result = await asyncio.shield(self._pre_bind_tasks.task_of(reservation))

@@ -1,4 +1,4 @@
-"""The Filter and Score RPCs, which show how the plugins rate each candidate for one item. They reserve nothing.
+"""Builds the results of Filter and Score, which show how the plugins rate each candidate for one item.
 
 A row is the index of a candidate in the item's pool. A code is the number of a rejection reason, or 0 for none.
 """
@@ -9,18 +9,16 @@ from berth_server.api.requests import (
     ScoreRequest,
 )
 from berth_server.framework.contracts import NO_ROW
-from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import invalid_spec_diagnosis
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.cycle.rows import best_rows, candidate_at, filter_row, named_rows
 
 
-async def filter_candidates(reader: Reader, request: FilterRequest) -> results.FilterResult:
+def filter_result(evaluation: Evaluation, request: FilterRequest) -> results.FilterResult:
     """Return one page of the candidates, each with its rejections, and the diagnosis of the whole pool."""
-    item = await reader.locate_for_cycle(request.item, request.read)
-    cycle = reader.new_cycle(item, request.read.profile)
-    evaluation = Evaluation(reader, cycle)
-    snapshot = reader.snapshot(cycle)
+    item = evaluation.item
+    cycle = evaluation.cycle
+    snapshot = evaluation.reader.snapshot(cycle)
     verdict = evaluation.verdict()
 
     if fault := evaluation.kind.eligibility.unevaluable(item):
@@ -36,12 +34,11 @@ async def filter_candidates(reader: Reader, request: FilterRequest) -> results.F
     return results.FilterResult(snapshot, item.pool, evaluation.diagnosis(), rows, token, verdict)
 
 
-async def score_candidates(reader: Reader, request: ScoreRequest) -> results.ScoreResult:
+def score_result(evaluation: Evaluation, request: ScoreRequest) -> results.ScoreResult:
     """Rank the feasible candidates, or those that the request names. Names that the pool lacks are listed apart."""
-    item = await reader.locate_for_cycle(request.item, request.read)
-    cycle = reader.new_cycle(item, request.read.profile)
-    evaluation = Evaluation(reader, cycle)
-    snapshot = reader.snapshot(cycle)
+    item = evaluation.item
+    cycle = evaluation.cycle
+    snapshot = evaluation.reader.snapshot(cycle)
     verdict = evaluation.verdict()
     names = list(dict.fromkeys(request.candidates))
 

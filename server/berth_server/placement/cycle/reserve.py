@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from berth_server.api import results
 from berth_server.api.decisions import Basis
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.api.requests import PlanRequest, ReadOptions, ReleaseRequest, ReserveRequest
+from berth_server.api.requests import PlanRequest, ReleaseRequest, ReserveRequest
 from berth_server.framework.contracts import FEASIBLE
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.kind import Kind
@@ -27,7 +27,6 @@ from berth_server.placement.cycle.descriptions import (
     check_single,
     conflict,
     not_eligible,
-    reservation_info,
     stale_target,
 )
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
@@ -48,14 +47,6 @@ class Reserver:
     _decisions: DecisionRing
     _telemetry: Telemetry
     _quota: Quota
-
-    async def reserve(self, request: ReserveRequest) -> results.ReserveResult:
-        """Run the filters on the named candidate, then reserve it. A repeated call renews the hold."""
-        read = ReadOptions(profile=request.profile, deadline=request.deadline)
-        item = await self._reader.locate(request.item, read)
-        cycle = self._reader.new_cycle(item, request.profile)
-        reservation = self.take(cycle, request)
-        return results.ReserveResult(self._reader.snapshot(cycle), reservation_info(self._reader.clock, reservation))
 
     async def release(self, request: ReleaseRequest) -> bool:
         """Release a HELD reservation. Return False if it does not exist."""
