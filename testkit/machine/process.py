@@ -18,6 +18,11 @@ def span(numbers: range) -> str:
 
 def run_machine(*arguments: str, server: Path = ROOT / "server") -> subprocess.CompletedProcess[str]:
     """Run `python -m testkit.machine` against the `berth_server` package in the directory `server`."""
-    command = [sys.executable, "-m", "testkit.machine", *arguments]
+    return run_module("testkit.machine", *arguments, server=server)
+
+
+def run_module(module: str, *arguments: str, server: Path = ROOT / "server") -> subprocess.CompletedProcess[str]:
+    """The same for any module, such as pytest."""
+    command = [sys.executable, "-m", module, *arguments]
     environment = os.environ | HASH_SEED | {"PYTHONPATH": os.pathsep.join((str(server), str(ROOT / "client")))}
     return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)

@@ -70,7 +70,7 @@ def test_order(entries: list[QueueEntry], want: list[str]) -> None:
     assert len(active) == 0
 
 
-def test_a_entry_that_returns_waits_for_the_next_round() -> None:
+def test_an_entry_that_returns_waits_for_the_next_round() -> None:
     """A pool whose only entry conflicts again and again does not take the turns of others."""
     lone = entry("lone")
     active = active_of(lone, entry("b1", pool="ns/js", arrival=1), entry("b2", pool="ns/js", arrival=2))

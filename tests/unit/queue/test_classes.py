@@ -174,7 +174,7 @@ def test_others_are_told_when_the_reasons_change() -> None:
         assert sorted(told(queue)) == want
 
 
-def test_a_entry_that_changed_is_tried_itself() -> None:
+def test_an_entry_that_changed_is_tried_itself() -> None:
     """The class's result does not apply, because the change may affect the filters."""
     queue = full("a", "b")
     queue.activate("b", LATER)

@@ -56,7 +56,7 @@ def test_activation(state: EntryState, after: float, want: EntryState, *, reset:
 
 
 @pytest.mark.parametrize("state", EntryState)
-def test_counts_and_rows_say_where_a_entry_is(state: EntryState) -> None:
+def test_counts_and_rows_say_where_an_entry_is(state: EntryState) -> None:
     queue, _ = queue_in(state)
     assert queue.counts() == {one: int(one is state) for one in EntryState}
     assert [row.state for row in queue.rows()] == [state]
@@ -95,7 +95,7 @@ def test_a_known_entry_takes_on_its_new_values(state: EntryState) -> None:
     assert [row.entry for row in queue.rows()] == [moved, entry("b", priority=4)]
 
 
-def test_a_entry_in_flight_waits_in_its_new_pool() -> None:
+def test_an_entry_in_flight_waits_in_its_new_pool() -> None:
     """Events in its old pool no longer wake it."""
     queue, number = queue_in(IN_FLIGHT)
     queue.add(entry("a", pool="ns/js"), NOW)

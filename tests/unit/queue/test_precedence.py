@@ -73,7 +73,7 @@ def test_the_budget_recovers():
 
 
 @pytest.mark.parametrize(("priority", "want"), [(5, True), (0, False)], ids=["higher priority", "equal priority"])
-def test_an_attempt_is_postponed_for_a_entry_that_is_woken_after_its_pop(priority, want):
+def test_an_attempt_is_postponed_for_an_entry_that_is_woken_after_its_pop(priority, want):
     queue = queue_of(entry("a", priority=priority))
     fail(queue, NOW)
     queue.add(entry("b", arrival=1), NOW)
@@ -130,7 +130,7 @@ def quiet(_):
         pytest.param(FULL, freed, entry("b", pool="ns/js"), False, id="another pool"),
     ],
 )
-def test_a_entry_whose_done_is_late_still_goes_first(wait, then, other, want):
+def test_an_entry_whose_done_is_late_still_goes_first(wait, then, other, want):
     queue = woken(entry("a", priority=5))
     late = attempt(queue, NOW, "a")
     queue.mark_snapshot(late, NOW)
