@@ -12,12 +12,8 @@ reasons are opaque strings here. docs/design/queue.md has the design. In reading
 - `active`: the entries that can be popped now.
 - `unschedulable`: the entries that wait for an event, in classes of equivalent entries.
 - `class_probe`: tries the entries of a class one at a time.
-- `inflight`: remembers the events that arrive during an attempt.
 - `precedence`: lets an entry in backoff go before later entries, so that they do not take its capacity.
 - `outranking`: postpones a popped attempt that would take the capacity of a higher priority.
-- `allowance`: limits the work that early and postponed attempts may cost.
-- `backoff`: how long an entry pauses after a failed attempt.
-- `hint_table`: looks up the queueing hints of rejection reasons.
 - `listing`: lists the entries with their positions.
 
 An entry's *level* is its priority, with a boost for groups that are below their minimum. To *activate* an entry is to

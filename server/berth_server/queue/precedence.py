@@ -7,17 +7,7 @@ left. If a younger Pod of the same pool were tried meanwhile, it could take that
 - `above`: an attempt that was already popped is postponed, but only for a woken entry of a higher level. Queue order is
   by level, and then by seniority.
 
-Early attempts that fail, and postponed attempts, are wasted work. `queue.precedence` limits that work.
-
-JOINED allowance (Allowance):
-Limits the work that the queue spends on keeping its order during backoffs.
-
-Backoff exists to limit the cost of entries that keep failing. But `queue.precedence` ends backoffs early and postpones
-other attempts, so a gang that never fits could be tried again and again. Such attempts therefore draw on an
-*allowance*, which works like a token bucket. While it is spent, woken entries get no precedence.
-
-The allowance counts work instead of time, so that a slow API server or a busy machine does not spend it. Each step of
-an evaluation, such as trying a member or a topology domain, is a work of 1. That is in the order of 0.03 ms.
+Early attempts that fail, and postponed attempts, are wasted work. `Allowance` limits that work.
 """
 
 from math import inf
@@ -110,7 +100,15 @@ class Precedence:
 
 
 class Allowance:
-    """A token bucket of work. Times are monotonic seconds."""
+    """Limits the work that the queue spends on keeping its order during backoffs. Times are monotonic seconds.
+
+    Backoff exists to limit the cost of entries that keep failing. But `Precedence` ends backoffs early and postpones
+    other attempts, so a gang that never fits could be tried again and again. Such attempts therefore draw on an
+    *allowance*, which works like a token bucket. While it is spent, woken entries get no precedence.
+
+    The allowance counts work instead of time, so that a slow API server or a busy machine does not spend it. Each step
+    of an evaluation, such as trying a member or a topology domain, is a work of 1. That is in the order of 0.03 ms.
+    """
 
     __slots__ = ("_balance", "_charged_at")
 

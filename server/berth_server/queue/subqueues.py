@@ -10,17 +10,6 @@ Two structures lie across the sub-queues, and each move keeps them up to date:
 - `log` collects the cluster events for each entry in flight.
 
 To move an entry, call `leave` and then `enter`. `take_next` takes the place of `leave` for the entry that it returns.
-
-JOINED inflight (InFlightLog):
-Logs the events that happen during scheduling attempts, so that a requeued item does not miss its wake-up.
-
-For example, a Plan finds no Node for a Pod, and another Pod ends before the driver calls Done. That event cannot wake
-the first Pod, which is not yet among the waiting entries. So `PendingQueue.done` asks this log what the attempt has
-missed.
-
-Each attempt decides on a snapshot of the cluster. The log keeps only the events that are newer than the oldest such
-snapshot, and stores equal events once. Its size is therefore bounded by the number of distinct events, and it is empty
-while no attempt is in flight.
 """
 
 from collections import Counter, OrderedDict
@@ -42,9 +31,6 @@ from berth_server.queue.wait import IMMEDIATE, Wait, WaitReason
 
 _Timers = LazyHeap[str, tuple[float, int, int, str]]
 """The UIDs of entries, ordered by the end of the timer, then by queue order. See `EntryRecord.order`."""
-
-_NEVER: Final = 0
-"""The position of an event that is not in the log. The first event has position 1."""
 
 
 class SubQueues:
@@ -281,8 +267,23 @@ def _first_timer_end(timers: _Timers) -> float:
     return timer_ends
 
 
+_NEVER: Final = 0
+"""The position of an event that is not in the log. The first event has position 1."""
+
+
 class InFlightLog:
-    """The event log. A position is a sequence number of events. Only `PendingQueue` changes the log."""
+    """Logs the events that happen during scheduling attempts, so that a requeued item does not miss its wake-up.
+
+    For example, a Plan finds no Node for a Pod, and another Pod ends before the driver calls Done. That event cannot
+    wake the first Pod, which is not yet among the waiting entries. So `PendingQueue.done` asks this log what the
+    attempt has missed.
+
+    Each attempt decides on a snapshot of the cluster. The log keeps only the events that are newer than the oldest such
+    snapshot, and stores equal events once. Its size is therefore bounded by the number of distinct events, and it is
+    empty while no attempt is in flight.
+
+    A position is a sequence number of events. Only `PendingQueue` changes the log.
+    """
 
     __slots__ = ("_events", "_newest", "_position", "_snapshots")
 

@@ -1,4 +1,4 @@
-"""The unschedulable entries, grouped into classes and indexed by the events that can wake them.
+"""Indexes the unschedulable entries by the events that can wake them.
 
 An entry is an item or a tree of groups. Its `pool` of candidates is unrelated to the name
 `UnschedulablePool`.
@@ -10,12 +10,6 @@ then tries one member for all. The event costs the same whether ten items or a h
 `_WakeIndex` finds the classes of an event in three steps. For example, capacity is released in one pool:
 
     (type of change, kind, namespace) -> the pool's name, or any pool -> buckets of classes with equal pools and hints
-
-JOINED hint_table (HintTable):
-Looks up the queueing hints of rejection reasons: the events after which a rejected entry may fit.
-
-An item is often rejected for several reasons, such as a taint on some Nodes and too little CPU on the others. The end
-of any one reason may be enough, so `PendingQueue` lets the entry wait for the hints of all of them.
 """
 
 from collections import Counter
@@ -259,7 +253,11 @@ def _pool_name_for(hint: QueueingHint, pool: PoolKey) -> str | None:
 
 
 class HintTable:
-    """Maps a set of reasons to the union of their hints. There are few distinct sets, so each union is cached."""
+    """Maps a set of reasons to the union of their hints. There are few distinct sets, so each union is cached.
+
+    An item is often rejected for several reasons, such as a taint on some Nodes and too little CPU on the others. The
+    end of any one reason may be enough, so `PendingQueue` lets the entry wait for the hints of all of them.
+    """
 
     __slots__ = ("_hints", "_of_reasons")
 
