@@ -7,19 +7,14 @@ The plain algorithm, which defines the result:
 - `context`: gives the other files the candidates of each domain, the trial, and pauses.
 - `members`: small steps that the other files share, such as listing a member's feasible candidates.
 - `filling`: places the members of one PodGroup in one domain, one at a time.
-- `feasibility`: whether a group can still reach its minimum. `shortfall` builds the outcome if it cannot.
-- `best_region`: chooses among the domains in which a group fits, by the `scores` of these domains.
-
-Further tries after that greedy pass has failed:
-
-- `sharing`: other devices or volumes for a claim that members share.
-- `search`: other orders and candidates, for the minimum only. `surplus` then adds the other members.
-- `arrangements`, `backtracking`: the search's choice of domains, and its choice of candidates within them.
+- `feasibility`: whether a group can still reach its minimum, and its outcome if it cannot.
+- `scores`: chooses among the domains in which a group fits.
+- `search`: after the greedy pass has failed, tries other orders and candidates, for the minimum only.
 
 Shortcuts for large gangs, which give the same result:
 
 - `shapes`: finds the members that the plugins treat alike. `sort_keys` orders the candidates for such members.
-- `domain_evaluator`, `counting`, `mixed_evaluator`, `batch_placer`: evaluate such members in all domains at once.
+- `evaluators`, `batch_placer`: evaluate such members in all domains at once.
 - `bounds`: rules out domains by counting, if members must be placed one at a time.
 
 After a decision, `recheck` checks that it still holds in the current cluster.

@@ -1,8 +1,8 @@
 """Places a group's members in many topology domains at once, with the same result as trying each domain separately.
 
 Trying 1,000 members in each of 50 racks would take 50,000 scheduling cycles. But no candidate is in two racks, so one
-array can hold the resource usage of all racks, and one plugin call can evaluate them all. `counting` and
-`mixed_evaluator` call this module; they check the minimums and explain the rejections.
+array can hold the resource usage of all racks, and one plugin call can evaluate them all. The `evaluators`
+call this module; they check the minimums and explain the rejections.
 
 - A row's sort key says how good the row is for the next member of a shape. The smallest key is best. A key has one or
   more parts, which compare like a tuple, so the keys of many rows are an array [parts, rows].

@@ -28,7 +28,7 @@ from berth_server.groups.model.tree import Tree, leaves, seats
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
-from berth_server.state.pool import topology_value
+from berth_server.state.domains import topology_value
 from berth_server.state.refusals import Refusals
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View

@@ -9,12 +9,6 @@ An evaluation has up to three phases:
 
 All phases record their tentative placements in the context's trial, and undo them. So the decision exists only in the
 returned Outcome.
-
-JOINED surplus (unplaced_remainder, merge_outcomes):
-Adds surplus members to a placement of a tree's minimum, so that one decision places all members that fit.
-
-`search` stops at the minimum, for example at 4 of 6 members. `evaluation` then takes the remainder of the tree, in
-which those 4 count as scheduled, places the other 2 greedily, and merges both outcomes.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -118,7 +112,11 @@ async def _improve_by_steering(
 
 
 def unplaced_remainder(outcome: Outcome) -> Tree:
-    """Return the outcome's tree as it will be once the placed members are assigned."""
+    """Return the outcome's tree as it will be once the placed members are assigned.
+
+    `search` stops at the minimum, for example at 4 of 6 members. The evaluation then takes the remainder of the tree,
+    in which those 4 count as scheduled, places the other 2 greedily, and merges both outcomes.
+    """
     candidate_by_member_id = {id(member.item): member.candidate for member in outcome.placed}
     return _mark_as_scheduled(outcome.group, candidate_by_member_id)
 

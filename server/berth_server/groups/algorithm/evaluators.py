@@ -4,31 +4,7 @@ Placing 1,000 members one by one in each of 100 racks would be too slow. So an e
 that fit in each region (`outcomes`). The caller chooses a region, and gets the list of placements for that region alone
 (`completed`). The result equals that of placing the members one by one.
 
-This module has the interface and the input of the two evaluators: `counting` for a single shape, and `mixed_evaluator`
-for several, such as a launcher and its workers.
-
-JOINED counting (CountingEvaluator, count_fitting_members):
-Evaluates a PodGroup of identical members by counting how many fit. The result equals that of the `filling` module.
-
-Members are identical if they have the same shape, which means that no plugin can distinguish them. Each row (candidate)
-fits a fixed number of such members, independent of other rows, so a topology domain fits the sum over its rows. A few
-passes over all candidates give that sum for every domain. Members are placed only in the chosen domain.
-
-For example, members of 4 cpu meet a rack whose Nodes have 10, 8 and 3 cpu free. The rack takes 2 + 2 + 0 members.
-
-All this happens in the shapes' private view of the pool. `outcomes` fills every row of it, so that a refusal is
-explained by a full domain. `completed` then clears the rows, and places the members of the chosen domain in order.
-
-JOINED mixed_evaluator (MixedEvaluator):
-Evaluates a PodGroup whose members differ, such as a launcher and its workers, in all topology domains at once.
-
-What is left for one shape depends on where the others went, so counting is not enough. The evaluator takes these steps:
-
-1. Place the members in order, in many regions at a time, with a BatchPlacer. It adds their usage to the shapes' private
-   view. No row is in two regions, so the regions do not disturb each other.
-2. When a region first refuses a shape, explain that at once, before later members change the view.
-3. Turn each region's rows into an outcome. A BatchPlacer goes on in a region that can no longer reach the minimum, so
-   the members after the fatal refusal are cut off, as if they had never been tried.
+`CountingEvaluator` does this for a single shape, and `MixedEvaluator` for several, such as a launcher and its workers.
 """
 
 from collections.abc import Iterator, Sequence
@@ -53,34 +29,6 @@ from berth_server.groups.model.tree import Leaf
 from berth_server.objects.frozen import Frozen
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
-
-_COST_OF_INDEXING: Final = 8
-"""Selecting one row by index costs as much as reading this many rows of a slice."""
-_ONLY_SHAPE: Final = 0
-"""The index of the members' single shape."""
-_ANY_ROW: Final = 0
-"""Stands for a member's row if the group does not fit. Then only the number of members matters."""
-# The last argument of `LeafInRegions.explain` says whether the member is the first that does not fit in its domain.
-_FIRST_REFUSAL: Final = True
-_LATER_REFUSAL: Final = False
-
-_MAX_CELLS: Final = 2**18
-"""The size limit of one BatchPlacer grid, measured as regions * max(rows in the largest region, members)."""
-
-
-class DomainEvaluator(Protocol):
-    """Evaluates one leaf in many regions.
-
-    Both methods raise PluginError. They raise IncomparableError if the members must be tried one by one instead.
-    """
-
-    async def outcomes(self) -> list[tuple[Outcome, Load]]:
-        """Return each region's outcome and added load. An outcome lists no placements and only the first refusal."""
-        ...
-
-    async def completed(self, outcome: Outcome) -> Outcome:
-        """Return one of the `outcomes` with all its placements and refusals filled in."""
-        ...
 
 
 class LeafInRegions(Frozen):
@@ -127,8 +75,45 @@ class LeafInRegions(Frozen):
         return replace(outcome, placed=tuple(placed), refused=(*outcome.refused, *later_refusals))
 
 
+class DomainEvaluator(Protocol):
+    """Evaluates one leaf in many regions.
+
+    Both methods raise PluginError. They raise IncomparableError if the members must be tried one by one instead.
+    """
+
+    async def outcomes(self) -> list[tuple[Outcome, Load]]:
+        """Return each region's outcome and added load. An outcome lists no placements and only the first refusal."""
+        ...
+
+    async def completed(self, outcome: Outcome) -> Outcome:
+        """Return one of the `outcomes` with all its placements and refusals filled in."""
+        ...
+
+
+_COST_OF_INDEXING: Final = 8
+"""Selecting one row by index costs as much as reading this many rows of a slice."""
+_ONLY_SHAPE: Final = 0
+"""The index of the members' single shape."""
+_ANY_ROW: Final = 0
+"""Stands for a member's row if the group does not fit. Then only the number of members matters."""
+# The last argument of `LeafInRegions.explain` says whether the member is the first that does not fit in its domain.
+_FIRST_REFUSAL: Final = True
+_LATER_REFUSAL: Final = False
+
+
 class CountingEvaluator(DomainEvaluator):
-    """The DomainEvaluator for members of one shape."""
+    """Evaluates a PodGroup of identical members by counting how many fit.
+
+    Members are identical if they have the same shape, which means that no plugin can distinguish them. Each row
+    (candidate) fits a fixed number of such members, independent of other rows, so a topology domain fits the sum over
+    its rows. A few passes over all candidates give that sum for every domain. Members are placed only in the chosen
+    domain.
+
+    For example, members of 4 cpu meet a rack whose Nodes have 10, 8 and 3 cpu free. The rack takes 2 + 2 + 0 members.
+
+    All this happens in the shapes' private view of the pool. `outcomes` fills every row of it, so that a refusal is
+    explained by a full domain. `completed` then clears the rows, and places the members of the chosen domain in order.
+    """
 
     def __init__(self, subject: LeafInRegions) -> None:
         """`subject` has the PodGroup (`leaf`), its shapes, and the rows of each domain to try (`regions`)."""
@@ -253,8 +238,21 @@ def _do_members_fit(shapes: Shapes, rows: Rows | slice, counts: Int64s) -> NDArr
     return fits
 
 
+_MAX_CELLS: Final = 2**18
+"""The size limit of one BatchPlacer grid, measured as regions * max(rows in the largest region, members)."""
+
+
 class MixedEvaluator(DomainEvaluator):
     """The DomainEvaluator for several shapes. It tries every member in every region.
+
+    What is left for one shape depends on where the others went, so counting is not enough. The evaluator takes these
+    steps:
+
+    1. Place the members in order, in many regions at a time, with a BatchPlacer. It adds their usage to the shapes'
+       private view. No row is in two regions, so the regions do not disturb each other.
+    2. When a region first refuses a shape, explain that at once, before later members change the view.
+    3. Turn each region's rows into an outcome. A BatchPlacer goes on in a region that can no longer reach the minimum,
+       so the members after the fatal refusal are cut off, as if they had never been tried.
 
     Refused members of the same shape share one explanation.
     """

@@ -3,8 +3,7 @@
 For example, a gang with the minimum 3 has 4 members. After one has failed it can still succeed, and after two the
 others need not be tried. See KEP-4671 and KEP-6089.
 
-JOINED shortfall (leaf_outcome, composite_failure, turn_into_failure, failed_outcome):
-Builds the outcomes and messages of groups that miss their minimum, in the wording of kube-scheduler 1.38.
+A group that misses its minimum gets an outcome in the wording of kube-scheduler 1.38.
 
 A leaf is a PodGroup, whose minimum counts members. A composite is a CompositePodGroup, whose minimum counts child
 groups. A `region` is the topology domain in which the group was tried.

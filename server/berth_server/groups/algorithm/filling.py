@@ -6,14 +6,7 @@ tentative overlay on the cluster state.
 As in kube-scheduler, the algorithm is greedy: it does not backtrack or try another order. It can therefore miss a valid
 placement if the members differ. It continues past the minimum and places as many members as fit.
 
-JOINED sharing (fill_sharing):
-Retries a PodGroup whose members share a claim, with other choices for that claim.
-
-The first member that uses a shared claim, the *chooser*, decides its devices or its volume. That limits the other
-members to the candidates that can reach them. For example, the chooser picks a volume in zone a, but only zone b has
-capacity for the whole gang. So if the group does not fit, each other choice that the chooser has is tried, best first.
-
-`assumed` has the volumes and devices that a member would get.
+`fill` is one such pass. `fill_sharing` repeats it with other volumes or devices, if the members share a claim.
 """
 
 from collections.abc import Callable
@@ -40,18 +33,6 @@ Explain = Callable[[Cycle, Rows, Codes, bool], Any]
 The last argument is True for the first member that does not fit in a region.
 """
 
-STEPS: Final = 2000
-"""The base of the retries' budget. A step is the evaluation of one member in one retry.
-
-The budget grows with the group: all retries of a group of 100 pending members share STEPS + 2 * 100 steps.
-"""
-_NO_CHOICE: Final[Assumptions] = ()
-"""What the chooser gets on a candidate where it no longer fits."""
-
-
-def unexplained(_cycle: Cycle, _rows: Rows, _codes: Codes, _first: bool) -> None:  # noqa: FBT001 -- see Explain
-    """Explain nothing. For callers that need only the decision."""
-
 
 class Filled(Mutable):
     """The result of `fill`."""
@@ -61,6 +42,36 @@ class Filled(Mutable):
     placed: list[Placed]
     """The members that fit. They are placed in the trial."""
     refused: list[Refused]
+
+
+async def fill_sharing(context: PlacementContext, leaf: Leaf, region: Region, explain: Explain) -> Filled:
+    """Place a PodGroup's members in a region, with retries. If all retries fail, the result is that of the first try.
+
+    The first member that uses a shared claim, the *chooser*, decides its devices or its volume. That limits the other
+    members to the candidates that can reach them. For example, the chooser picks a volume in zone a, but only zone b
+    has capacity for the whole gang. So if the group does not fit, each other choice that the chooser has is tried, best
+    first.
+
+    If the group reaches its minimum, `context.trial` holds the returned placements. Otherwise it may not: the first
+    try is undone as soon as a retry is considered.
+    """
+    trial_before = context.trial.mark()
+    first_try = await fill(context, leaf, region, explain)
+    if not _may_gain_from_retry(first_try):
+        return first_try
+    context.trial.undo(trial_before)
+
+    # A claim is shared if a member that was refused would use it too.
+    shared_claims = _claims_of(context, first_try.refused[0].item, region)
+    chooser = _first_user_of(shared_claims, first_try.placed)
+    if chooser is None:
+        return first_try
+    retry = await _try_other_choices(context, leaf, region, explain, chooser, shared_claims)
+    return first_try if retry is None else retry
+
+
+def unexplained(_cycle: Cycle, _rows: Rows, _codes: Codes, _first: bool) -> None:  # noqa: FBT001 -- see Explain
+    """Explain nothing. For callers that need only the decision."""
 
 
 async def fill(
@@ -120,25 +131,13 @@ def _place_member(context: PlacementContext, item: Item, cycle: Cycle, row: int)
     return Placed(item, candidate, assumed)
 
 
-async def fill_sharing(context: PlacementContext, leaf: Leaf, region: Region, explain: Explain) -> Filled:
-    """Place a PodGroup's members in a region, with retries. If all retries fail, the result is that of the first try.
+STEPS: Final = 2000
+"""The base of the retries' budget. A step is the evaluation of one member in one retry.
 
-    If the group reaches its minimum, `context.trial` holds the returned placements. Otherwise it may not: the first
-    try is undone as soon as a retry is considered.
-    """
-    trial_before = context.trial.mark()
-    first_try = await fill(context, leaf, region, explain)
-    if not _may_gain_from_retry(first_try):
-        return first_try
-    context.trial.undo(trial_before)
-
-    # A claim is shared if a member that was refused would use it too.
-    shared_claims = _claims_of(context, first_try.refused[0].item, region)
-    chooser = _first_user_of(shared_claims, first_try.placed)
-    if chooser is None:
-        return first_try
-    retry = await _try_other_choices(context, leaf, region, explain, chooser, shared_claims)
-    return first_try if retry is None else retry
+The budget grows with the group: all retries of a group of 100 pending members share STEPS + 2 * 100 steps.
+"""
+_NO_CHOICE: Final[Assumptions] = ()
+"""What the chooser gets on a candidate where it no longer fits."""
 
 
 def _may_gain_from_retry(first_try: Filled) -> bool:
@@ -205,5 +204,8 @@ def _feasible_candidates(context: PlacementContext, item: Item, region: Region) 
 
 
 def _choice_for(claims: AbstractSet[ClaimKey], assumed: Assumptions) -> Assumptions:
-    """Return the assumptions that concern these claims."""
+    """Return the assumptions that concern these claims.
+
+    `assumed` has the volumes and devices that a member would get.
+    """
     return tuple(assumption for assumption in assumed if assumption.claim in claims)

@@ -33,7 +33,7 @@ from berth_server.groups.model.tree import Leaf, leaves
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
-from berth_server.state.pool import topology_value
+from berth_server.state.domains import topology_value
 
 _NO_LONGER_FITS: Final = 0
 """The result of `count_still_fitting` if a member has lost its place."""

@@ -1,18 +1,15 @@
-"""Scores the regions (topology domains) in which a group fits, as kube-scheduler does.
+"""Chooses the best of the regions (topology domains) in which a group has been tried.
 
-A region's score is the sum of two scores, which range from 0 to 100 and use integer division:
+Only regions in which the group reaches its minimum compete. Of these, the regions with the least drawbacks remain, and
+their scores decide. The chosen outcome also gets a summary of every region, for explanations.
+
+As in kube-scheduler, a region's score is the sum of two scores, which range from 0 to 100 and use integer division:
 
 - PodGroupPodsCount: the group's members in the region, relative to the region with the most.
 - NodeResourcesFit: the region's utilization with the members in it, averaged over their resources. For regions this
   always uses MostAllocated: it prefers the fuller region, so that whole regions stay free for later groups.
 
 If a gang fits whole into a rack that gets 90 % full and into one that gets 40 % full, the racks score 190 and 140.
-
-JOINED best_region (RegionDrawbacks, choose_best_region, drawbacks_of, summarize_regions):
-Chooses among the regions, such as racks, in which a group has been tried.
-
-Only regions in which the group reaches its minimum compete. Of these, the regions with the least drawbacks remain, and
-their scores decide. The chosen outcome also gets a summary of every region, for explanations.
 """
 
 from collections import defaultdict
@@ -47,13 +44,6 @@ class _ScoredResource(NamedTuple):
     """The name under which usage is summed up. It can differ: for Pods, cpu has a sum with default requests."""
 
 
-class _RegionTotals(NamedTuple):
-    """The sums of one resource over the candidates of each region. Both lists have one entry for each region."""
-
-    capacity: list[int]
-    used: list[int]
-
-
 class Load(Mutable):
     """The resource usage that the placed members add to a region."""
 
@@ -69,14 +59,78 @@ class Load(Mutable):
             self.amounts[resource] = self.amounts.get(resource, 0) + share.amount * times
 
 
-async def load_of(context: PlacementContext, placed: Sequence[Placed]) -> Load:
-    """Sum the resource usage of the placed members."""
-    load = Load()
-    for chunk in chunks(placed):
-        await context.pause()
-        for member in chunk:
-            load.add(context, member.item)
-    return load
+RegionResult = tuple[Outcome, Load]
+"""The outcome of a group in one region, and the resource usage that its members would add there."""
+
+
+class RegionDrawbacks(NamedTuple):
+    """What counts against a region before its score does. Less is better, and the first field decides first."""
+
+    refused_members: int
+    """The number of members that would go to a candidate on which a bind has failed before."""
+    steering_cost: int
+    """How much the members would take from gangs that wait."""
+
+
+async def choose_best_region(
+    context: PlacementContext, group: Tree, results: Sequence[RegionResult], region_count: int
+) -> Outcome:
+    """Return the best outcome that fits, or the first outcome if none fits.
+
+    `region_count` is the number of all regions of the group, including those that were skipped and have no result.
+    """
+    outcomes = [outcome for outcome, _load in results]
+    fitting = [(outcome, load) for outcome, load in results if outcome.fits]
+    if not fitting:
+        first = outcomes[0]
+        message = f"0/{region_count} placements are available, first placement status: {first.message}"
+        return replace(first, message=message, tried=summarize_regions(outcomes))
+
+    finalists = await _keep_least_drawbacks(context, fitting)
+    if len(finalists) == 1:
+        best, _load = finalists[0]
+        return replace(best, tried=summarize_regions(outcomes))
+
+    already_scheduled = len(seats(group))  # the members that are assigned or reserved
+    member_counts = [already_scheduled + outcome.found for outcome, _load in finalists]
+    load_by_region = {outcome.region: load for outcome, load in finalists}
+    scores = await score_regions(context, member_counts, load_by_region)
+    best, _load = finalists[best_of(scores)]
+    score_by_region = dict(zip(load_by_region, scores, strict=True))
+    return replace(best, tried=summarize_regions(outcomes, score_by_region))
+
+
+async def _keep_least_drawbacks(context: PlacementContext, results: list[RegionResult]) -> list[RegionResult]:
+    drawbacks = [await drawbacks_of(context, outcome) for outcome, _load in results]
+    least = min(drawbacks)
+    return [result for result, own in zip(results, drawbacks, strict=True) if own == least]
+
+
+async def drawbacks_of(context: PlacementContext, outcome: Outcome) -> RegionDrawbacks:
+    """Return the drawbacks of an outcome's placements. Steering costs count only in a pass that steers."""
+    steering_cost = await context.steering_cost(outcome.placed, of_domain=True) if context.steers else 0
+    return RegionDrawbacks(context.count_refused(outcome.placed), steering_cost)
+
+
+def summarize_regions(
+    outcomes: list[Outcome], score_by_region: Mapping[Region, int] | None = None
+) -> tuple[Tried, ...]:
+    """Return a summary of each outcome. `score_by_region` has the regions that were compared by score, if any."""
+    scores = score_by_region or {}
+    return tuple(_summarize(outcome, scores.get(outcome.region)) for outcome in outcomes)
+
+
+def _summarize(outcome: Outcome, score: int | None) -> Tried:
+    return Tried(
+        region=outcome.region,
+        verdict=outcome.verdict,
+        placed=outcome.found,
+        message=outcome.message,
+        first=outcome.refused[0] if outcome.refused else None,
+        blocker=outcome.blocker,
+        score=score,
+        children=outcome.children,
+    )
 
 
 async def score_regions(
@@ -125,6 +179,23 @@ async def rank_regions(
 def _resources_used_by(context: PlacementContext, item: Item) -> Hashable:
     shares = context.kinds.of(item).eligibility.shares(item)
     return item.pool, tuple(share.resource for share in shares)
+
+
+async def load_of(context: PlacementContext, placed: Sequence[Placed]) -> Load:
+    """Sum the resource usage of the placed members."""
+    load = Load()
+    for chunk in chunks(placed):
+        await context.pause()
+        for member in chunk:
+            load.add(context, member.item)
+    return load
+
+
+class _RegionTotals(NamedTuple):
+    """The sums of one resource over the candidates of each region. Both lists have one entry for each region."""
+
+    capacity: list[int]
+    used: list[int]
 
 
 def _score_member_counts(member_counts: Sequence[int]) -> list[int]:
@@ -212,77 +283,3 @@ def _sum_between_edges(values: Int64s, edges: Int64s) -> list[int]:
     running_sums = np.concatenate(([0], values)).cumsum(dtype=dtype)
     sums: list[int] = np.diff(running_sums[edges]).tolist()
     return sums
-
-
-RegionResult = tuple[Outcome, Load]
-"""The outcome of a group in one region, and the resource usage that its members would add there."""
-
-
-class RegionDrawbacks(NamedTuple):
-    """What counts against a region before its score does. Less is better, and the first field decides first."""
-
-    refused_members: int
-    """The number of members that would go to a candidate on which a bind has failed before."""
-    steering_cost: int
-    """How much the members would take from gangs that wait."""
-
-
-async def choose_best_region(
-    context: PlacementContext, group: Tree, results: Sequence[RegionResult], region_count: int
-) -> Outcome:
-    """Return the best outcome that fits, or the first outcome if none fits.
-
-    `region_count` is the number of all regions of the group, including those that were skipped and have no result.
-    """
-    outcomes = [outcome for outcome, _load in results]
-    fitting = [(outcome, load) for outcome, load in results if outcome.fits]
-    if not fitting:
-        first = outcomes[0]
-        message = f"0/{region_count} placements are available, first placement status: {first.message}"
-        return replace(first, message=message, tried=summarize_regions(outcomes))
-
-    finalists = await _keep_least_drawbacks(context, fitting)
-    if len(finalists) == 1:
-        best, _load = finalists[0]
-        return replace(best, tried=summarize_regions(outcomes))
-
-    already_scheduled = len(seats(group))  # the members that are assigned or reserved
-    member_counts = [already_scheduled + outcome.found for outcome, _load in finalists]
-    load_by_region = {outcome.region: load for outcome, load in finalists}
-    scores = await score_regions(context, member_counts, load_by_region)
-    best, _load = finalists[best_of(scores)]
-    score_by_region = dict(zip(load_by_region, scores, strict=True))
-    return replace(best, tried=summarize_regions(outcomes, score_by_region))
-
-
-async def _keep_least_drawbacks(context: PlacementContext, results: list[RegionResult]) -> list[RegionResult]:
-    drawbacks = [await drawbacks_of(context, outcome) for outcome, _load in results]
-    least = min(drawbacks)
-    return [result for result, own in zip(results, drawbacks, strict=True) if own == least]
-
-
-async def drawbacks_of(context: PlacementContext, outcome: Outcome) -> RegionDrawbacks:
-    """Return the drawbacks of an outcome's placements. Steering costs count only in a pass that steers."""
-    steering_cost = await context.steering_cost(outcome.placed, of_domain=True) if context.steers else 0
-    return RegionDrawbacks(context.count_refused(outcome.placed), steering_cost)
-
-
-def summarize_regions(
-    outcomes: list[Outcome], score_by_region: Mapping[Region, int] | None = None
-) -> tuple[Tried, ...]:
-    """Return a summary of each outcome. `score_by_region` has the regions that were compared by score, if any."""
-    scores = score_by_region or {}
-    return tuple(_summarize(outcome, scores.get(outcome.region)) for outcome in outcomes)
-
-
-def _summarize(outcome: Outcome, score: int | None) -> Tried:
-    return Tried(
-        region=outcome.region,
-        verdict=outcome.verdict,
-        placed=outcome.found,
-        message=outcome.message,
-        first=outcome.refused[0] if outcome.refused else None,
-        blocker=outcome.blocker,
-        score=score,
-        children=outcome.children,
-    )

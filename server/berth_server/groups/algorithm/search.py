@@ -3,28 +3,12 @@
 For example, Nodes have 4 and 2 cpu free. The greedy pass puts a member of 2 cpu on the larger Node, and the next
 member, of 4 cpu, fits nowhere. The search finds that they fit the other way round.
 
-1. Enumerate the arrangements (`arrangements`). An arrangement selects the children that make up each composite's
-   minimum, and a region for each selected group.
-2. For each arrangement, place one member at a time, and backtrack at a dead end (`backtracking`).
+1. Enumerate the arrangements (`ArrangementEnumerator`). An arrangement selects the children that make up each
+   composite's minimum, and a region for each selected group.
+2. For each arrangement, place one member at a time, and backtrack at a dead end (`Backtracker`).
 3. Stop at the first placement of the minimum. The caller adds the surplus members afterwards.
 
 The search does not try the different orders of a class of equal members.
-
-JOINED arrangements (OutOfStepsError, SearchSteps, GroupArrangement, ArrangementEnumerator, allowed_regions):
-Enumerates the ways to lay a tree of groups out over topology domains, for the search.
-
-A `GroupArrangement` selects the children that make up each composite's minimum, and a region, such as a rack, for each
-selected group. For example, a composite needs 2 of its children a, b and c, each within a rack. One arrangement is "a
-in rack 1 and c in rack 2". The number of arrangements can be huge, so they are produced lazily, and each costs a step.
-
-JOINED backtracking (Backtracker):
-Places the minimum of each PodGroup (leaf) in its given topology domain, by a depth-first search.
-
-A *move* places one member on one candidate. The search makes moves until every leaf has its minimum, and takes the last
-move back at a dead end. It moves the most constrained member first, then the largest. A member whose affinity target is
-not placed yet has no feasible candidate, so it follows its target.
-
-The members of one class are equal and interchangeable, so a move always takes the next member of a class.
 """
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
@@ -178,7 +162,11 @@ class GroupArrangement(Frozen):
 
 
 class ArrangementEnumerator:
-    """Produces the arrangements for one search."""
+    """Enumerates the ways to lay a tree of groups out over topology domains, for the search.
+
+    For example, a composite needs 2 of its children a, b and c, each within a rack. One arrangement is "a in rack 1 and
+    c in rack 2". The number of arrangements can be huge, so they are produced lazily, and each costs a step.
+    """
 
     def __init__(self, context: PlacementContext, steps: SearchSteps) -> None:
         self._context = context
@@ -283,7 +271,13 @@ class _Branch(NamedTuple):
 
 
 class Backtracker:
-    """The search for one arrangement, which gives each leaf its topology domain.
+    """Places the minimum of each PodGroup (leaf) in its given topology domain, by a depth-first search.
+
+    A *move* places one member on one candidate. The search makes moves until every leaf has its minimum, and takes the
+    last move back at a dead end. It moves the most constrained member first, then the largest. A member whose affinity
+    target is not placed yet has no feasible candidate, so it follows its target.
+
+    The members of one class are equal and interchangeable, so a move always takes the next member of a class.
 
     `classes_by_leaf` has the members of each class, by the name of their leaf. `are_independent` says that placing a
     member can only take candidates away from the others, so that the order of the moves does not matter.

@@ -1,6 +1,6 @@
 """Classifies the members of a PodGroup into shapes: sets of members that no plugin can distinguish.
 
-A gang of one launcher and 1,000 equal workers has two shapes. `counting` and `batch_placer` then prepare the plugins
+A gang of one launcher and 1,000 equal workers has two shapes. `evaluators` and `batch_placer` then prepare the plugins
 once for each shape, and not once for each member.
 
 A row is one candidate in the members' pool. Shapes can be used only if placing a member changes the filter results of

@@ -3,20 +3,19 @@
 From the objects to an evaluation:
 
 - `objects`: decodes the PodGroups and CompositePodGroups of the Workload API (scheduling.k8s.io).
-- `declared`: derives a group for a gang that Pods declare with a label, or with another project's PodGroup. It reads
-  the settings with `member_settings` and `foreign_groups`. `run_names` gives such a group its name and UID.
+- `declared`: derives a group for a gang that Pods declare with a label, or with another project's PodGroup.
+- `foreign_groups`: reads the settings of such a PodGroup.
 - `tree`, `outcome`: the input and the result of an evaluation.
-- `seats`: where a member is assigned or reserved. `roster` sorts the members of a tree by their state.
-- `assembly`: builds the tree. `faults` checks that it is valid, and `readiness` that it has enough members.
+- `seats`: where a member is assigned or reserved.
+- `assembly`: builds the tree, if it has enough members. `faults` checks that it is valid.
 - `relatives`: finds all groups of an invalid tree, also one that is too deep or has a cycle.
-- `headcount`: counts how much of a group is scheduled. `rank` turns that into a boost in the queue.
+- `headcount`: counts how much of a group is scheduled, which also decides its boost in the queue.
 
 One gang name can be used many times, as by each Job of a CronJob. These files say which Pods must start together:
 
 - `runs`: divides the workloads under one name into gang runs. A gang run is not a Run of kruntimes.
-- `gang_run`: the records of a member and of a run. `joining` decides whether a workload joins a run.
-- `wave`: the members of a gang run that must start at once, and how much finished work counts for the minimum.
-- `find_waves`: finds the wave of each gang run in a PodGroup.
+- `gang_run`: the records of a member and of a run.
+- `waves`: the members of each gang run that must start at once, and how much finished work counts for the minimum.
 - `succeeded`: remembers succeeded members after their deletion.
 - `forgone`: counts the members that nobody will create, as after a scale-down.
 - `leftovers`: finds the members that an earlier gang run has left behind.

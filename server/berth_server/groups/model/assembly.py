@@ -11,19 +11,6 @@ Several gang runs, such as two Jobs of a CronJob, can overlap in one PodGroup. A
 The `Roster` has the members, sorted by their state, and gives that run's *wave*: the members that must start together.
 
 Every traversal has a depth limit, so a cycle of parents cannot cause an endless loop.
-
-JOINED roster (Roster):
-Sorts the members of a tree of groups by their state, before the tree is built.
-
-A member has ended, is scheduled (assigned or reserved), is pending, or is *aside*: left out of the tree, for example
-because it is terminating. Several gang runs, such as two Jobs of a CronJob, can overlap in one PodGroup. The roster
-also knows which of them the tree is built for.
-
-JOINED readiness (Count, UpperBound, describe_missing_members, describe_missing_task):
-Checks whether a tree of groups has enough members to be evaluated, and words what it waits for.
-
-For example, a PodGroup with the minimum 4 has 3 Pods so far. Its message says "has 3 of 4 members", and adds a fix if
-the fourth Pod may never come. A gang that has started does without its forgone members.
 """
 
 from collections import defaultdict
@@ -269,7 +256,12 @@ class _Members(Mutable):
 
 
 class Roster:
-    """The members of one tree. `add` can be called in portions, so that the caller can pause during a large tree."""
+    """The members of one tree, sorted by their state.
+
+    A member has ended, is scheduled (assigned or reserved), is pending, or is *aside*: left out of the tree, for
+    example because it is terminating. `add` can be called in portions, so that the caller can pause during a large
+    tree.
+    """
 
     def __init__(self, state: ClusterState, *, takes_part: Predicate, is_gated: Predicate, member: str = "") -> None:
         """`takes_part` checks that an unscheduled member can be placed now. `is_gated` checks for scheduling gates.
@@ -364,7 +356,11 @@ class UpperBound(NamedTuple):
 
 
 def describe_missing_members(state: ClusterState, root: Group, count_members: Callable[[Group], Count]) -> str:
-    """Describe what a valid tree is waiting for, or return "" if it is ready. `count_members` counts a PodGroup."""
+    """Describe what a valid tree is waiting for, or return "" if it is ready. `count_members` counts a PodGroup.
+
+    For example, a PodGroup with the minimum 4 has 3 Pods so far. Its message says "has 3 of 4 members", and adds a fix
+    if the fourth Pod may never come. A gang that has started does without its forgone members.
+    """
     count = _count_toward_minimum(state, root, count_members)
     if count.size >= root.minimum:
         return ""

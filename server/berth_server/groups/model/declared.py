@@ -8,18 +8,6 @@ The settings (minimum, topology key and disruption mode) come from the members a
 If Berth cannot honour them, the Group gets a *refusal*: a message that names the fix. The gang then waits, and is not
 placed in parts. The refusal is dropped if no member waits, or if all waiting members accept to be placed without their
 gang. That consent does not count while a PodGroup or a Job that the members name may still come.
-
-JOINED member_settings (with_current_templates, newest_settings, resolve_min_count_all, refusal_of_members):
-Reads the settings of a declared gang from its members: the minimum, the topology key and the disruption mode.
-
-The members state these in annotations, and they need not agree. During a rollout, for example, the old Pods have
-`min-count: "4"` and the new Pods have `min-count: "2"`. The newest settings apply.
-
-JOINED run_names (uid_of, run_uid, earlier_run_name):
-Derives names and UIDs for the groups of a declared gang, which has no PodGroup to take them from.
-
-Each run of the gang, such as each Job of a CronJob, is a group of its own. The latest run has the gang's name, such as
-`train`, and an earlier run has a name like `train-run-1a2b3c4d`.
 """
 
 import uuid
@@ -42,16 +30,6 @@ from berth_server.objects.resources import BasePod
 _ANNOTATIONS: Final = {"minimum": MIN_COUNT, "key": TOPOLOGY_KEY, "disruption_mode": DISRUPTION_MODE}
 """The fields of a Declaration that members can set, with their annotations."""
 JOB_NOT_SEEN: Final = f"{MIN_COUNT} is all, but Berth has not seen the Job of its Pods"
-
-RUN_INFIX: Final = "-run-"
-"""Separates the gang's name from an ID in the name of an earlier run, as in `train-run-1a2b3c4d`."""
-
-
-def membership_of(item: Item | None) -> Membership | None:
-    """Return the Membership of a Pod that has joined a declared gang, otherwise None."""
-    if item is None or item.declaration is None or not item.group:
-        return None
-    return Membership.of(item)
 
 
 def declared_group(
@@ -253,7 +231,11 @@ def _template_settings(related: RelatedObjects, namespace: str, pod: Membership)
 
 
 def newest_settings(members: Collection[Membership]) -> Declaration:
-    """Take each annotation from the newest member that has it, so that a changed template applies to the gang."""
+    """Take each annotation from the newest member that has it, so that a changed template applies to the gang.
+
+    The members need not agree. During a rollout, for example, the old Pods have
+    `min-count: "4"` and the new Pods have `min-count: "2"`. The newest settings apply.
+    """
     settings = {}
     for field in _ANNOTATIONS:
         arrivals_and_values = []
@@ -307,11 +289,15 @@ def refusal_of_members(members: Collection[Membership], sources: list[str]) -> s
     return ""
 
 
+RUN_INFIX: Final = "-run-"
+"""Separates the gang's name from an ID in the name of an earlier run, as in `train-run-1a2b3c4d`."""
+
+
 @lru_cache(maxsize=4096)
 def uid_of(namespace: str, name: str) -> str:
     """Derive a UID from a group's name. It stands for whichever run has that name now.
 
-    Callers may have this UID from an earlier release of Berth.
+    A declared gang has no PodGroup to take a UID from. Callers may have this UID from an earlier release of Berth.
     """
     return str(uuid.uuid5(uuid.NAMESPACE_URL, f"{LABEL}/{namespace}/{name}"))
 
@@ -327,6 +313,17 @@ def run_uid(namespace: str, gang: str, founder: WorkloadStart) -> str:
 
 
 def earlier_run_name(gang: str, founder: WorkloadStart) -> str:
-    """Return the name for the group of a run that is not the latest. The latest run has the gang's own name."""
+    """Return the name for the group of a run that is not the latest. The latest run has the gang's own name.
+
+    Each run of the gang, such as each Job of a CronJob, is a group of its own. The latest run has the gang's name, such
+    as `train`, and an earlier run has a name like `train-run-1a2b3c4d`.
+    """
     run_id = uid_of(founder.workload, founder.token)[:8]
     return f"{gang[:240]}{RUN_INFIX}{run_id}"  # at most 253 characters, the limit of an object's name
+
+
+def membership_of(item: Item | None) -> Membership | None:
+    """Return the Membership of a Pod that has joined a declared gang, otherwise None."""
+    if item is None or item.declaration is None or not item.group:
+        return None
+    return Membership.of(item)

@@ -13,7 +13,7 @@ How many Pods Berth expects depends on their controller:
 | another controller of Kubernetes | the Pods that it wants, such as its `replicas` |
 | any other ("custom") | the Pods that exist. The queue waits until they stop arriving: see `Wave.may_grow` |
 
-While a Pod of a Job waits, nobody is forgone: that Pod needs the whole minimum, and `wave.py` has the rules for it.
+While a Pod of a Job waits, nobody is forgone: that Pod needs the whole minimum, and `waves` has the rules for it.
 
 The cases are in tests/unit/placement/context/test_operator_runs.py.
 """

@@ -71,7 +71,7 @@ class Membership(NamedTuple):
 
 
 class GangRun(Mutable):
-    """Controllers whose Pods start together, with the totals by which `joining` compares two such sets."""
+    """Controllers whose Pods start together, with the totals by which `runs.joins_run` compares two such sets."""
 
     members: list[Membership] = msgspec.field(default_factory=list)
     jobs: list[JobProgress] = msgspec.field(default_factory=list)

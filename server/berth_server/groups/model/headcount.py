@@ -6,12 +6,6 @@ For example, a PodGroup with the minimum 4 has two running Pods, one reserved an
 A member that has succeeded counts as scheduled, unless it would stand in for a Pod that a Job will still run while
 some member is unassigned. A member that has failed does not count, and neither does one that is dropping out:
 terminating, cancelled, or on a candidate that is gone.
-
-JOINED rank (rank_of):
-Computes the rank of a tree of groups: a boost in the queue for a gang that uses capacity but lacks members.
-
-For example, a crash has left 3 of 4 Pods bound. Their capacity is useless until the fourth has a Node, so the gang goes
-before other work. This module runs no plugins.
 """
 
 from berth_server.framework.kinds import Kinds
@@ -135,7 +129,10 @@ def _count_children(group: Group, children: list[Headcount]) -> Headcount:
 
 
 def rank_of(state: ClusterState, kinds: Kinds, root: Group) -> Rank:
-    """Return the rank of a tree.
+    """Return the boost in the queue that a tree's headcount earns it.
+
+    For example, a crash has left 3 of 4 Pods bound. Their capacity is useless until the fourth has a Node, so the gang
+    goes before other work. No plugin runs for this.
 
     A *scheduled* member is assigned or reserved. Only a tree that has some, but fewer than its minimum, gets a boost:
 

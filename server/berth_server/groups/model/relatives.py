@@ -6,7 +6,8 @@ error. For example, a tree has six levels. Its only Pods are on the sixth, but i
 
 from collections.abc import Iterator
 
-from berth_server.objects.group import Group
+from berth_server.objects.group import POD_GROUP, Group
+from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
 
 
@@ -37,3 +38,13 @@ def all_below(state: ClusterState, top: Group) -> Iterator[Group]:
         # A group has one parent, so a cycle can only lead back to the group at which the descent began.
         children = [child for child in state.groups.children(group) if child.uid != top.uid]
         stack += reversed(children)
+
+
+def leaf_of_member(state: ClusterState, item: Item) -> Group | None:
+    """Return the PodGroup that an item names, if it exists."""
+    return state.groups.named(POD_GROUP, item.namespace, item.group or "")
+
+
+def leaves_below(state: ClusterState, top: Group) -> list[Group]:
+    """Return the PodGroups of a subtree, even of one that is too deep. For a PodGroup, that is the group itself."""
+    return [group for group in all_below(state, top) if group.kind == POD_GROUP]

@@ -4,35 +4,11 @@ All Jobs of a CronJob come from one template, and so use one gang name. Yet each
 first Pod must not start alone because last night's Pods still exist. So Berth divides the controllers into runs.
 
 `runs_of` first describes each start as if it were a run by itself. It then takes these parts in order of age, and each
-either joins the latest run or begins a new one, by the rules in `joining`. Above all, a part stays apart from the
+either joins the latest run or begins a new one, by the rules in `joins_run`. Above all, a part stays apart from the
 latest run if each has its minimum by itself, or if their Pods run in different topology domains.
 
 One controller can also have several runs, such as the steps of a workflow: see `leftovers`. The cases are in
 tests/unit/groups/model and tests/unit/placement/context, and testkit/soaks/lives generates more.
-
-JOINED joining (joins_run, waits_as_copy):
-Decides whether a workload that uses a gang's name joins the gang's latest run, or begins a new run.
-
-Berth does not watch workloads of custom kinds, such as a RayCluster, so only the Pods of such a workload show how large
-it is.
-
-The first row that applies decides. In the examples, the minimum is 4. A StatefulSet with `OrderedReady` creates one Pod
-at a time, so it never has the minimum at once, whatever its `replicas`.
-
-| | the part | example | result |
-|---|---|---|---|
-| 0 | runs in another topology domain than the run | a shrunk RayCluster in one rack, its twin in the next | new run |
-| 1 | starts a workload of the run again | the next Job of a CronJob; a recreated StatefulSet | new run |
-|   | ... but only a service is left of the run | that Job, beside a parameter server | read on |
-| 2 | creates the minimum at once, as does the run | a Job or Deployment of 4 beside another; two JobSets | new run |
-| 3 | is a later copy of the run's custom workload | the first Pod of a second RayCluster | new run |
-|   | ... but a Pod has another size, role or label | an evaluator beside four trainers | read on |
-|   | ... but, for 2 and 3, a minimum is 1 or a task is new | Volcano's "master" beside its "worker"s | read on |
-| 4 | is a Job, and the run's Jobs are deleted | a Job whose predecessor has left Pods behind | new run |
-| 5 | comes while the run has not ended | a launcher after its workers; two workloads of 2 Pods | joins |
-| 6 | was created with the run, or before its last Job ended | a launcher that outlasts its workers | joins |
-| 7 | has a placed Pod, and is not the run's successor | a Job that outlasts the Pods of an MPIJob | joins |
-| 8 | came after the end of the run | a PyTorchJob after one that has finished | new run |
 """
 
 from collections import defaultdict
@@ -44,7 +20,7 @@ from berth_server.objects.declarations import Declaration
 from berth_server.objects.gang_owners import JOB, GangOwner, JobProgress, WorkloadStart, progress_of
 from berth_server.objects.resources import BasePod
 from berth_server.state.cluster import ClusterState
-from berth_server.state.pool import topology_value
+from berth_server.state.domains import topology_value
 
 _TIMESTAMP_STEP: Final = 1_000_000
 """One second. Creation times are whole seconds, so objects that were applied together can differ by this much."""
@@ -222,30 +198,30 @@ def _oldest_first(part: GangRun) -> tuple[object, ...]:
     return part.created, part.is_active, part.last_job_ended or 0, part.starts
 
 
-def by_founder(runs: Sequence[GangRun], before: Mapping[WorkloadStart, GangRun]) -> dict[WorkloadStart, GangRun]:
-    """Return the runs by their founders, in the same order. `before` is the previous result for this gang.
-
-    The founder gives the run's group its UID, so it must not change. A run therefore keeps its founder when that
-    workload is deleted, or when an older workload turns out to belong to the run.
-    """
-    run_index_by_start = {start: index for index, run in enumerate(runs) for start in run.starts}
-    old_founder_by_index: dict[int, WorkloadStart] = {}
-    for old_founder, old_run in before.items():
-        # The first start that still exists shows which of the new runs continues the old run.
-        for start in (old_founder, *old_run.starts):
-            if start in run_index_by_start:
-                old_founder_by_index.setdefault(run_index_by_start[start], old_founder)
-                break
-
-    run_by_founder = {}
-    for index, run in enumerate(runs):
-        founder = old_founder_by_index.get(index, run.starts[0])
-        run_by_founder[founder] = run
-    return run_by_founder
-
-
 def joins_run(part: GangRun, run: GangRun) -> bool:
-    """Return True if a part belongs to the latest run."""
+    """Return True if a part belongs to the latest run.
+
+    Berth does not watch workloads of custom kinds, such as a RayCluster, so only the Pods of such a workload show how
+    large it is.
+
+    The first row that applies decides. In the examples, the minimum is 4. A StatefulSet with `OrderedReady` creates one
+    Pod at a time, so it never has the minimum at once, whatever its `replicas`.
+
+    | | the part | example | result |
+    |---|---|---|---|
+    | 0 | runs in another topology domain than the run | a shrunk RayCluster, its twin in the next rack | new run |
+    | 1 | starts a workload of the run again | the next Job of a CronJob; a recreated StatefulSet | new run |
+    |   | ... but only a service is left of the run | that Job, beside a parameter server | read on |
+    | 2 | creates the minimum at once, as does the run | two Jobs or Deployments of 4; two JobSets | new run |
+    | 3 | is a later copy of the run's custom workload | the first Pod of a second RayCluster | new run |
+    |   | ... but a Pod has another size, role or label | an evaluator beside four trainers | read on |
+    |   | ... but, for 2 and 3, a minimum is 1 or a task is new | Volcano's "master" beside its "worker"s | read on |
+    | 4 | is a Job, and the run's Jobs are deleted | a Job whose predecessor has left Pods behind | new run |
+    | 5 | comes while the run has not ended | a launcher after its workers; two workloads of 2 Pods | joins |
+    | 6 | was created with the run, or before its last Job ended | a launcher that outlasts its workers | joins |
+    | 7 | has a placed Pod, and is not the run's successor | a Job that outlasts the Pods of an MPIJob | joins |
+    | 8 | came after the end of the run | a PyTorchJob after one that has finished | new run |
+    """
     if _is_in_other_domain(part, run):
         return False  # rule 0
     if _starts_workload_again(part, run):
@@ -345,3 +321,25 @@ def waits_as_copy(part: GangRun, run: GangRun) -> bool:
     if part.has_placed_member or part.has_enough_replicas:
         return False
     return run.is_active and run.workloads != part.workloads and _is_later_copy(part, run)
+
+
+def by_founder(runs: Sequence[GangRun], before: Mapping[WorkloadStart, GangRun]) -> dict[WorkloadStart, GangRun]:
+    """Return the runs by their founders, in the same order. `before` is the previous result for this gang.
+
+    The founder gives the run's group its UID, so it must not change. A run therefore keeps its founder when that
+    workload is deleted, or when an older workload turns out to belong to the run.
+    """
+    run_index_by_start = {start: index for index, run in enumerate(runs) for start in run.starts}
+    old_founder_by_index: dict[int, WorkloadStart] = {}
+    for old_founder, old_run in before.items():
+        # The first start that still exists shows which of the new runs continues the old run.
+        for start in (old_founder, *old_run.starts):
+            if start in run_index_by_start:
+                old_founder_by_index.setdefault(run_index_by_start[start], old_founder)
+                break
+
+    run_by_founder = {}
+    for index, run in enumerate(runs):
+        founder = old_founder_by_index.get(index, run.starts[0])
+        run_by_founder[founder] = run
+    return run_by_founder

@@ -1,4 +1,4 @@
-"""Divides the members of a PodGroup into gang runs, and returns the next wave of each run.
+"""Finds the next *wave* of each gang run in a PodGroup: the members that must start together.
 
 One PodGroup can hold the Pods of several runs, such as last night's and tonight's Job of a CronJob. Each run needs the
 minimum by itself. `waves_of` does this:
@@ -13,18 +13,6 @@ A PodGroup records its succeeded members beyond their deletion (see `succeeded`)
 let tonight's first Pod start, so the record counts only for the run that it is about (`owns_record`).
 
 The cases are in tests/unit/placement/context: test_gang_runs.py, test_operator_runs.py and test_run_identity.py.
-
-JOINED wave (Wave, count_wave, task_of, lacking_members_by_task, most_done, jobs_of_declared_gang):
-A wave: the members of a gang that must start together, and what else counts for the gang's minimum.
-
-A gang with the minimum 4 does not always have four Pods to start. If three have succeeded and one is retried, the retry
-must start alone. So members that are *done* (have finished their work) *excuse* members of the minimum.
-
-But done work never excuses a Pod that a Job has yet to run at the same time as the others. A Job with 8 completions and
-a parallelism of 4 still owes four Pods after the first four have succeeded. Its controller creates them in batches, and
-the first batch must wait for the others.
-
-This module counts the wave of one gang run. `find_waves` says which members belong to which run.
 """
 
 from collections import Counter
@@ -47,6 +35,77 @@ from berth_server.objects.related import FORBIDDEN
 from berth_server.objects.resources import BasePod
 from berth_server.objects.workload import owner_of, revision_name
 from berth_server.state.cluster import ClusterState
+
+
+class Wave(Frozen):
+    """What counts toward the minimum of one gang run now.
+
+    A gang with the minimum 4 does not always have four Pods to start. If three have succeeded and one is retried, the
+    retry must start alone. So members that are *done* (have finished their work) *excuse* members of the minimum.
+
+    But done work never excuses a Pod that a Job has yet to run at the same time as the others. A Job with 8 completions
+    and a parallelism of 4 still owes four Pods after the first four have succeeded. Its controller creates them in
+    batches, and the first batch must wait for the others.
+    """
+
+    live: Sequence[Item]
+    """The members that are placed, or may be placed."""
+    excused_by_task: Counter[str]
+    """For each task, such as "worker", how many members of the task's own minimum are excused."""
+    done: int = 0
+    """How many members have finished their work, including deleted members."""
+    excused: int = 0
+    """How many of the done members count toward the minimum."""
+    forgone: int = 0
+    """How many further members of the minimum nobody will create. The run has started, and does without them."""
+
+    @property
+    def size(self) -> int:
+        """How much of the minimum is accounted for."""
+        return len(self.live) + self.excused + self.forgone
+
+    def may_grow(self, minimum: int) -> bool:
+        """Return True if the waiting members could start now, but their controller may still be creating more.
+
+        A Job says how many Pods it owes. An operator does not: its first replacement Pod may be the only one, or the
+        first of three. So the queue holds such a wave back until its Pods stop arriving.
+        """
+        waiting = [item for item in self.live if not item.assigned and has_non_job_controller(item)]
+        if not waiting or self.size < minimum:
+            return False
+        if len(self.live) < minimum:
+            return True  # the wave has its minimum only with excused or forgone members
+        return self._may_be_half_created(waiting, minimum)
+
+    def _may_be_half_created(self, waiting: Sequence[Item], minimum: int) -> bool:
+        """Whether a waiting Pod's controller has fewer Pods than the minimum, and another of its kind beside it.
+
+        Two RayClusters with two Pods each may share a gang of four, or each be half created. This concerns only
+        controllers whose size Berth cannot read in time.
+        """
+        pods_by_owner = Counter(owner_of(item) for item in self.live)
+        owners_by_kind = Counter(owner.kind for owner in pods_by_owner if owner.shows_pods_before_size)
+        for item in waiting:
+            owner = owner_of(item)
+            if owners_by_kind[owner.kind] > 1 and pods_by_owner[owner] < minimum:
+                return True
+        return False
+
+
+def waves_of(state: ClusterState, group: Group, live: Sequence[Item], ended: Sequence[Item]) -> list[Wave]:
+    """Return the wave of each run in a PodGroup, in the order in which they are tried. There is at least one.
+
+    `live` must not contain a member that is terminating or cancelled, or whose candidate is gone.
+    """
+    pods = _MemberPods(live, ended)
+    has_controllers = any(item.owners for item in (*live, *ended))
+    if not has_controllers and not _is_named_by_job(state, group):
+        return [_wave_of_bare_members(group, pods)]
+
+    waves = _waves_of_controllers(state, group, pods)
+    if len(waves) > 1:
+        waves.sort(key=lambda wave: _sort_key(state, wave, group.minimum))
+    return waves
 
 
 class _MemberPods(NamedTuple):
@@ -74,28 +133,12 @@ class _MemberPods(NamedTuple):
         return [item for item in self.ended if has_succeeded(item)]
 
 
-def waves_of(state: ClusterState, group: Group, live: Sequence[Item], ended: Sequence[Item]) -> "list[Wave]":
-    """Return the wave of each run in a PodGroup, in the order in which they are tried. There is at least one.
-
-    `live` must not contain a member that is terminating or cancelled, or whose candidate is gone.
-    """
-    pods = _MemberPods(live, ended)
-    has_controllers = any(item.owners for item in (*live, *ended))
-    if not has_controllers and not _is_named_by_job(state, group):
-        return [_wave_of_bare_members(group, pods)]
-
-    waves = _waves_of_controllers(state, group, pods)
-    if len(waves) > 1:
-        waves.sort(key=lambda wave: _sort_key(state, wave, group.minimum))
-    return waves
-
-
 def _is_named_by_job(state: ClusterState, group: Group) -> bool:
     """Whether the template of a Job names the group. Such a Job counts even while it has no Pods."""
     return any(jobs_naming(state, group.namespace, group.name))
 
 
-def _wave_of_bare_members(group: Group, pods: _MemberPods) -> "Wave":
+def _wave_of_bare_members(group: Group, pods: _MemberPods) -> Wave:
     """Return the wave of a PodGroup whose members have no owners."""
     finished_uids = _uids_left_by_finished_runs(group, pods)
     current = pods.without_ended(finished_uids)
@@ -103,7 +146,7 @@ def _wave_of_bare_members(group: Group, pods: _MemberPods) -> "Wave":
     return count_wave(group, jobs=[], live=pods.live, succeeded=succeeded, owns_record=not finished_uids)
 
 
-def _waves_of_controllers(state: ClusterState, group: Group, all_pods: _MemberPods) -> "list[Wave]":
+def _waves_of_controllers(state: ClusterState, group: Group, all_pods: _MemberPods) -> list[Wave]:
     """Return the unsorted waves of a PodGroup whose members have owners, or that a Job names."""
     memberships = _sample_memberships(all_pods)
     # Only the groups of manifests and of older dumps list the controllers of other runs.
@@ -123,7 +166,7 @@ def _waves_of_controllers(state: ClusterState, group: Group, all_pods: _MemberPo
     return _waves_of_job_runs(state, group, pods, memberships)
 
 
-def _wave_without_jobs(state: ClusterState, group: Group, pods: _MemberPods, *, follows_deleted_run: bool) -> "Wave":
+def _wave_without_jobs(state: ClusterState, group: Group, pods: _MemberPods, *, follows_deleted_run: bool) -> Wave:
     """Return the only wave of a PodGroup without Jobs. If there was an earlier run, the record is about that one."""
     finished_uids = _uids_left_by_finished_runs(group, pods)
     had_earlier_run = follows_deleted_run or bool(finished_uids)
@@ -132,7 +175,7 @@ def _wave_without_jobs(state: ClusterState, group: Group, pods: _MemberPods, *, 
 
 def _waves_of_job_runs(
     state: ClusterState, group: Group, pods: _MemberPods, memberships: Sequence[Membership]
-) -> "list[Wave]":
+) -> list[Wave]:
     """Return a wave for each run of Jobs in a PodGroup of the Workload API."""
     waves = []
     for run in _current_runs(state, group, memberships):
@@ -219,7 +262,7 @@ def _is_record_about(state: ClusterState, group: Group, run: GangRun) -> bool:
 
 def _wave_of_run(
     state: ClusterState, group: Group, pods: _MemberPods, jobs: Sequence[JobProgress], *, owns_record: bool
-) -> "Wave":
+) -> Wave:
     """Return the wave of one run whose Pods have controllers."""
     wave = count_wave(group, jobs, pods.live, pods.succeeded(), owns_record=owns_record)
     forgone = count_forgone(state, group, jobs, pods.live, pods.ended)
@@ -254,7 +297,7 @@ class _WaveSortKey(NamedTuple):
     """Whether the assigned members alone reach the minimum."""
 
 
-def _sort_key(state: ClusterState, wave: "Wave", minimum: int) -> _WaveSortKey:
+def _sort_key(state: ClusterState, wave: Wave, minimum: int) -> _WaveSortKey:
     unassigned = [item.uid for item in wave.live if not item.assigned]
     spare = max(len(wave.live) - minimum, 0)  # the members beyond the minimum
     return _WaveSortKey(
@@ -265,53 +308,6 @@ def _sort_key(state: ClusterState, wave: "Wave", minimum: int) -> _WaveSortKey:
         missing=max(len(unassigned) - spare, 1),
         has_minimum=len(unassigned) <= spare,
     )
-
-
-class Wave(Frozen):
-    """What counts toward the minimum of one gang run now."""
-
-    live: Sequence[Item]
-    """The members that are placed, or may be placed."""
-    excused_by_task: Counter[str]
-    """For each task, such as "worker", how many members of the task's own minimum are excused."""
-    done: int = 0
-    """How many members have finished their work, including deleted members."""
-    excused: int = 0
-    """How many of the done members count toward the minimum."""
-    forgone: int = 0
-    """How many further members of the minimum nobody will create. The run has started, and does without them."""
-
-    @property
-    def size(self) -> int:
-        """How much of the minimum is accounted for."""
-        return len(self.live) + self.excused + self.forgone
-
-    def may_grow(self, minimum: int) -> bool:
-        """Return True if the waiting members could start now, but their controller may still be creating more.
-
-        A Job says how many Pods it owes. An operator does not: its first replacement Pod may be the only one, or the
-        first of three. So the queue holds such a wave back until its Pods stop arriving.
-        """
-        waiting = [item for item in self.live if not item.assigned and has_non_job_controller(item)]
-        if not waiting or self.size < minimum:
-            return False
-        if len(self.live) < minimum:
-            return True  # the wave has its minimum only with excused or forgone members
-        return self._may_be_half_created(waiting, minimum)
-
-    def _may_be_half_created(self, waiting: Sequence[Item], minimum: int) -> bool:
-        """Whether a waiting Pod's controller has fewer Pods than the minimum, and another of its kind beside it.
-
-        Two RayClusters with two Pods each may share a gang of four, or each be half created. This concerns only
-        controllers whose size Berth cannot read in time.
-        """
-        pods_by_owner = Counter(owner_of(item) for item in self.live)
-        owners_by_kind = Counter(owner.kind for owner in pods_by_owner if owner.shows_pods_before_size)
-        for item in waiting:
-            owner = owner_of(item)
-            if owners_by_kind[owner.kind] > 1 and pods_by_owner[owner] < minimum:
-                return True
-        return False
 
 
 def count_wave(
