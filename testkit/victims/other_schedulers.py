@@ -1,7 +1,7 @@
 """Preemption on Nodes that Berth shares with another scheduler, whose Pods may take the freed capacity."""
 
 from berth_server.app.extender import extender_of
-from berth_server.placement.preemption.draining import RECHECK_SECONDS
+from berth_server.placement.preemption.waits import RECHECK_SECONDS
 from testkit.pods import node_json, pod_json
 from testkit.victims.preempting import Preempting
 

@@ -11,7 +11,7 @@ from berth_server.groups.algorithm.recheck import count_still_fitting
 from berth_server.groups.algorithm.shapes import Shapes
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import Composite, Leaf, leaves
-from berth_server.placement.groups.describer import refusal_of
+from berth_server.placement.groups.nearest_miss import refusal_of
 from testkit.objects.decoded import node, pod, state_of
 from testkit.property.group_worlds import PODS, no_shapes, pods_context
 from testkit.sampling import sampled

@@ -7,7 +7,7 @@ from berth_server.api.ports import RefusedError
 from berth_server.placement.extender.guard import CONFLICTS, RESERVED
 from berth_server.placement.extender.waker import MIN_SAMPLE
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS
-from berth_server.placement.writes.rate import MESSAGES_A_SECOND
+from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND
 from testkit.calls.extender import WITH_HOST_PORT, Rig, rig_of, theirs
 from testkit.calls.held_needs import NEEDS, ON_N2, nominate, retry, wait_long, waiting
 from testkit.pods import node_json, pod_json

@@ -10,7 +10,7 @@ from berth_server.api.requests import ExistingItem
 from berth_server.app.dump_records import RECORDS
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import Config, QueueConfig
-from berth_server.config.file_parser import parse_config
+from berth_server.config.loading import parse_config
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.inspection.replay import dump
 from berth_server.inspection.replay.restore import load_dump

@@ -15,7 +15,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import MAX_MEMBERS, MAX_VALUES
 from berth_server.inspection.simulate import limits, simulator
 from berth_server.objects.steps import STEP_SECONDS
-from berth_server.placement.context.reader import ManifestItemBuilder
+from berth_server.placement.context.manifests import ManifestItemBuilder
 from berth_server.rpc.codec import by_name, manifest
 from berth_server.rpc.codec.simulation import MAX_DEVICES, MAX_SHARED
 from berth_server.rpc.deadlines import CallDeadlines

@@ -1,23 +1,7 @@
-"""Writes an assignment, and reads back whether it was applied. Neither function changes a reservation.
+"""Gets a definite outcome for the write of an assignment: it was applied, or it never will be.
 
-The write is conditional on the item's resourceVersion. After a conflict, a read of the item tells what has happened:
-
-- The item is on the reserved candidate. Then the bind has succeeded.
-- It has changed in a way that no filter reads, and the reservation is a caller's. Then the write is sent again.
-- Otherwise the conflict stands.
-
-JOINED settle (Settler):
-Finds out whether a bind was applied, after its write has ended without a clear answer, such as by a time-out.
-
-A read is not enough, because it can show the item as unassigned while the bind is still in flight. So the settler
-*invalidates* the bind: it changes one byte of the item's status, conditional on the resourceVersion that was sent with
-the bind. Only one of the two writes can succeed.
-
-- If the invalidation succeeds, the bind can never be applied. A caller's reservation is held again, and any other is
-  released.
-- If it conflicts, something else has changed the item first, and a read shows whether that was the bind.
-
-The capacity stays reserved, with no timeout, until the outcome is known.
+`assign` sends the write, and changes no reservation. If the write ends without a clear answer, such as by a time-out,
+`Settler` finds out what has happened, and updates the reservation.
 """
 
 import asyncio
@@ -43,16 +27,18 @@ _MOST_RESENDS: Final = 3
 _filter_inputs_of = attrgetter("spec", "labels", "annotations", "requests", "group", "attempt")
 """Reads the fields of an item that the filters depend on."""
 
-_BUG_PAUSE_FAILURES: Final = 5
-"""A bug counts as this many failures, which gives the longest backoff, because it is unlikely to be transient."""
-
-Sleep = Callable[[float], Awaitable[None]]
-
 
 async def assign(
     dispatcher: Dispatcher, kind: Kind, reservation: Reservation, item: Item, on_stall: Callable[[], None]
 ) -> int:
     """Write the assignment, and return a resourceVersion at which the item is assigned.
+
+    The write is conditional on the item's resourceVersion. After a conflict, a read of the item tells what has
+    happened:
+
+    - The item is on the reserved candidate. Then the bind has succeeded.
+    - It has changed in a way that no filter reads, and the reservation is a caller's. Then the write is sent again.
+    - Otherwise the conflict stands.
 
     Raises OutcomeUnknownError if the write may have been applied. Any other KubeError means that the item was
     definitely not assigned to the candidate.
@@ -121,8 +107,25 @@ def _newer_with_same_inputs(kind: Kind, item: Item, stored: Resource) -> Item | 
     return stored_item
 
 
+_BUG_PAUSE_FAILURES: Final = 5
+"""A bug counts as this many failures, which gives the longest backoff, because it is unlikely to be transient."""
+
+Sleep = Callable[[float], Awaitable[None]]
+
+
 class Settler:
-    """Settles the reservations passed to `take` while `run` is running. Calls `on_applied` for each success."""
+    """Settles the reservations passed to `take` while `run` is running. Calls `on_applied` for each success.
+
+    A read is not enough, because it can show the item as unassigned while the bind is still in flight. So the settler
+    *invalidates* the bind: it changes one byte of the item's status, conditional on the resourceVersion that was sent
+    with the bind. Only one of the two writes can succeed.
+
+    - If the invalidation succeeds, the bind can never be applied. A caller's reservation is held again, and any other
+      is released.
+    - If it conflicts, something else has changed the item first, and a read shows whether that was the bind.
+
+    The capacity stays reserved, with no timeout, until the outcome is known.
+    """
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""Implements Bind: checks a reservation again, has its assignment written, and returns when the outcome is known.
+"""Implements Bind, which turns the reservation of one item into its assignment.
 
 Bind moves the reservation through these states:
 
@@ -8,28 +8,6 @@ PreBind and the write each run in a task of their own, so their outcome is recor
 repeated call starts nothing, and waits for the same task.
 
 The filters run again right before the write, with no await in between. With claims, they also run before PreBind.
-
-JOINED assignment_writer (AssignmentWriter):
-Writes the assignment of a reservation in a task of its own, and records how the write has ended.
-
-The outcome of the write decides what becomes of the reserved capacity:
-
-- Success: the reservation is BOUND, and lasts until the watch shows the assignment.
-- Unknown, such as after a time-out: the reservation is UNCONFIRMED, and lasts until `settle` finds the outcome.
-- A temporary failure, such as a 429, for a reservation that a caller renews: the reservation is HELD again.
-- Any other failure: the reservation is dropped.
-
-The outcome also goes to three others:
-
-- The client of Bind gets the answer in the task's `WriteResult`.
-- The queue learns how the entry waits, because the same result is recorded on the driver's attempt, if there is one.
-- `health` counts the binds that were refused or have stalled. If there are too many, its brake pauses the item's
-  workload.
-
-A 500 counts as both. The write may have been applied, but the API server is also likely to answer so again.
-
-JOINED bind_tasks (BindTasks):
-Keeps the running task of each bind, so that a repeated Bind waits for that task and starts no second one.
 """
 
 import asyncio
@@ -87,8 +65,167 @@ WriteResult = CycleResult[int]
 """What the queue does with the item next, and the client's answer: the item's new resourceVersion, or an error."""
 
 
+@dataclass(eq=False)
+class Binder:
+    """Turns reservations into assignments. Capacity stays reserved for as long as its write may still be applied."""
+
+    _reader: Reader
+    _reservations: Reservations
+    _attempts: Attempts
+    _telemetry: Telemetry
+    _reserver: Reserver
+    _pre_binder: PreBinder
+    _writer: "AssignmentWriter"
+    _pre_bind_tasks: "BindTasks" = field(default_factory=lambda: BindTasks())  # noqa: PLW0108 -- defined below
+    """The tasks that wait for an item's claims, and then write its assignment."""
+
+    async def bind(self, request: BindRequest, *, with_group: bool = False) -> BindResult:
+        """Bind one item. BindGroup sets `with_group`, which allows the item to be the member of a group."""
+        found = await self.find_reservation(request)
+        if isinstance(found, BindResult):
+            return found
+        self.start(found, request, with_group=with_group)
+        return await self.wait_for_outcome(found, request)
+
+    async def find_reservation(self, request: BindRequest) -> Reservation | BindResult:
+        """Return the reservation to bind, or the whole result if the item is already assigned as requested."""
+        self._attempts.of(request.attempt_id)  # raises if the driver's attempt is over
+
+        # A request names either a reservation by its ID, or an item with a candidate.
+        if isinstance(request.what, str):
+            return self._reservation_by_id(request.what)
+        item_ref, candidate = request.what
+        item = await self._reader.locate(item_ref, ReadOptions(deadline=request.deadline))
+        if self._is_assigned_to(item, candidate):
+            return BindResult(BindOutcome.ALREADY_BOUND, candidate, item.version)
+        return self._find_or_reserve(item, item_ref, candidate, request)
+
+    def start(self, reservation: Reservation, request: BindRequest, *, with_group: bool = False) -> None:
+        """Start the bind of a reservation that belongs to the request's owner."""
+        check_owner(reservation, request.owner)
+        if not with_group:
+            check_single(reservation)  # raises for the member of a group
+        attempt = self._attempts.of(request.attempt_id, reservation.item.uid)
+        if attempt is not None:
+            # From now on, the result of the write is recorded on the driver's attempt.
+            self._reservations.adopt(reservation, attempt.id)
+
+        # In any other state, an earlier call has already started the bind.
+        if reservation.state is State.HELD:
+            self._start_bind(reservation, with_group=with_group)
+
+    def send(self, reservation: Reservation) -> None:
+        """Start the write of a reservation that was checked since the last await. `bind` waits for its outcome."""
+        self._writer.start(reservation)
+
+    # --- finding the reservation ----------------------------------------------------------------------------------
+
+    def _reservation_by_id(self, reservation_id: str) -> Reservation:
+        reservation = self._reservations.get(reservation_id)
+        if reservation is None:
+            raise unknown_reservation(reservation_id)
+        return reservation
+
+    def _is_assigned_to(self, item: Item, candidate: CandidateRef) -> bool:
+        return item.uses_capacity and self._reader.state.occupancy.assigned_to(item) == candidate.uid
+
+    def _find_or_reserve(
+        self, item: Item, item_ref: ExistingItem, candidate: CandidateRef, request: BindRequest
+    ) -> Reservation:
+        """Return the owner's reservation of the candidate for this item. Make one if there is none."""
+        existing = self._reservations.of_item(item.uid)
+        if existing is not None and existing.owner == request.owner and existing.candidate.uid == candidate.uid:
+            return existing
+
+        reserve_request = ReserveRequest(
+            item_ref, candidate, request.owner, hold=DEFAULT_HOLD_SECONDS, attempt_id=request.attempt_id
+        )
+        reservation = self._reserver.take(self._reader.new_cycle(item), reserve_request)
+        # The caller never learns the ID of this reservation, and so could not release it. Without a TTL, the
+        # reservation ends by itself if the bind fails.
+        reservation.ttl = 0.0
+        return reservation
+
+    # --- starting the bind ----------------------------------------------------------------------------------------
+
+    def _start_bind(self, reservation: Reservation, *, with_group: bool) -> None:
+        """Take a HELD reservation to BINDING, or to PRE_BINDING if its claims are not ready."""
+        self._require_valid(reservation)
+        # For the members of a group, BindGroup has already run PreBind.
+        if with_group or not self._pre_binder.is_needed(reservation):
+            self.send(reservation)
+        else:
+            self._start_pre_bind(reservation)
+
+    def _start_pre_bind(self, reservation: Reservation) -> None:
+        work = self._pre_bind_and_write(reservation)
+        task_name = f"pre-bind {reservation.item.uid}"
+        task = self._pre_binder.start([reservation], work, reservation.attempt_id, task_name)
+        self._pre_bind_tasks.add(reservation, task)
+
+    async def _pre_bind_and_write(self, reservation: Reservation) -> WriteResult:
+        """Wait for the item's claims, then bind it. Errors are returned, because no call may be awaiting this task."""
+        pre_bind_error = await self._pre_binder.run(reservation)
+        if pre_bind_error is not None:
+            self._reservations.drop(reservation, End.PRE_BIND_FAILED)
+            return CycleResult(Wait(WaitReason.PRE_BIND_FAILED), pre_bind_error)
+
+        # The cluster may have changed while the claims were prepared.
+        try:
+            self._require_valid(reservation)
+        except Exception as error:  # noqa: BLE001 -- `_require_valid` has recorded it
+            return CycleResult(CONFLICT, error)
+
+        self.send(reservation)
+        return await asyncio.shield(self._writer.tasks.task_of(reservation))
+
+    def _require_valid(self, reservation: Reservation) -> None:
+        """Run the filters again. If the item no longer fits, drop the reservation and raise."""
+        try:
+            invalid = self._find_invalidity(reservation)
+        except Exception as bug:
+            wait = Wait(WaitReason.ERROR, "the check before the bind failed with an internal error")
+            self._writer.abort(reservation, End.REJECTED, CycleResult(wait, bug))
+            raise
+        if invalid is not None:
+            self._writer.abort(reservation, invalid.end, CycleResult(CONFLICT, invalid.error))
+            raise invalid.error
+
+    def _find_invalidity(self, reservation: Reservation) -> Invalidity | None:
+        """Return why the reservation is no longer valid, or None if it still is."""
+        invalid = revalidate(self._reader, self._reservations, reservation)
+        if invalid is not None and invalid.error.reason is Reason.RESERVATION_CONFLICT:
+            self._telemetry.metrics.reservation_conflicts["bind"].inc()
+        return invalid
+
+    # --- waiting for the outcome ----------------------------------------------------------------------------------
+
+    async def wait_for_outcome(self, reservation: Reservation, request: BindRequest) -> BindResult:
+        """Wait for a bind that has been started. The tasks are shielded, so that a cancelled call leaves them alone."""
+        if reservation.state is State.PRE_BINDING:
+            if request.attempt_id:
+                # Claims can take minutes, and a driver must go on with other entries.
+                raise waiting_for_claims(reservation.item.title)
+            result = await asyncio.shield(self._pre_bind_tasks.task_of(reservation))
+        elif reservation.state is State.BINDING:
+            result = await asyncio.shield(self._writer.tasks.task_of(reservation))
+        else:
+            return self._answer_after_write(reservation)
+        version = result.unwrap()  # raises the error of a bind that has failed
+        return BindResult(BindOutcome.BOUND, reservation.candidate.ref, version)
+
+    def _answer_after_write(self, reservation: Reservation) -> BindResult:
+        """Answer a repeated call whose write has already ended. Raises PlacementError if its outcome is unknown."""
+        if reservation.state is not State.BOUND:
+            error = outcome_unknown(reservation)
+            self._attempts.record(reservation.attempt_id, CycleResult(RESERVED_FOR_OTHER, error))
+            raise error
+        self._attempts.record(reservation.attempt_id, CycleResult(Done.BOUND, reservation.version))
+        return BindResult(BindOutcome.ALREADY_BOUND, reservation.candidate.ref, reservation.version)
+
+
 class BindTasks:
-    """The newest task of each reservation, for as long as that task runs."""
+    """Keeps the running task of each bind, so that a repeated Bind waits for that task and starts no second one."""
 
     def __init__(self) -> None:
         self._by_reservation_id: dict[str, asyncio.Task[WriteResult]] = {}
@@ -114,7 +251,25 @@ class BindTasks:
 
 @dataclass(eq=False)
 class AssignmentWriter:
-    """Sends the writes of binds. Each reservation in the state BINDING has a task in `tasks`."""
+    """Sends the writes of binds. Each reservation in the state BINDING has a task in `tasks`.
+
+    The outcome of the write decides what becomes of the reserved capacity:
+
+    - Success: the reservation is BOUND, and lasts until the watch shows the assignment.
+    - Unknown, such as after a time-out: the reservation is UNCONFIRMED, and lasts until `Settler` finds the outcome.
+    - A temporary failure, such as a 429, for a reservation that a caller renews: the reservation is HELD again.
+    - Any other failure: the reservation is dropped.
+
+    The outcome also goes to three others:
+
+    - The client of Bind gets the answer in the task's `WriteResult`.
+    - The queue learns how the entry waits, because the same result is recorded on the driver's attempt, if there is
+      one.
+    - `health` counts the binds that were refused or have stalled. If there are too many, its brake pauses the item's
+      workload.
+
+    A 500 counts as both. The write may have been applied, but the API server is also likely to answer so again.
+    """
 
     _reader: Reader
     _reservations: Reservations
@@ -316,162 +471,3 @@ class AssignmentWriter:
 
     def _still_exists(self, reservation: Reservation) -> bool:
         return self._reservations.get(reservation.id) is not None
-
-
-@dataclass(eq=False)
-class Binder:
-    """Turns reservations into assignments. Capacity stays reserved for as long as its write may still be applied."""
-
-    _reader: Reader
-    _reservations: Reservations
-    _attempts: Attempts
-    _telemetry: Telemetry
-    _reserver: Reserver
-    _pre_binder: PreBinder
-    _writer: AssignmentWriter
-    _pre_bind_tasks: BindTasks = field(default_factory=BindTasks)
-    """The tasks that wait for an item's claims, and then write its assignment."""
-
-    async def bind(self, request: BindRequest, *, with_group: bool = False) -> BindResult:
-        """Bind one item. BindGroup sets `with_group`, which allows the item to be the member of a group."""
-        found = await self.find_reservation(request)
-        if isinstance(found, BindResult):
-            return found
-        self.start(found, request, with_group=with_group)
-        return await self.wait_for_outcome(found, request)
-
-    async def find_reservation(self, request: BindRequest) -> Reservation | BindResult:
-        """Return the reservation to bind, or the whole result if the item is already assigned as requested."""
-        self._attempts.of(request.attempt_id)  # raises if the driver's attempt is over
-
-        # A request names either a reservation by its ID, or an item with a candidate.
-        if isinstance(request.what, str):
-            return self._reservation_by_id(request.what)
-        item_ref, candidate = request.what
-        item = await self._reader.locate(item_ref, ReadOptions(deadline=request.deadline))
-        if self._is_assigned_to(item, candidate):
-            return BindResult(BindOutcome.ALREADY_BOUND, candidate, item.version)
-        return self._find_or_reserve(item, item_ref, candidate, request)
-
-    def start(self, reservation: Reservation, request: BindRequest, *, with_group: bool = False) -> None:
-        """Start the bind of a reservation that belongs to the request's owner."""
-        check_owner(reservation, request.owner)
-        if not with_group:
-            check_single(reservation)  # raises for the member of a group
-        attempt = self._attempts.of(request.attempt_id, reservation.item.uid)
-        if attempt is not None:
-            # From now on, the result of the write is recorded on the driver's attempt.
-            self._reservations.adopt(reservation, attempt.id)
-
-        # In any other state, an earlier call has already started the bind.
-        if reservation.state is State.HELD:
-            self._start_bind(reservation, with_group=with_group)
-
-    def send(self, reservation: Reservation) -> None:
-        """Start the write of a reservation that was checked since the last await. `bind` waits for its outcome."""
-        self._writer.start(reservation)
-
-    # --- finding the reservation ----------------------------------------------------------------------------------
-
-    def _reservation_by_id(self, reservation_id: str) -> Reservation:
-        reservation = self._reservations.get(reservation_id)
-        if reservation is None:
-            raise unknown_reservation(reservation_id)
-        return reservation
-
-    def _is_assigned_to(self, item: Item, candidate: CandidateRef) -> bool:
-        return item.uses_capacity and self._reader.state.occupancy.assigned_to(item) == candidate.uid
-
-    def _find_or_reserve(
-        self, item: Item, item_ref: ExistingItem, candidate: CandidateRef, request: BindRequest
-    ) -> Reservation:
-        """Return the owner's reservation of the candidate for this item. Make one if there is none."""
-        existing = self._reservations.of_item(item.uid)
-        if existing is not None and existing.owner == request.owner and existing.candidate.uid == candidate.uid:
-            return existing
-
-        reserve_request = ReserveRequest(
-            item_ref, candidate, request.owner, hold=DEFAULT_HOLD_SECONDS, attempt_id=request.attempt_id
-        )
-        reservation = self._reserver.take(self._reader.new_cycle(item), reserve_request)
-        # The caller never learns the ID of this reservation, and so could not release it. Without a TTL, the
-        # reservation ends by itself if the bind fails.
-        reservation.ttl = 0.0
-        return reservation
-
-    # --- starting the bind ----------------------------------------------------------------------------------------
-
-    def _start_bind(self, reservation: Reservation, *, with_group: bool) -> None:
-        """Take a HELD reservation to BINDING, or to PRE_BINDING if its claims are not ready."""
-        self._require_valid(reservation)
-        # For the members of a group, BindGroup has already run PreBind.
-        if with_group or not self._pre_binder.is_needed(reservation):
-            self.send(reservation)
-        else:
-            self._start_pre_bind(reservation)
-
-    def _start_pre_bind(self, reservation: Reservation) -> None:
-        work = self._pre_bind_and_write(reservation)
-        task_name = f"pre-bind {reservation.item.uid}"
-        task = self._pre_binder.start([reservation], work, reservation.attempt_id, task_name)
-        self._pre_bind_tasks.add(reservation, task)
-
-    async def _pre_bind_and_write(self, reservation: Reservation) -> WriteResult:
-        """Wait for the item's claims, then bind it. Errors are returned, because no call may be awaiting this task."""
-        pre_bind_error = await self._pre_binder.run(reservation)
-        if pre_bind_error is not None:
-            self._reservations.drop(reservation, End.PRE_BIND_FAILED)
-            return CycleResult(Wait(WaitReason.PRE_BIND_FAILED), pre_bind_error)
-
-        # The cluster may have changed while the claims were prepared.
-        try:
-            self._require_valid(reservation)
-        except Exception as error:  # noqa: BLE001 -- `_require_valid` has recorded it
-            return CycleResult(CONFLICT, error)
-
-        self.send(reservation)
-        return await asyncio.shield(self._writer.tasks.task_of(reservation))
-
-    def _require_valid(self, reservation: Reservation) -> None:
-        """Run the filters again. If the item no longer fits, drop the reservation and raise."""
-        try:
-            invalid = self._find_invalidity(reservation)
-        except Exception as bug:
-            wait = Wait(WaitReason.ERROR, "the check before the bind failed with an internal error")
-            self._writer.abort(reservation, End.REJECTED, CycleResult(wait, bug))
-            raise
-        if invalid is not None:
-            self._writer.abort(reservation, invalid.end, CycleResult(CONFLICT, invalid.error))
-            raise invalid.error
-
-    def _find_invalidity(self, reservation: Reservation) -> Invalidity | None:
-        """Return why the reservation is no longer valid, or None if it still is."""
-        invalid = revalidate(self._reader, self._reservations, reservation)
-        if invalid is not None and invalid.error.reason is Reason.RESERVATION_CONFLICT:
-            self._telemetry.metrics.reservation_conflicts["bind"].inc()
-        return invalid
-
-    # --- waiting for the outcome ----------------------------------------------------------------------------------
-
-    async def wait_for_outcome(self, reservation: Reservation, request: BindRequest) -> BindResult:
-        """Wait for a bind that has been started. The tasks are shielded, so that a cancelled call leaves them alone."""
-        if reservation.state is State.PRE_BINDING:
-            if request.attempt_id:
-                # Claims can take minutes, and a driver must go on with other entries.
-                raise waiting_for_claims(reservation.item.title)
-            result = await asyncio.shield(self._pre_bind_tasks.task_of(reservation))
-        elif reservation.state is State.BINDING:
-            result = await asyncio.shield(self._writer.tasks.task_of(reservation))
-        else:
-            return self._answer_after_write(reservation)
-        version = result.unwrap()  # raises the error of a bind that has failed
-        return BindResult(BindOutcome.BOUND, reservation.candidate.ref, version)
-
-    def _answer_after_write(self, reservation: Reservation) -> BindResult:
-        """Answer a repeated call whose write has already ended. Raises PlacementError if its outcome is unknown."""
-        if reservation.state is not State.BOUND:
-            error = outcome_unknown(reservation)
-            self._attempts.record(reservation.attempt_id, CycleResult(RESERVED_FOR_OTHER, error))
-            raise error
-        self._attempts.record(reservation.attempt_id, CycleResult(Done.BOUND, reservation.version))
-        return BindResult(BindOutcome.ALREADY_BOUND, reservation.candidate.ref, reservation.version)

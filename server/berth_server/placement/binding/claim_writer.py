@@ -7,22 +7,7 @@ A reservation keeps these assumptions, but that is not enough:
 2. The reservation ends, while the write is in flight or before the watch shows it.
 3. The GPU would now look free, and be given to a second claim.
 
-So each *batch*, which is a task that sends some writes in order, keeps the assumptions too. An object is in at most one
-open batch. How long a batch stays open depends on the outcome of each write:
-
-- After a success, until the view has the written version.
-- After an unknown outcome, until the view has any later version than the one that the write required. Only that version
-  shows whether the write was applied. To produce one, the write is sent again, with backoff and without a time limit.
-- After a conflict or a refusal, nothing was written, and the rest of the batch is not sent.
-
-A restore of etcd from a backup ends both waits, because it turns the versions back.
-
-`send` starts a batch that prepares a bind. `undo` starts one that frees a claim, and has no assumptions.
-
-JOINED changes (Changes):
-Lets a task wait until one of a few objects changes, without waking it for any other change.
-
-PreBind uses this to wait for a claim. With thousands of such tasks, waking all of them at each event would be slow.
+So each *batch*, which is a task that sends some writes in order, keeps the assumptions too.
 """
 
 import asyncio
@@ -89,7 +74,20 @@ Batch = asyncio.Task[WriteRefusal | None]
 
 
 class ClaimWriter:
-    """Writes claims, volumes and other related objects."""
+    """Writes claims, volumes and other related objects.
+
+    An object is in at most one open batch. How long a batch stays open depends on the outcome of each write:
+
+    - After a success, until the view has the written version.
+    - After an unknown outcome, until the view has any later version than the one that the write required. Only that
+      version shows whether the write was applied. To produce one, the write is sent again, with backoff and without a
+      time limit.
+    - After a conflict or a refusal, nothing was written, and the rest of the batch is not sent.
+
+    A restore of etcd from a backup ends both waits, because it turns the versions back.
+
+    `send` starts a batch that prepares a bind. `undo` starts one that frees a claim, and has no assumptions.
+    """
 
     def __init__(self, ingest: Ingest, dispatcher: Dispatcher, changes: "Changes", log: Log, jitter: Jitter) -> None:
         self._ingest = ingest
@@ -280,7 +278,12 @@ def _id_of(write: ObjectWrite) -> _ObjectId:
 
 
 class Changes:
-    """Waiting tasks by key. A key is the UID of an object, or any string that is passed to `notify`."""
+    """Lets a task wait until one of a few objects changes, without waking it for any other change.
+
+    PreBind uses this to wait for a claim. With thousands of such tasks, waking all of them at each event would be slow.
+
+    A key is the UID of an object, or any string that is passed to `notify`.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock

@@ -1,15 +1,10 @@
 """Adds up the binds that were refused or have stalled, so that `health` can tell how far a problem reaches.
 
-Each bind is recorded in three *scopes*:
+Each bind is recorded for its item, and in three *scopes*:
 
 - the item's workload, such as the Pods of one ReplicaSet;
 - its tenant, which is all items of its kind in its namespace. This catches many Jobs of one Pod each;
 - its kind, such as "Pod". This catches a right that Berth has lost.
-
-JOINED item_failures (ItemFailures):
-The record of one pending item's failed binds. `health` keeps these records.
-
-The record tells whether the item may keep its place for another retry, and under which workload the brake counts it.
 """
 
 from collections.abc import Callable
@@ -37,9 +32,32 @@ With the usual backoff, these take 35 s. An item that still fails then must let 
 """
 
 
-def scopes_of(workload: Workload) -> tuple[BindScope, ...]:
-    """Return the three scopes in which a bind of this workload is recorded."""
-    return workload, workload.tenant, workload.tenant.kind
+class ItemFailures(Mutable):
+    """The failed binds of one item.
+
+    The record tells whether the item may keep its place for another retry, and under which workload the brake counts
+    it.
+    """
+
+    count: int = 0
+    """How many binds have failed, by a refusal or otherwise. It starts again after a long time without a failure."""
+    in_pre_bind: bool = False
+    """Whether the last bind failed before the assignment was sent."""
+    at: float = -inf
+    """The monotonic time of the last failure."""
+    reservation_id: str = ""
+    """The reservation of the last failure, so that no failure is counted twice."""
+    refused_in_workload: Workload | None = None
+    """The workload under which the item's refusal is recorded, or None if it was never refused."""
+    status: str = ""
+    """How the API server has refused the last bind, such as `403 Forbidden`. Empty after another failure."""
+    is_final: bool = False
+    """The `BindFailure.is_final` of the last failure."""
+
+    @property
+    def has_used_up_retries(self) -> bool:
+        """Whether the item has failed more than HELD_RETRIES times, so that its place is no longer kept."""
+        return self.count > HELD_RETRIES
 
 
 class ScopeRecord(Mutable):
@@ -145,25 +163,6 @@ class ScopeRecords:
             self._records.pop(scope, None)
 
 
-class ItemFailures(Mutable):
-    """The failed binds of one item."""
-
-    count: int = 0
-    """How many binds have failed, by a refusal or otherwise. It starts again after a long time without a failure."""
-    in_pre_bind: bool = False
-    """Whether the last bind failed before the assignment was sent."""
-    at: float = -inf
-    """The monotonic time of the last failure."""
-    reservation_id: str = ""
-    """The reservation of the last failure, so that no failure is counted twice."""
-    refused_in_workload: Workload | None = None
-    """The workload under which the item's refusal is recorded, or None if it was never refused."""
-    status: str = ""
-    """How the API server has refused the last bind, such as `403 Forbidden`. Empty after another failure."""
-    is_final: bool = False
-    """The `BindFailure.is_final` of the last failure."""
-
-    @property
-    def has_used_up_retries(self) -> bool:
-        """Whether the item has failed more than HELD_RETRIES times, so that its place is no longer kept."""
-        return self.count > HELD_RETRIES
+def scopes_of(workload: Workload) -> tuple[BindScope, ...]:
+    """Return the three scopes in which a bind of this workload is recorded."""
+    return workload, workload.tenant, workload.tenant.kind

@@ -1,12 +1,10 @@
-"""Classifies the errors of binds, and builds the messages about them for an item's status and for the brake.
+"""Says why a bind has failed.
 
-A message names the webhook, the policy or the right that is at fault. It omits the rest of the API server's text, which
-may name objects of other tenants.
+A message for an item's status or for the brake names the webhook, the policy or the right that is at fault. It omits
+the rest of the API server's text, which may name objects of other tenants.
 
-JOINED bind_errors (waiting_for_claims, outcome_unknown, internal_bind_error, write_failed, nothing_held):
-Builds the errors that a client gets from Bind and BindGroup.
-
-An error has the metadata KEPT if the reservation stays, so that the client may repeat the call.
+An error for the client of Bind or BindGroup has the metadata KEPT if the reservation stays, so that the client may
+repeat the call.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""The brake: records how binds go, and pauses the workloads whose binds keep failing.
+"""The brake, which pauses the workloads whose binds keep failing.
 
 For example, a webhook denies every bind of a Deployment with 1,000 Pods. Trying them all again and again would only add
 load. But the API server does not say what else it would refuse, so only what has failed is held back.
@@ -10,36 +10,6 @@ Two things pause a workload:
 - Binds keep being refused. Then one entry is tried every few seconds, as a probe. A probe that is bound ends the pause.
 
 Otherwise all entries are tried, because a partial limit would let lower priorities take the capacity.
-
-`scope_records` adds up troubled binds by the item's workload, by its tenant, and by its kind, such as "Pod". A stall
-counts in all three scopes, and each has a limit on stalls. For refusals, each scope has its own part in the brake:
-
-- The tenant has the brake. That engages at MOST_FAILURES failures of at least DIFFERENT_ITEMS items, and is released
-  when something that was failing is bound, or no refused item is left.
-- The workload decides whom the tenant's brake holds back: only a workload with a refusal since its last success, and
-  an item that was itself refused. So a new workload still gets its try.
-- The kind pauses nothing. But once it has reached the same limits, a single refusal with the same cause engages the
-  brake of any further tenant. That helps if Berth has lost a right in the whole cluster.
-
-`item_failures` has the record of one item, `scope_records` those of the scopes, and `brake_backlogs` the entries that
-wait.
-
-JOINED brake_backlogs (BrakeBacklogs):
-Keeps the queue entries that are held back because binds keep failing, and activates them again.
-
-`health` pauses a workload for one of two reasons. Too many binds have stalled. Or binds keep being refused, and have
-engaged the brake of the workload's tenant.
-
-Each paused workload has a backlog of entries. While any backlog has entries, a timer goes through the backlogs again
-and again. Each round treats a backlog in the first of these ways that applies:
-
-1. Too many binds are still stalled: no entry is activated.
-2. The tenant's brake is not engaged: the pause is over, and the entries are activated.
-3. The workload has had no refusal since its last success: the entries that were never refused are activated, if any.
-4. Otherwise one entry may be activated as a *probe*, whose bind shows whether the refusals have ended.
-
-Probes have two limits: one in PROBE_SECONDS for each tenant, and one in each round for all tenants together. When a
-success has released one tenant's brake, the next round lifts the second limit for the tenants with the same cause.
 """
 
 from collections.abc import Iterable
@@ -79,18 +49,22 @@ DIFFERENT_ITEMS: Final = 5
 
 PROBE_SECONDS: Final = 5.0
 """The time between the probes of one tenant. All tenants together get one probe in each round."""
-_ROUND_SECONDS: Final = STALL_SECONDS
-_ENTRIES_A_ROUND: Final = 512
-"""The most entries that one round activates after stalls.
-
-A whole backlog might only be put back again, and an API server binds fewer than this in a round.
-"""
-_NEXT_ROUND: Final = ""
-"""The key of the only deadline that this module sets."""
 
 
 class BindHealth:
-    """Decides what waits after failed binds. Refusals count only for drivers, because callers retry by themselves."""
+    """Decides what waits after failed binds. Refusals count only for drivers, because callers retry by themselves.
+
+    `failure_records` adds up troubled binds by the item's workload, by its tenant, and by its kind, such as "Pod". A
+    stall counts in all three scopes, and each has a limit on stalls. For refusals, each scope has its own part in the
+    brake:
+
+    - The tenant has the brake. That engages at MOST_FAILURES failures of at least DIFFERENT_ITEMS items, and is
+      released when something that was failing is bound, or no refused item is left.
+    - The workload decides whom the tenant's brake holds back: only a workload with a refusal since its last success,
+      and an item that was itself refused. So a new workload still gets its try.
+    - The kind pauses nothing. But once it has reached the same limits, a single refusal with the same cause engages the
+      brake of any further tenant. That helps if Berth has lost a right in the whole cluster.
+    """
 
     def __init__(self, reader: Reader, ingest: Ingest, queue: PendingQueue, timers: Timers) -> None:
         self._clock = reader.clock
@@ -289,6 +263,16 @@ class BindHealth:
         return uid in self._failures and self._failures[uid].refused_in_workload is not None
 
 
+_ROUND_SECONDS: Final = STALL_SECONDS
+_ENTRIES_A_ROUND: Final = 512
+"""The most entries that one round activates after stalls.
+
+A whole backlog might only be put back again, and an API server binds fewer than this in a round.
+"""
+_NEXT_ROUND: Final = ""
+"""The key of the only deadline that this module sets."""
+
+
 class _Backlog(Mutable):
     """The UIDs of one workload's entries that are held back. The dicts serve as ordered sets, oldest first."""
 
@@ -309,7 +293,20 @@ class _Backlog(Mutable):
 
 
 class BrakeBacklogs:
-    """The backlogs of all workloads. While there is a backlog or a probe, a round is scheduled."""
+    """Keeps the queue entries that are held back because binds keep failing, and activates them again.
+
+    Each paused workload has a backlog of entries. While there is a backlog or a probe, a timer goes through the
+    backlogs again and again. Each round treats a backlog in the first of these ways that applies:
+
+    1. Too many binds are still stalled: no entry is activated.
+    2. The tenant's brake is not engaged: the pause is over, and the entries are activated.
+    3. The workload has had no refusal since its last success: the entries that were never refused are activated, if
+       any.
+    4. Otherwise one entry may be activated as a *probe*, whose bind shows whether the refusals have ended.
+
+    Probes have two limits: one in PROBE_SECONDS for each tenant, and one in each round for all tenants together. When a
+    success has released one tenant's brake, the next round lifts the second limit for the tenants with the same cause.
+    """
 
     def __init__(self, records: ScopeRecords, queue: PendingQueue, clock: Clock, timers: Timers) -> None:
         self._records = records

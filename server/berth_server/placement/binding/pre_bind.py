@@ -1,4 +1,4 @@
-"""PreBind: has the claims of a reserved item written, and waits until they are ready.
+"""PreBind, which gets the claims of a reserved item ready for its bind.
 
 For example, a Pod needs a new volume. Berth writes the chosen Node to its PersistentVolumeClaim, and binds the Pod only
 after a provisioner has made the volume. This module asks the plugins for their next steps, sends their writes or waits
@@ -10,19 +10,6 @@ In time, for one item or for the hold of one tree:
     after 1 s       The status of a driver's item gets its Node as a nomination, and says what the item waits for.
     after 600 s     PreBind times out, unless a plugin has asked for longer.
     at any time     The reservation may end. `run` then returns an error, and the plugins undo their writes.
-
-A driver does not wait for any of this, and calls Done at once. Its attempt must stay open, because the outcome of the
-bind is recorded there. So whichever finishes last ends the attempt: the driver or the task.
-
-Each reservation waits in its own task, so it delays neither the driver nor other binds. Nothing is persisted: after a
-failover, the new leader finds what was written in the claims and volumes, and that constrains its decision.
-
-JOINED pre_bind_plugins (PendingSteps, PreBindPlugins):
-Asks the PreBind plugins what must happen to an item's claims before the item can be bound, or after it was not.
-
-The plugins do no I/O. Each answers with its next step: `Send` these writes, `Await` a change of these objects, or
-`Fail`. A plugin is asked only about the volumes or devices that it chose itself when the item was reserved. `pre_bind`
-carries the steps out.
 """
 
 import asyncio
@@ -70,98 +57,20 @@ NOMINATE_SECONDS: Final = 1.0
 
 
 @dataclass(eq=False)
-class PreBindPlugins:
-    """Calls the plugins of a reservation's profile. `guarded` turns any exception of a plugin into a PluginError."""
-
-    _reader: Reader
-    _writer: ClaimWriter
-    _log: Log
-
-    def has_steps(self, reservation: Reservation) -> bool:
-        """Whether a plugin still has a step to take before the item may be bound."""
-        assumed = self._reader.state.assumed.of_claimant(reservation.item.uid)
-        if not assumed:
-            return False
-        return any(step is not None for step in self._ask_plugins(reservation, assumed))
-
-    def next_steps(self, reservation: Reservation) -> "PendingSteps | Fail | None":
-        """Return what a PRE_BINDING reservation still needs, or the first failure. Return None if it is ready."""
-        steps = [step for step in self._ask_plugins(reservation, reservation.pre_bound) if step is not None]
-        if not steps:
-            return None
-
-        writes: list[ObjectWrite] = []
-        waits: list[Await] = []
-        for step in steps:
-            if isinstance(step, Fail):
-                return step
-            if isinstance(step, Await):
-                waits.append(step)
-            elif isinstance(step, Send):
-                writes.extend(self._writes_of(step, reservation))
-        return PendingSteps(writes, waits)
-
-    def roll_back(self, reservation: Reservation) -> None:
-        """Start to undo what PreBind has written for a reservation that has ended without a bind."""
-        item = self.current_item(reservation)
-        if item.assigned:
-            return  # another scheduler has bound it, and it may be using the claims
-        try:
-            for plugin, own_assumptions in self._plugins_with_assumptions(reservation, reservation.pre_bound):
-                view = self._reader.state.view(item)
-                writes = guarded(plugin.NAME, plugin.roll_back, item, own_assumptions, view)
-                for _title, writes_of_one_object in groupby(writes, key=lambda write: write.title):
-                    self._writer.undo(list(writes_of_one_object))
-        except PluginError:
-            self._log.exception("internal error during a rollback", item=item.title, run_uid=item.uid)
-
-    def current_item(self, reservation: Reservation) -> Item:
-        """Return the newest version of the reserved item, or the reserved version if the item was deleted."""
-        return self._reader.state.items.get(reservation.item.uid, reservation.item)
-
-    def _ask_plugins(self, reservation: Reservation, assumed: Assumptions) -> Iterator[PreBindStep]:
-        """Yield the next step of each plugin, or None for a plugin that is done."""
-        item = self.current_item(reservation)
-        view = self._reader.state.view(item)
-        wall = self._reader.clock.wall()
-
-        # A claim whose allocation is being removed may only look ready.
-        if write := self._writer.open_undo_write(assumed):
-            yield Await(f"{write.title} to be freed", [write.uid])
-
-        for plugin, own_assumptions in self._plugins_with_assumptions(reservation, assumed):
-            try:
-                yield guarded(plugin.NAME, plugin.pre_bind, item, reservation.candidate, own_assumptions, view, wall)
-            except PluginError as error:
-                self._log.exception("internal error during PreBind", item=item.title, run_uid=item.uid)
-                yield Fail(f"plugin {error.plugin} failed with an internal error")
-
-    def _plugins_with_assumptions(
-        self, reservation: Reservation, assumed: Assumptions
-    ) -> Iterator[tuple[Reserve, Assumptions]]:
-        """Yield each plugin that has made one of the assumptions, with its own assumptions."""
-        profile = self._reader.profile_of(reservation.item, reservation.profile)
-        for plugin in profile.reservers:
-            own_assumptions = tuple(assumption for assumption in assumed if assumption.plugin == plugin.NAME)
-            if own_assumptions:
-                yield plugin, own_assumptions
-
-    def _writes_of(self, step: Send, reservation: Reservation) -> Iterator[ObjectWrite]:
-        for write in step.writes:
-            if isinstance(write, ObjectWrite):
-                yield write
-            else:  # a write that names no object is a patch of the item's own status
-                yield ItemStatusWrite.of(self.current_item(reservation), write)
-
-
-@dataclass(eq=False)
 class PreBinder:
-    """Runs PreBind. While a reservation is PRE_BINDING, its `held_until` is the time at which PreBind times out."""
+    """Runs PreBind. While a reservation is PRE_BINDING, its `held_until` is the time at which PreBind times out.
+
+    A driver does not wait for any of this, and calls Done at once. Its attempt must stay open, because the outcome of
+    the bind is recorded there. So whichever finishes last ends the attempt: the driver or the task.
+
+    Each reservation waits in its own task, so it delays neither the driver nor other binds. Nothing is persisted: after
+    a failover, the new leader finds what was written in the claims and volumes, and that constrains its decision.
+    """
 
     _reader: Reader
     _reservations: Reservations
     _attempts: Attempts
-    _plugins: PreBindPlugins
+    _plugins: "PreBindPlugins"
     _writer: ClaimWriter
     _changes: Changes
     _reporter: Reporter
@@ -381,3 +290,95 @@ class PendingSteps(Frozen):
     def awaited_uids(self) -> list[str]:
         """Return the UIDs of the objects whose change may end a wait."""
         return [uid for wait in self.waits for uid in wait.uids]
+
+
+@dataclass(eq=False)
+class PreBindPlugins:
+    """Asks the plugins what must happen to an item's claims before the item can be bound, or after it was not.
+
+    The plugins do no I/O. Each answers with its next step: `Send` these writes, `Await` a change of these objects, or
+    `Fail`. A plugin is asked only about the volumes or devices that it chose itself when the item was reserved.
+    `PreBinder` carries the steps out.
+
+    `guarded` turns any exception of a plugin into a PluginError.
+    """
+
+    _reader: Reader
+    _writer: ClaimWriter
+    _log: Log
+
+    def has_steps(self, reservation: Reservation) -> bool:
+        """Whether a plugin still has a step to take before the item may be bound."""
+        assumed = self._reader.state.assumed.of_claimant(reservation.item.uid)
+        if not assumed:
+            return False
+        return any(step is not None for step in self._ask_plugins(reservation, assumed))
+
+    def next_steps(self, reservation: Reservation) -> PendingSteps | Fail | None:
+        """Return what a PRE_BINDING reservation still needs, or the first failure. Return None if it is ready."""
+        steps = [step for step in self._ask_plugins(reservation, reservation.pre_bound) if step is not None]
+        if not steps:
+            return None
+
+        writes: list[ObjectWrite] = []
+        waits: list[Await] = []
+        for step in steps:
+            if isinstance(step, Fail):
+                return step
+            if isinstance(step, Await):
+                waits.append(step)
+            elif isinstance(step, Send):
+                writes.extend(self._writes_of(step, reservation))
+        return PendingSteps(writes, waits)
+
+    def roll_back(self, reservation: Reservation) -> None:
+        """Start to undo what PreBind has written for a reservation that has ended without a bind."""
+        item = self.current_item(reservation)
+        if item.assigned:
+            return  # another scheduler has bound it, and it may be using the claims
+        try:
+            for plugin, own_assumptions in self._plugins_with_assumptions(reservation, reservation.pre_bound):
+                view = self._reader.state.view(item)
+                writes = guarded(plugin.NAME, plugin.roll_back, item, own_assumptions, view)
+                for _title, writes_of_one_object in groupby(writes, key=lambda write: write.title):
+                    self._writer.undo(list(writes_of_one_object))
+        except PluginError:
+            self._log.exception("internal error during a rollback", item=item.title, run_uid=item.uid)
+
+    def current_item(self, reservation: Reservation) -> Item:
+        """Return the newest version of the reserved item, or the reserved version if the item was deleted."""
+        return self._reader.state.items.get(reservation.item.uid, reservation.item)
+
+    def _ask_plugins(self, reservation: Reservation, assumed: Assumptions) -> Iterator[PreBindStep]:
+        """Yield the next step of each plugin, or None for a plugin that is done."""
+        item = self.current_item(reservation)
+        view = self._reader.state.view(item)
+        wall = self._reader.clock.wall()
+
+        # A claim whose allocation is being removed may only look ready.
+        if write := self._writer.open_undo_write(assumed):
+            yield Await(f"{write.title} to be freed", [write.uid])
+
+        for plugin, own_assumptions in self._plugins_with_assumptions(reservation, assumed):
+            try:
+                yield guarded(plugin.NAME, plugin.pre_bind, item, reservation.candidate, own_assumptions, view, wall)
+            except PluginError as error:
+                self._log.exception("internal error during PreBind", item=item.title, run_uid=item.uid)
+                yield Fail(f"plugin {error.plugin} failed with an internal error")
+
+    def _plugins_with_assumptions(
+        self, reservation: Reservation, assumed: Assumptions
+    ) -> Iterator[tuple[Reserve, Assumptions]]:
+        """Yield each plugin that has made one of the assumptions, with its own assumptions."""
+        profile = self._reader.profile_of(reservation.item, reservation.profile)
+        for plugin in profile.reservers:
+            own_assumptions = tuple(assumption for assumption in assumed if assumption.plugin == plugin.NAME)
+            if own_assumptions:
+                yield plugin, own_assumptions
+
+    def _writes_of(self, step: Send, reservation: Reservation) -> Iterator[ObjectWrite]:
+        for write in step.writes:
+            if isinstance(write, ObjectWrite):
+                yield write
+            else:  # a write that names no object is a patch of the item's own status
+                yield ItemStatusWrite.of(self.current_item(reservation), write)

@@ -8,7 +8,6 @@ Getting a reservation:
 
 - `line`: WaitForReservation, which waits in the queue.
 - `wait_subjects`: looks up the item or tree of such a call, and its reservations.
-- `wait_reasons`: explains a call that has timed out.
 - `turns`: keeps a caller's position in the queue between two such calls.
 - `giving_up`: ends a turn together with its reservations.
 - `new_claims`: waits for the claims of a Pod that was just created.
@@ -18,21 +17,16 @@ Keeping it:
 
 - `renewal`: extends holds, and ends those that no longer fit.
 - `suspects`: marks the holds that a renewal must check.
-- `watched_reservations`: finds the holds that depend on a changed object.
 - `losses`: remembers why a hold has ended.
-- `loss_messages`: the words for each cause.
 
 Passing it to another item:
 
 - `transfer`: TransferReservation.
-- `lending`: refuses a transfer to a priority that could not have won the place.
 
 Through a change of leader:
 
 - `records`: stores a hold in the status of its Pods.
-- `stored_reservation`: the format of such a record.
-- `stored_holds`: reads the stored holds.
-- `inheritance`: restores them.
+- `inheritance`: restores the stored holds.
 
 `parts` builds all of these.
 

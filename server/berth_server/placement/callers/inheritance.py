@@ -10,12 +10,6 @@ A hold that fails a step loses its records, and the status of its Pods tells the
 
 Any user who can update a Pod's status can forge a record. So Berth checks each record like any other reservation, with
 the priority and the group of its own Pod.
-
-JOINED stored_holds (RecordedPod, StoredHold, StoredHoldReader):
-Reads the records that the previous leader has left in the status of Pods, and collects them into holds.
-
-`records` writes one record for each Pod that a caller has reserved. Any user who can update a Pod's status can forge a
-record, so a record may be malformed.
 """
 
 from collections import defaultdict
@@ -44,6 +38,21 @@ RETURN_SECONDS: Final = 10.0
 
 _MOST_CLOCK_SKEW: Final = 3600 * SECOND
 """By how much the clock of the previous leader may have been ahead."""
+
+
+class RecordedPod(Frozen):
+    """A Pod, and the record in its status."""
+
+    item: Item
+    record: StoredReservation
+
+
+class StoredHold(Frozen):
+    """The Pods of one hold that have a record."""
+
+    root_uid: str
+    """The UID of the root of their tree, or "" for a single Pod."""
+    pods: Sequence[RecordedPod]
 
 
 class Inheritance:
@@ -75,7 +84,7 @@ class Inheritance:
 
     # --- reserving ------------------------------------------------------------------------------------------------
 
-    def _reserve_hold(self, hold: "StoredHold") -> list[Reservation]:
+    def _reserve_hold(self, hold: StoredHold) -> list[Reservation]:
         """Reserve all Pods of a hold, without running the filters. If that is impossible, remove all its records."""
         if self._is_duplicate(hold) or not self._is_complete(hold):
             for pod in hold.pods:
@@ -92,7 +101,7 @@ class Inheritance:
         self._reservations.inherit(reservations)
         return reservations
 
-    def _is_duplicate(self, hold: "StoredHold") -> bool:
+    def _is_duplicate(self, hold: StoredHold) -> bool:
         """Whether the hold uses an ID twice, or has the ID or the tree of a hold that is already restored."""
         ids = {pod.record.id for pod in hold.pods}
         if len(ids) < len(hold.pods):
@@ -101,7 +110,7 @@ class Inheritance:
             return True
         return bool(self._reservations.of_group(hold.root_uid))
 
-    def _is_complete(self, hold: "StoredHold") -> bool:
+    def _is_complete(self, hold: StoredHold) -> bool:
         """Whether each Pod of the hold has a record, or has been bound since.
 
         Suppose that a hold of 4 has only 3 records. If the fourth member is bound, the bind has removed its record, and
@@ -120,7 +129,7 @@ class Inheritance:
         placed_if_restored = record_count + placed_members(self._reader.state, hold.root_uid)
         return placed_if_restored >= placed_before
 
-    def _build_reservation(self, pod: "RecordedPod", root_uid: str) -> Reservation | None:
+    def _build_reservation(self, pod: RecordedPod, root_uid: str) -> Reservation | None:
         """Build the reservation of a record. Return None if the Node is gone, or was recreated under the same name."""
         item = pod.item
         record = pod.record
@@ -146,7 +155,7 @@ class Inheritance:
             evicted_priority=record.evicted_priority,
         )
 
-    def _report_node_gone(self, hold: "StoredHold") -> None:
+    def _report_node_gone(self, hold: StoredHold) -> None:
         """Remember the cause for the caller's next call, and replace each record by it."""
         for pod in hold.pods:
             self._losses.ended(pod.record.id, hold.root_uid, pod.record.owner, End.CANDIDATE_GONE)
@@ -190,21 +199,6 @@ class Inheritance:
         return None
 
 
-class RecordedPod(Frozen):
-    """A Pod, and the record in its status."""
-
-    item: Item
-    record: StoredReservation
-
-
-class StoredHold(Frozen):
-    """The Pods of one hold that have a record."""
-
-    root_uid: str
-    """The UID of the root of their tree, or "" for a single Pod."""
-    pods: Sequence[RecordedPod]
-
-
 class _HoldIdentity(NamedTuple):
     """What the records of one hold have in common."""
 
@@ -216,7 +210,7 @@ class _HoldIdentity(NamedTuple):
 
 
 class StoredHoldReader:
-    """Finds the stored holds. It removes malformed records from their Pods."""
+    """Collects the records that `records` has written into holds. Removes malformed ones, which may be forged."""
 
     def __init__(self, context: ContextParts, records: ReservationRecords) -> None:
         self._reader = context.reader

@@ -6,28 +6,6 @@ the driver's attempts treat that entry like any other, and reserve for the calle
 
 This module checks a call, and sleeps until an attempt has reserved or the time is up. `turns` keeps the turn between
 two calls.
-
-Each call has a `Waiter`, through which other tasks wake it. How the call ends decides what becomes of the turn:
-
-    an attempt has reserved               the turn ends as served, and the call returns the reservations
-    an error, such as a full quota        the turn ends
-    the time is up, or a cancellation     the turn is interrupted: `turns` may keep it for the caller's next call
-    the reason for the wait has changed   if the caller has asked for that, the call returns, and the turn is kept
-    a second call of the same owner       that call takes the turn over, and the first one fails
-
-The last case happens when a connection breaks, and the caller repeats its call before the server notices.
-
-JOINED wait_reasons (WaitReasons, incomplete_tree_result):
-Tells a caller why its WaitForReservation has no reservations yet.
-
-No single place always knows the reason. So this module takes the first answer from three sources: the item or tree
-itself, its entry in the queue, and the status of its items.
-
-JOINED giving_up (GivingUp):
-Lets a caller give up an item or a tree, whether it still waits in the queue or has been served.
-
-A caller that cancels its WaitForReservation cannot know whether a reservation was made at the last moment. So Release
-by item and ReleaseGroup end both: the caller's turn in the queue, and its reservations.
 """
 
 from collections.abc import Sequence
@@ -36,7 +14,7 @@ from math import inf
 from typing import Final
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.api.requests import ExistingItem, ReleaseGroupRequest, ReleaseRequest, WaitRequest
+from berth_server.api.requests import WaitRequest
 from berth_server.api.results import WaitResult
 from berth_server.framework.eligibility import Ineligible
 from berth_server.groups.model.assembly import IncompleteTree
@@ -44,7 +22,7 @@ from berth_server.kinds.pod.writes import shows_rejection
 from berth_server.objects.conditions import NO_CALLER
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
-from berth_server.placement.callers.turns import UNKNOWN_OWNER, Turns, may_be_turn_of
+from berth_server.placement.callers.turns import Turns, may_be_turn_of
 from berth_server.placement.callers.wait_subjects import WaitSubject, WaitSubjects
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.reader import ANSWER_SECONDS
@@ -53,7 +31,7 @@ from berth_server.placement.context.waiters import Waiter
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.left_to_callers import TOO_MANY_HELD
 from berth_server.placement.cycle.quota import Quota
-from berth_server.placement.groups.holds import GroupHolds, taken_by_other_run
+from berth_server.placement.groups.holds import taken_by_other_run
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.queueing.work_queue import WorkQueue
 from berth_server.queue.wait import WaitReason
@@ -67,7 +45,18 @@ QUEUED: Final = "Queued"
 
 
 class Line:
-    """Implements WaitForReservation. A subject has at most one open call, whose `Waiter` is in `waiters.present`."""
+    """Implements WaitForReservation. A subject has at most one open call, whose `Waiter` is in `waiters.present`.
+
+    Each call has a `Waiter`, through which other tasks wake it. How the call ends decides what becomes of the turn:
+
+        an attempt has reserved               the turn ends as served, and the call returns the reservations
+        an error, such as a full quota        the turn ends
+        the time is up, or a cancellation     the turn is interrupted: `turns` may keep it for the caller's next call
+        the reason for the wait has changed   if the caller has asked for that, the call returns, and the turn is kept
+        a second call of the same owner       that call takes the turn over, and the first one fails
+
+    The last case happens when a connection breaks, and the caller repeats its call before the server notices.
+    """
 
     def __init__(
         self, context: ContextParts, quota: Quota, subjects: WaitSubjects, work: WorkQueue, turns: Turns
@@ -241,7 +230,11 @@ def _another_call_waits(subject: WaitSubject) -> PlacementError:
 
 
 class WaitReasons:
-    """Builds the result of a call that ends without reservations."""
+    """Builds the result of a call that ends without reservations.
+
+    No single place always knows the reason. So it takes the first answer from three sources: the item or tree
+    itself, its entry in the queue, and the status of its items.
+    """
 
     def __init__(self, context: ContextParts, subjects: WaitSubjects) -> None:
         self._reader = context.reader
@@ -297,58 +290,3 @@ def _reason_from_status(items: Sequence[Item]) -> WaitResult | None:
 def incomplete_tree_result(tree: IncompleteTree) -> WaitResult:
     """Return the result for a tree that still lacks groups or members."""
     return WaitResult(reason=tree.why.value, message=tree.message)
-
-
-class GivingUp:
-    """Implements ReleaseGroup, and the part of Release that concerns the turn."""
-
-    def __init__(self, context: ContextParts, holds: GroupHolds, subjects: WaitSubjects, turns: Turns) -> None:
-        self._reader = context.reader
-        self._reservations = context.reservations
-        self._waiters = context.reader.waiters
-        self._trees = Trees(context.reader)
-        self._holds = holds
-        self._subjects = subjects
-        self._turns = turns
-
-    async def give_up_item(self, request: ReleaseRequest, item_ref: ExistingItem) -> str:
-        """End the owner's turn for an item. Return the ID of the owner's reservation for it, or "" if it has none."""
-        item = self._reader.state.items.get(item_ref.uid)
-        if item is None:
-            return ""
-
-        turn = self._waiters.get(item.uid)
-        if turn is not None and turn.owner == UNKNOWN_OWNER and request.authorize:
-            # A new leader does not know whose turn this is. So check the caller's rights in the namespace instead.
-            await request.authorize(item.namespace)
-        self._end_own_turn(item.uid, request.owner)
-
-        reservation = self._reservations.of_item(item.uid)
-        if reservation is None or reservation.owner != request.owner:
-            return ""
-        return reservation.id
-
-    async def release_group(self, request: ReleaseGroupRequest) -> int:
-        """End the owner's turn and hold for a tree, and return the number of released reservations.
-
-        If gang runs overlap in one PodGroup, only the run of the member that the request names is affected.
-        """
-        group = await self._trees.find(request.what, request.read)
-        root = self._trees.root(group)
-        if root is None:
-            return 0
-
-        named_member = self._trees.member(request.what)
-        turn = self._waiters.get(root.uid)
-        if turn is not None and not self._subjects.is_for_other_run(turn, named_member):
-            self._end_own_turn(root.uid, request.owner)
-
-        # `of_others` is the right to release the hold of any owner.
-        required_owner = None if request.of_others else request.owner
-        return self._holds.release(root, required_owner, named_member)
-
-    def _end_own_turn(self, uid: str, owner: str) -> None:
-        turn = self._waiters.get(uid)
-        if turn is not None and may_be_turn_of(turn, owner):
-            self._turns.end(uid)
-            turn.time_out()  # the cancellation of its call may arrive later

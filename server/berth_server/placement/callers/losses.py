@@ -1,25 +1,11 @@
-"""Remembers why the callers' reservations have ended, and adds that cause to their errors.
+"""Tells a caller why its reservation has ended.
 
 A caller learns of an end only at its next call, when the reservation no longer exists. "Unknown reservation" would not
 tell it whether the hold has expired, was revoked or was bound. So the error gets the metadata `cause`.
 
-The members of a tree can end in different ways, but a caller asks about the whole tree, by its root or by the ID of any
-member. So an end is also remembered under the root. For example, of a gang's members A, B and C:
-
-1. A is bound. The tree's cause is `Bound`.
-2. B's Node is deleted. The tree's cause becomes `CandidateGone`, and a later bind of another member does not change it.
-3. C ends because its group is now below the minimum. It gets the tree's cause, which is the real one.
-4. The caller renews with the ID of A. That stands for the rest of the tree, so the cause is `CandidateGone` too.
-
 This process has no memory of the reservations of an earlier leader. But a reservation's ID contains digits that stand
 for its item, its candidate and its owner (see `state.reservation_records`). So the ID leads to the item, which is gone,
 is bound as the ID says, or has the cause in its status. If none of these is so, the cause is `NewLeader`.
-
-JOINED loss_messages (Loss):
-The error messages that a caller gets for a reservation that has ended.
-
-`End` has the server's own, finer causes. LOSSES maps each to a `Loss`, whose `cause` callers' code may compare. For
-example, the ends TAKEN, RESIZED and CROWDED all have the cause `Taken`, and differ only in their clause.
 """
 
 from collections import OrderedDict
@@ -42,7 +28,11 @@ _REMEMBERED: Final = 16_384
 
 
 class Loss(NamedTuple):
-    """The value of the metadata `cause`, and a clause that explains it in a message."""
+    """The value of the metadata `cause`, and a clause that explains it in a message.
+
+    `End` has the server's own, finer causes. LOSSES maps each to a `Loss`, whose `cause` callers' code may compare. For
+    example, the ends TAKEN, RESIZED and CROWDED all have the cause `Taken`, and differ only in their clause.
+    """
 
     cause: str
     clause: str
@@ -51,6 +41,32 @@ class Loss(NamedTuple):
         """Return the message for the status of the item, from which a new leader reads the cause."""
         message = f"its reservation has ended: {self.clause}"
         return f"{message} (reservation {reservation_id})" if reservation_id else message
+
+
+NEW_LEADER: Final = Loss("NewLeader", "it did not pass to the new leader")
+BOUND: Final = Loss("Bound", "it was bound")
+_RELEASED: Final = Loss("Released", "it was released")
+BIND_FAILED: Final = Loss("BindFailed", "its bind failed")
+LOSSES: Final[Mapping[End, Loss]] = {
+    End.HANDED_OVER: BOUND,
+    End.TRANSFERRED: Loss("Transferred", "it was passed to another item"),
+    End.RELEASED: _RELEASED,
+    End.LEASE_ENDED: _RELEASED,
+    End.EXPIRED: Loss("Expired", "it was not renewed in time"),
+    End.YIELDED: Loss("Revoked", "a preemptor of higher priority needs the place"),
+    End.CANDIDATE_GONE: Loss("CandidateGone", "its Node or Runtime Pod is gone"),
+    End.TAKEN: Loss("Taken", "another scheduler has taken the place or the item"),
+    End.RESIZED: Loss("Taken", "a Pod on its Node was resized, and now uses the place"),
+    End.CROWDED: Loss("Taken", "other items are now in its way"),
+    End.CANDIDATE_SHRUNK: Loss("NoLongerFits", "its Node or Runtime Pod offers less, as when a device plugin restarts"),
+    End.DEVICE_GONE: Loss("NoLongerFits", "no ResourceSlice has its device any more, as when the driver restarts"),
+    End.REJECTED: Loss("NoLongerFits", "a filter now rejects the place"),
+    End.ITEM_GONE: Loss("ItemChanged", "the item or its group was deleted"),
+    End.ITEM_CHANGED: Loss("ItemChanged", "the item or its group has changed"),
+    End.REFUSED: BIND_FAILED,
+    End.INVALIDATED: BIND_FAILED,
+    End.PRE_BIND_FAILED: BIND_FAILED,
+}
 
 
 class _Ending(NamedTuple):
@@ -67,6 +83,15 @@ class Losses:
     """The causes of recent losses. Only the owner of a reservation learns how it ended.
 
     A `hold_id` is the ID of a reservation, or the UID of the root of its tree.
+
+    The members of a tree can end in different ways, but a caller asks about the whole tree, by its root or by the ID of
+    any member. So an end is also remembered under the root. For example, of a gang's members A, B and C:
+
+    1. A is bound. The tree's cause is `Bound`.
+    2. B's Node is deleted. The tree's cause becomes `CandidateGone`, and a later bind of another member does not change
+       it.
+    3. C ends because its group is now below the minimum. It gets the tree's cause, which is the real one.
+    4. The caller renews with the ID of A. That stands for the rest of the tree, so the cause is `CandidateGone` too.
     """
 
     def __init__(self, reader: Reader, reservations: Reservations) -> None:
@@ -216,29 +241,3 @@ def _with_cause(error: PlacementError, loss: Loss) -> PlacementError:
         error = PlacementError(error.reason, message, metadata=error.metadata)
     error.metadata["cause"] = loss.cause
     return error
-
-
-NEW_LEADER: Final = Loss("NewLeader", "it did not pass to the new leader")
-BOUND: Final = Loss("Bound", "it was bound")
-_RELEASED: Final = Loss("Released", "it was released")
-BIND_FAILED: Final = Loss("BindFailed", "its bind failed")
-LOSSES: Final[Mapping[End, Loss]] = {
-    End.HANDED_OVER: BOUND,
-    End.TRANSFERRED: Loss("Transferred", "it was passed to another item"),
-    End.RELEASED: _RELEASED,
-    End.LEASE_ENDED: _RELEASED,
-    End.EXPIRED: Loss("Expired", "it was not renewed in time"),
-    End.YIELDED: Loss("Revoked", "a preemptor of higher priority needs the place"),
-    End.CANDIDATE_GONE: Loss("CandidateGone", "its Node or Runtime Pod is gone"),
-    End.TAKEN: Loss("Taken", "another scheduler has taken the place or the item"),
-    End.RESIZED: Loss("Taken", "a Pod on its Node was resized, and now uses the place"),
-    End.CROWDED: Loss("Taken", "other items are now in its way"),
-    End.CANDIDATE_SHRUNK: Loss("NoLongerFits", "its Node or Runtime Pod offers less, as when a device plugin restarts"),
-    End.DEVICE_GONE: Loss("NoLongerFits", "no ResourceSlice has its device any more, as when the driver restarts"),
-    End.REJECTED: Loss("NoLongerFits", "a filter now rejects the place"),
-    End.ITEM_GONE: Loss("ItemChanged", "the item or its group was deleted"),
-    End.ITEM_CHANGED: Loss("ItemChanged", "the item or its group has changed"),
-    End.REFUSED: BIND_FAILED,
-    End.INVALIDATED: BIND_FAILED,
-    End.PRE_BIND_FAILED: BIND_FAILED,
-}

@@ -3,8 +3,9 @@
 from berth_server.kinds.pod.devices.reserved import devices_in
 from berth_server.placement.binding.parts import BindingParts
 from berth_server.placement.callers.answers import CallerAnswers
+from berth_server.placement.callers.giving_up import GivingUp
 from berth_server.placement.callers.inheritance import Inheritance
-from berth_server.placement.callers.line import GivingUp, Line
+from berth_server.placement.callers.line import Line
 from berth_server.placement.callers.losses import Losses
 from berth_server.placement.callers.new_claims import NewClaims
 from berth_server.placement.callers.records import ReservationRecords

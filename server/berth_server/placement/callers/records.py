@@ -1,25 +1,12 @@
 """Records a caller's reservation in the status of its Pod, from which the next leader takes it over.
 
 `nominatedNodeName` has the Node, as for any slow bind (KEP-5278). The message of the condition PodScheduled has the
-rest, as the JSON of a `StoredReservation`. The bind overwrites both. `stored_holds` reads them.
+rest, as the JSON of a `StoredReservation`. The bind overwrites both. `inheritance` reads them.
 
 This module sends nothing itself. It tells the reporter which status a Pod should have. The reporter then owes the Pod a
 write until the status is so. Its `confirm` sends an owed write at once.
 
-A record is written at one of three times:
-
-- `store_soon`: a second after the reservation has begun or changed. So a Pod that is bound at once costs no write.
-- `store_now`: when the next step depends on the record, as does the first bind of a gang.
-- `hand_over`: when this process shuts down.
-
-If the reservation ends without a bind, `withdraw` replaces the record by the cause.
-
 The reservation of a Run is not recorded, because a Run's status has no field like `nominatedNodeName`.
-
-JOINED stored_reservation (StoredReservation, placed_members):
-The format in which a caller's reservation is stored in the status of its Pod, for the next leader.
-
-`records` writes it as JSON, and `stored_holds` reads it.
 """
 
 import asyncio
@@ -50,8 +37,49 @@ _RETRY_PAUSE_SECONDS: Final = 0.1
 """The pause before a shutdown repeats the writes that have failed."""
 
 
+class StoredReservation(Struct, frozen=True, omit_defaults=True, rename="camel"):
+    """The record of one Pod's reservation.
+
+    Replicas of other versions read this during an upgrade, so add only fields that have a default.
+    """
+
+    id: Annotated[str, Meta(pattern=ID_PATTERN.pattern)]
+    """The reservation's ID, which the caller goes on using with the next leader."""
+    owner: Annotated[str, Meta(min_length=1, max_length=4096)]
+    """The caller that may renew and bind the reservation."""
+    node_uid: str
+    """The Pod's `nominatedNodeName` has the Node's name. The UID reveals a Node that was recreated under that name."""
+    created_at: Annotated[int, Meta(ge=0)]
+    """In wall microseconds. It is the same for all records of a hold."""
+    profile: str = ""
+    """The profile whose filters check the reservation."""
+    group_uid: str = ""
+    """The UID of the root of the Pod's tree, or empty if the Pod was reserved alone."""
+    members: Annotated[int, Meta(ge=1)] = 1
+    """The number of reservations in its hold: 1, or those of its tree."""
+    placed: Annotated[int, Meta(ge=0)] = 0
+    """The `placed_members` of its tree. Binds do not change that number, so it shows whether records are missing."""
+    ttl: Annotated[int, Meta(ge=1, le=MAX_HOLD)] = field(default=MAX_HOLD, name="term")
+    """The seconds that each renewal grants. The expiry is not stored, so that a renewal costs no write."""
+    fingerprint: int | None = None
+    """A checksum of the Pod as it was when it last fitted."""
+    devices: tuple[ReservedDevice, ...] = ()
+    """The devices that were chosen for the Pod's claims. The caller may have prepared them."""
+    evicted_priority: int | None = None
+    """The highest priority that a preemption has evicted for this place, if any."""
+
+
 class ReservationRecords:
-    """Writes and removes records. The reservation of a single Pod that is bound within a second costs no write."""
+    """Writes and removes records.
+
+    A record is written at one of three times:
+
+    - `store_soon`: a second after the reservation has begun or changed. So a Pod that is bound at once costs no write.
+    - `store_now`: when the next step depends on the record, as does the first bind of a gang.
+    - `hand_over`: when this process shuts down.
+
+    If the reservation ends without a bind, `withdraw` replaces the record by the cause.
+    """
 
     def __init__(self, context: ContextParts, reporter: Reporter) -> None:
         self._reader = context.reader
@@ -146,38 +174,6 @@ def _record_as_message(reservation: Reservation, *, hold_size: int, placed_count
         evicted_priority=reservation.evicted_priority,
     )
     return RECORD_PREFIX + msgspec.json.encode(record).decode()
-
-
-class StoredReservation(Struct, frozen=True, omit_defaults=True, rename="camel"):
-    """The record of one Pod's reservation.
-
-    Replicas of other versions read this during an upgrade, so add only fields that have a default.
-    """
-
-    id: Annotated[str, Meta(pattern=ID_PATTERN.pattern)]
-    """The reservation's ID, which the caller goes on using with the next leader."""
-    owner: Annotated[str, Meta(min_length=1, max_length=4096)]
-    """The caller that may renew and bind the reservation."""
-    node_uid: str
-    """The Pod's `nominatedNodeName` has the Node's name. The UID reveals a Node that was recreated under that name."""
-    created_at: Annotated[int, Meta(ge=0)]
-    """In wall microseconds. It is the same for all records of a hold."""
-    profile: str = ""
-    """The profile whose filters check the reservation."""
-    group_uid: str = ""
-    """The UID of the root of the Pod's tree, or empty if the Pod was reserved alone."""
-    members: Annotated[int, Meta(ge=1)] = 1
-    """The number of reservations in its hold: 1, or those of its tree."""
-    placed: Annotated[int, Meta(ge=0)] = 0
-    """The `placed_members` of its tree. Binds do not change that number, so it shows whether records are missing."""
-    ttl: Annotated[int, Meta(ge=1, le=MAX_HOLD)] = field(default=MAX_HOLD, name="term")
-    """The seconds that each renewal grants. The expiry is not stored, so that a renewal costs no write."""
-    fingerprint: int | None = None
-    """A checksum of the Pod as it was when it last fitted."""
-    devices: tuple[ReservedDevice, ...] = ()
-    """The devices that were chosen for the Pod's claims. The caller may have prepared them."""
-    evicted_priority: int | None = None
-    """The highest priority that a preemption has evicted for this place, if any."""
 
 
 def placed_members(state: ClusterState, root_uid: str) -> int:

@@ -10,19 +10,6 @@ The mark is `checked_generation = UNCHECKED`. A reservation gets it when one of 
 - its candidate, for example by a taint;
 - a related object that its filters read, such as its claim or a ResourceSlice;
 - another item that is on its candidate, shares its claim, or may conflict with it by anti-affinity.
-
-If the check then fails, the caller must be told the real cause. So this module also keeps two facts for that check:
-
-- The *newcomers* of a reservation are the other items that have caused its mark. The check blames them if the
-  reservation would fit without them. They are kept in `Reader.newcomers`, where the check reads them.
-- The *fingerprint* is a checksum of the reserved item as it last fitted. If the item differs from it, the item's own
-  change is blamed. So after a change with which the item still fits, the fingerprint is updated at once.
-
-JOINED watched_reservations (WatchedReservations, may_have_anti_affinity):
-An index of the callers' reservations by what can affect them, so that `suspects` need not visit them all.
-
-For example, a Pod is reserved with a GPU for its claim `ml/gpu-0`. Its filters read that claim, and the ResourceSlices,
-DeviceClasses and DeviceTaintRules. These are its *inputs*, and a change of any of them finds the reservation here.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -56,6 +43,13 @@ class Suspects:
     """Marks the reservations that the next renewal must check.
 
     Berth's own placements mark nothing, because their filters have seen every reservation.
+
+    If the check fails, the caller must be told the real cause. So this class also keeps two facts for that check:
+
+    - The *newcomers* of a reservation are the other items that have caused its mark. The check blames them if the
+      reservation would fit without them. They are kept in `Reader.newcomers`, where the check reads them.
+    - The *fingerprint* is a checksum of the reserved item as it last fitted. If the item differs from it, the item's
+      own change is blamed. So after a change with which the item still fits, the fingerprint is updated at once.
     """
 
     def __init__(self, context: ContextParts, on_new_fingerprint: Callable[[Reservation], None]) -> None:
@@ -205,7 +199,14 @@ class _FilterInput(NamedTuple):
 
 
 class WatchedReservations:
-    """The callers' reservations, indexed by what can affect them. Each index has only reservations of `inputs_of`."""
+    """The callers' reservations, indexed by what can affect them, so that a change need not visit them all.
+
+    For example, a Pod is reserved with a GPU for its claim `ml/gpu-0`. Its filters read that claim, and the
+    ResourceSlices, DeviceClasses and DeviceTaintRules. These are its *inputs*, and a change of any of them finds the
+    reservation here.
+
+    Each index has only reservations of `inputs_of`.
+    """
 
     def __init__(self) -> None:
         self.inputs_of: dict[Reservation, set[_FilterInput]] = {}

@@ -4,23 +4,7 @@ A caller uses it to secure capacity before the real Pod exists. It reserves for 
 place. Below, `old` is the stand-in's reservation, and `item` is the real Pod.
 
 The item must pass the filters without the stand-in, and its priority must have been able to win the place (see
-`lending`). No await lies between the end of `old` and the start of the new reservation, so no other item can get in.
-
-JOINED lending (Lending):
-Keeps a transfer from lending the priority of one item to another.
-
-A caller reserves for a stand-in, later transfers the reservation to the real Pod, and deletes the stand-in. Kubernetes
-limits the use of a PriorityClass with a ResourceQuota, and a deleted stand-in uses none. So without this check, one
-permitted stand-in could win places for any number of Pods of low priority.
-
-A transfer to a lower priority is refused if that priority could not have won the place:
-
-- The stand-in has evicted a priority that is at least as high. If it evicted 100, the place can pass to 200, but not to
-  100.
-- A higher priority was already waiting when the stand-in was reserved, and would get the place.
-
-A place that was simply free may pass to any priority, also if a higher one has arrived since. Below, `old` is the
-reservation of the stand-in, and `item` is the real Pod.
+`Lending`). No await lies between the end of `old` and the start of the new reservation, so no other item can get in.
 """
 
 import asyncio
@@ -274,7 +258,20 @@ def _requests_more(item: Item, *, than: Item) -> bool:
 
 
 class Lending:
-    """Checks whether an item could have won a reservation with its own priority. Changes nothing."""
+    """Keeps a transfer from lending the priority of one item to another. Changes nothing.
+
+    A caller deletes the stand-in after the transfer. Kubernetes
+    limits the use of a PriorityClass with a ResourceQuota, and a deleted stand-in uses none. So without this check, one
+    permitted stand-in could win places for any number of Pods of low priority.
+
+    A transfer to a lower priority is refused if that priority could not have won the place:
+
+    - The stand-in has evicted a priority that is at least as high. If it evicted 100, the place can pass to 200, but
+      not to 100.
+    - A higher priority was already waiting when the stand-in was reserved, and would get the place.
+
+    A place that was simply free may pass to any priority, also if a higher one has arrived since.
+    """
 
     def __init__(self, context: ContextParts) -> None:
         self._reader = context.reader

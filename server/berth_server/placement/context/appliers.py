@@ -1,39 +1,8 @@
-"""Applies one added, updated or deleted object to the state, for `Ingest`.
+"""Applies what the API server reports to the state, for `Ingest`.
 
-Each object takes these steps, without an await:
-
-1. It is ignored if it is older than the stored object.
-2. It is translated to an item, a candidate or a related object, once for each `Kind` that follows its resource. For
-   example, a Runtime Pod is an item for the kind Pod, and a candidate for the kind Run.
-3. The translation is stored in the state.
-4. The subscribers get an `Update`.
-
-An object that cannot be decoded may still use capacity. So an object that is built from the readable fields stands in
-for it. If there is no substitute, the last good version stays.
+`ObjectApplier` takes one added, updated or deleted object. `ListApplier` gives it the objects of a list, page by page.
 
 In this module, `resource` is the name of a watched type, such as "Node", and `observed` is an object of that type.
-
-JOINED list_applier (ListApplier, assigned_first):
-Applies a list of the API server to the state, page by page, for `Ingest`.
-
-A list replaces all objects of a resource, such as all Nodes. It does not say which objects were deleted since the watch
-broke. So the first page copies the names of all known objects to `ResourceView.unlisted`, each page crosses its objects
-off that copy, and the last page removes the objects that are left.
-
-`page.kind` is the name of the resource, and `view` is the `ResourceView` that records the progress of its list and
-watch. A resource that cannot be listed, because its API is missing or forbidden, gets a page with that reason in
-`absent`.
-
-JOINED related_objects (RelatedObjects):
-Stores related objects in the state for `Ingest`, and makes the changes that no watch event reports.
-
-- A new volume counts against the reported storage capacity only for a while. At its deadline, it is replaced by a copy
-  that does not count.
-- Berth stores some of its own decisions as related objects, such as a place that is kept for the retry of a bind.
-  `Ingest.put_own` stores those without `put`, and may set a deadline in `deadlines`. Then the object is removed.
-- If a DRA driver stops publishing an allocated device, the counters that the device consumes must be remembered.
-
-All three become ordinary changes of the state. So they wake waiting items, and dumps, replays and simulations see them.
 """
 
 from collections.abc import AsyncIterator, Callable, Container, Iterator, Mapping
@@ -66,72 +35,28 @@ _NOT_STORED: Final = ("", 0)
 """The UID and the version for a name that no stored object has."""
 
 
-class RelatedObjects:
-    """The part of Ingest that stores related objects. The caller publishes the events, and runs `deadlines`."""
-
-    def __init__(self, state: ClusterState, clock: Clock, schedule_wakeup: ScheduleWakeup) -> None:
-        self._state = state
-        self._clock = clock
-        self._replacements: dict[RelatedKey, Related] = {}
-        """For each new volume, the copy that replaces it at its deadline."""
-        self.deadlines: Deadlines[RelatedKey] = Deadlines(self._replace_or_remove, schedule_wakeup)
-        """The deadlines of both the new volumes and Berth's own objects."""
-
-    def put(self, related: Related) -> None:
-        """Add or update an object."""
-        before = self._state.related.get(related.key)
-        self._cancel_replacement(related.key)
-        after = self._schedule_replacement(related)
-        self._state.put_related(after)
-        remember_counters(self._state, before, after)
-
-    def remove(self, key: RelatedKey) -> None:
-        """Remove an object, if it is stored."""
-        self._cancel_replacement(key)
-        before = self._state.related.get(key)
-        if before is not None:
-            self._state.remove_related(key)
-            remember_counters(self._state, before, None)
-
-    def _schedule_replacement(self, related: Related) -> Related:
-        """If the object is a new volume, schedule its replacement. Return the form of the object that applies now."""
-        later_form = no_longer_new(related)
-        if later_form is None:
-            return related
-
-        wall_deadline, replacement = later_form
-        seconds_left = (wall_deadline - self._clock.wall()) / SECOND
-        if seconds_left <= 0:
-            return replacement
-        self._replacements[related.key] = replacement
-        self.deadlines.set(related.key, self._clock.monotonic() + seconds_left)
-        return related
-
-    def _cancel_replacement(self, key: RelatedKey) -> None:
-        """Cancel the deadline of a new volume. That of one of Berth's own objects stays."""
-        if key in self._replacements:
-            del self._replacements[key]
-            self.deadlines.cancel(key)
-
-    def _replace_or_remove(self, key: RelatedKey) -> None:
-        """Handle a deadline: replace a new volume, or remove one of Berth's own objects."""
-        is_new_volume = key in self._replacements
-        if is_new_volume:
-            self._state.put_related(self._replacements.pop(key))
-        else:
-            self._state.remove_related(key)
-
-
 @dataclass(eq=False)
 class ObjectApplier:
-    """Keeps the state and `ResourceView.known`, which has the UID and version of each known object, in step."""
+    """Keeps the state and `ResourceView.known`, which has the UID and version of each known object, in step.
+
+    Each object takes these steps, without an await:
+
+    1. It is ignored if it is older than the stored object.
+    2. It is translated to an item, a candidate or a related object, once for each `Kind` that follows its resource. For
+       example, a Runtime Pod is an item for the kind Pod, and a candidate for the kind Run.
+    3. The translation is stored in the state.
+    4. The subscribers get an `Update`.
+
+    An object that cannot be decoded may still use capacity. So an object that is built from the readable fields stands
+    in for it. If there is no substitute, the last good version stays.
+    """
 
     _state: ClusterState
     _kinds: Kinds
     _views: Mapping[str, ResourceView]
     _open_lists: Container[str]
     """The required resources whose list has begun and not ended."""
-    _related: RelatedObjects
+    _related: "RelatedObjects"
     _declared: DeclaredGroups
     _publisher: UpdatePublisher
     _clock: Clock
@@ -328,7 +253,16 @@ def _is_only_running(item: Item) -> bool:
 
 @dataclass(eq=False)
 class ListApplier:
-    """For each page, call `open_page`. If that returns True, run `apply_page` to its end."""
+    """Applies a list. For each page, call `open_page`. If that returns True, run `apply_page` to its end.
+
+    A list replaces all objects of a resource, such as all Nodes. It does not say which objects were deleted since the
+    watch broke. So the first page copies the names of all known objects to `ResourceView.unlisted`, each page crosses
+    its objects off that copy, and the last page removes the objects that are left.
+
+    `page.kind` is the name of the resource, and `view` is the `ResourceView` that records the progress of its list and
+    watch. A resource that cannot be listed, because its API is missing or forbidden, gets a page with that reason in
+    `absent`.
+    """
 
     _kinds: Kinds
     _views: Mapping[str, ResourceView]
@@ -457,3 +391,71 @@ async def assigned_first(pages: AsyncIterator[Listing], kind: Kind) -> AsyncIter
 def _is_pending_item(resource: Resource, kind: Kind) -> bool:
     item = kind.decoding.translate(resource, monotonic=0.0, before=None)
     return isinstance(item, Item) and not item.uses_capacity
+
+
+class RelatedObjects:
+    """Stores related objects in the state for `Ingest`, and makes the changes that no watch event reports.
+
+    - A new volume counts against the reported storage capacity only for a while. At its deadline, it is replaced by a
+      copy that does not count.
+    - Berth stores some of its own decisions as related objects, such as a place that is kept for the retry of a bind.
+      `Ingest.put_own` stores those without `put`, and may set a deadline in `deadlines`. Then the object is removed.
+    - If a DRA driver stops publishing an allocated device, the counters that the device consumes must be remembered.
+
+    All three become ordinary changes of the state. So they wake waiting items, and dumps, replays and simulations see
+    them.
+
+    The caller publishes the events, and runs `deadlines`.
+    """
+
+    def __init__(self, state: ClusterState, clock: Clock, schedule_wakeup: ScheduleWakeup) -> None:
+        self._state = state
+        self._clock = clock
+        self._replacements: dict[RelatedKey, Related] = {}
+        """For each new volume, the copy that replaces it at its deadline."""
+        self.deadlines: Deadlines[RelatedKey] = Deadlines(self._replace_or_remove, schedule_wakeup)
+        """The deadlines of both the new volumes and Berth's own objects."""
+
+    def put(self, related: Related) -> None:
+        """Add or update an object."""
+        before = self._state.related.get(related.key)
+        self._cancel_replacement(related.key)
+        after = self._schedule_replacement(related)
+        self._state.put_related(after)
+        remember_counters(self._state, before, after)
+
+    def remove(self, key: RelatedKey) -> None:
+        """Remove an object, if it is stored."""
+        self._cancel_replacement(key)
+        before = self._state.related.get(key)
+        if before is not None:
+            self._state.remove_related(key)
+            remember_counters(self._state, before, None)
+
+    def _schedule_replacement(self, related: Related) -> Related:
+        """If the object is a new volume, schedule its replacement. Return the form of the object that applies now."""
+        later_form = no_longer_new(related)
+        if later_form is None:
+            return related
+
+        wall_deadline, replacement = later_form
+        seconds_left = (wall_deadline - self._clock.wall()) / SECOND
+        if seconds_left <= 0:
+            return replacement
+        self._replacements[related.key] = replacement
+        self.deadlines.set(related.key, self._clock.monotonic() + seconds_left)
+        return related
+
+    def _cancel_replacement(self, key: RelatedKey) -> None:
+        """Cancel the deadline of a new volume. That of one of Berth's own objects stays."""
+        if key in self._replacements:
+            del self._replacements[key]
+            self.deadlines.cancel(key)
+
+    def _replace_or_remove(self, key: RelatedKey) -> None:
+        """Handle a deadline: replace a new volume, or remove one of Berth's own objects."""
+        is_new_volume = key in self._replacements
+        if is_new_volume:
+            self._state.put_related(self._replacements.pop(key))
+        else:
+            self._state.remove_related(key)

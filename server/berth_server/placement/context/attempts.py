@@ -1,29 +1,10 @@
-"""Tracks scheduling attempts, and the result of the latest scheduling or binding cycle of each.
+"""Tracks each scheduling attempt from Pop to Done.
 
 An attempt starts when a driver pops a queue entry (a Pod, a Run or a tree of groups). It ends when the driver
 calls Done or when its lease (its time limit) expires. Done carries no result, because the server has already recorded
 the result. A call that arrives after the lease has expired fails with ATTEMPT_OVER and changes nothing.
 
 The attempt on a tree has a child attempt for each reserved member, because each member has its own bind.
-
-The life of an attempt, by the methods of `Attempts`:
-
-    Pop          `start`        the lease begins
-    Plan         `begin_cycle`  unless an entry of higher priority has been woken since the Pop, and must go first
-    Plan, Bind   `record`       each cycle's result replaces the earlier one; progress can `extend` the lease
-    Done         `end`          also when the lease expires
-
-A bind that waits for claims continues in the background, and can outlast both the lease and Done. So it *retains* the
-attempt: `retain` stops the lease, `defer_end` only notes a Done, and `release` says whether the attempt must end now.
-
-JOINED cycle_result (Done, CycleResult, put_back):
-The result of a scheduling or binding cycle, for an item or a tree of groups.
-
-A cycle has two audiences. The client of the call gets the `answer`. The queue needs the `outcome`: either the entry is
-finished (`Done`), or it must wait and be tried again (`Wait`). For example, if no Node fits, the answer has the
-diagnosis, and the outcome is a `Wait` with the reason Unschedulable.
-
-`Attempts.record` stores the result on the driver's attempt. When the attempt ends, the queue gets the outcome.
 """
 
 import secrets
@@ -72,7 +53,14 @@ class Done(Enum):
 
 
 class CycleResult(Struct, Generic[T_co], frozen=True):
-    """What becomes of the entry, and the answer for the caller."""
+    """The result of a scheduling or binding cycle, for an item or a tree of groups.
+
+    A cycle has two audiences. The client of the call gets the `answer`. The queue needs the `outcome`: either the entry
+    is finished (`Done`), or it must wait and be tried again (`Wait`). For example, if no Node fits, the answer has the
+    diagnosis, and the outcome is a `Wait` with the reason Unschedulable.
+
+    `Attempts.record` stores the result on the driver's attempt. When the attempt ends, the queue gets the outcome.
+    """
 
     outcome: Done | Wait
     answer: T_co | Exception
@@ -132,7 +120,19 @@ class Attempt(Mutable):
 
 
 class Attempts:
-    """The attempts in flight, by id."""
+    """The attempts in flight, by id.
+
+    The life of an attempt:
+
+        Pop          `start`        the lease begins
+        Plan         `begin_cycle`  unless an entry of higher priority has been woken since the Pop, and must go first
+        Plan, Bind   `record`       each cycle's result replaces the earlier one; progress can `extend` the lease
+        Done         `end`          also when the lease expires
+
+    A bind that waits for claims continues in the background, and can outlast both the lease and Done. So it *retains*
+    the attempt: `retain` stops the lease, `defer_end` only notes a Done, and `release` says whether the attempt must
+    end now.
+    """
 
     def __init__(
         self, queue: PendingQueue, clock: Clock, timers: Timers, on_lease_expired: Callable[[Attempt], None]

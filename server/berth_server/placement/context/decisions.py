@@ -3,8 +3,7 @@
 Each watcher has a cursor instead of a queue, so a slow watcher costs no memory: it receives a `Gap`. Recording a
 decision never blocks.
 
-JOINED decision_results (of_cycle, of_group):
-Builds the `Result` of a decision. Live scheduling and replay share this module, so their results are comparable.
+Live scheduling and replay both build their results with `of_cycle` and `of_group`, so those are comparable.
 """
 
 import re

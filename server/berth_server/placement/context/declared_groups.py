@@ -13,13 +13,6 @@ A change of a controller can complete a group without changing it, for example i
 module then publishes an update that wakes the group in the queue, also if it is a PodGroup of the Workload API.
 
 A derived group has a `Group.source`. A group of the Workload API has none.
-
-JOINED gang_controllers (JobChange, GangControllers):
-Remembers which groups the Pods of each controller name, and what was last seen of each controller.
-
-A gang depends on the controllers of its Pods. For example, a Job's progress tells how many
-members are still to come. But most updates of a controller change nothing that matters to a gang. `DeclaredGroups` uses
-this table to find the gangs of an updated controller, and to skip those updates.
 """
 
 from collections import Counter
@@ -319,7 +312,12 @@ class JobChange(NamedTuple):
 
 
 class GangControllers:
-    """The controllers of all Pods that name a group: a declared gang, or a PodGroup of the Workload API."""
+    """The controllers of all Pods that name a group: a declared gang, or a PodGroup of the Workload API.
+
+    A gang depends on the controllers of its Pods. For example, a Job's progress tells how many members are still to
+    come. But most updates of a controller change nothing that matters to a gang. `DeclaredGroups` uses this table to
+    find the gangs of an updated controller, and to skip those updates.
+    """
 
     def __init__(self, state: ClusterState) -> None:
         self._state = state

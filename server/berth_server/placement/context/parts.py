@@ -1,9 +1,6 @@
-"""Builds what all packages of `placement` share: the state, the queue, the reservations and their timers.
+"""Builds what all packages of `placement` share.
 
 `PlacementService` builds one `ContextParts` from the `Dependencies` that `app` gives it, and passes it to each package.
-
-JOINED telemetry (Telemetry):
-Bundles the scheduler's observability outputs.
 """
 
 from collections.abc import Callable
@@ -59,6 +56,15 @@ class Dependencies(Frozen):
     """The policy of standing reservations. Without one, there are none."""
 
 
+class Telemetry(Frozen):
+    """Metrics, log lines, spans and Kubernetes Events."""
+
+    metrics: Metrics
+    log: Log
+    tracer: Tracer
+    recorder: Recorder
+
+
 class ContextParts:
     """The shared objects. They decide nothing: three callbacks lead to the packages that do.
 
@@ -95,12 +101,3 @@ class ContextParts:
         # Timers run in the order in which they are added: the state first, so that the others see it up to date.
         self.timers.add(self.ingest, self.reservations, self.queue)
         self.attempts = Attempts(self.queue, clock, self.timers, lease_expired)
-
-
-class Telemetry(Frozen):
-    """Metrics, log lines, spans and Kubernetes Events."""
-
-    metrics: Metrics
-    log: Log
-    tracer: Tracer
-    recorder: Recorder

@@ -1,11 +1,7 @@
-"""What `Ingest` knows of each watched resource: which objects exist, and how far its list and watch have got.
+"""Tracks how current Berth's view of each watched resource is.
 
-JOINED freshness (Freshness):
-Finds out whether the view of a resource is up to date, for the calls that need to know. `Reader` uses it.
-
-A watch without events may be healthy, or may lag. For example, a caller accepts a view that is at most 5 s old, and the
-watch of Nodes has been silent for 20 s. Before refusing the call, Berth tries to confirm the view. It asks the API
-server which version the view must have, and waits briefly until the view has reached it.
+`Ingest` records in a `ResourceView` which objects exist, and how far the list and the watch have got. `Freshness`
+confirms a view with the API server, for the calls that need to know.
 """
 
 import asyncio
@@ -102,7 +98,12 @@ def key_of(metadata: Identity) -> Named:
 
 
 class Freshness:
-    """Confirms the views of an `Ingest`. `age` and `wait_for` are its methods of those names."""
+    """Confirms the views of an `Ingest`. `age` and `wait_for` are its methods of those names.
+
+    A watch without events may be healthy, or may lag. For example, a caller accepts a view that is at most 5 s old, and
+    the watch of Nodes has been silent for 20 s. Before refusing the call, Berth tries to confirm the view. It asks the
+    API server which version the view must have, and waits briefly until the view has reached it.
+    """
 
     def __init__(
         self,

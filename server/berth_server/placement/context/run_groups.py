@@ -9,14 +9,6 @@ Each run is a group of its own, which exists while it has a member:
 - If a PodGroup of the Workload API has the gang's name, no group is derived, and all members belong to that PodGroup.
 
 An update has two steps. The caller stores the result of `find_runs` in `GangMembers.runs`, and calls `store_groups`.
-
-JOINED gang_members (GangMembers):
-Summarizes the members of one declared gang, so that an event does not cost a pass over thousands of Pods.
-
-Berth divides a gang's members into runs, and must check that division whenever a member changes. But most members are
-alike: the 1,000 pending Pods of a Job differ only in when they arrived. Such members form a *cohort*. The runs depend
-only on the oldest and the newest member of each cohort, and those members together are the *sample*. If an event leaves
-the sample as it is, the runs stay as they are.
 """
 
 from bisect import bisect_left, insort
@@ -58,7 +50,7 @@ class RunGroups:
     def find_runs(self, previous_runs: dict[WorkloadStart, GangRun]) -> dict[WorkloadStart, GangRun]:
         """Divide the members into runs, and return those by their founders.
 
-        The runs depend only on the oldest and the newest of each set of members that are alike (see `gang_members`).
+        The runs depend only on the oldest and the newest of each set of members that are alike (see `GangMembers`).
         """
         sample = self._members.take_sample()  # also resets `has_new_sample`, by which the caller sees an update is due
         return by_founder(self._divide_into_runs(sample), previous_runs)
@@ -190,7 +182,13 @@ def _is_of_workload_api(group: Group | None) -> bool:
 
 
 class GangMembers:
-    """The members of a gang by cohort and by controller, and the runs that were last derived from them."""
+    """Summarizes the members of one declared gang, so that an event does not cost a pass over thousands of Pods.
+
+    Berth divides a gang's members into runs, and must check that division whenever a member changes. But most members
+    are alike: the 1,000 pending Pods of a Job differ only in when they arrived. Such members form a *cohort*. The runs
+    depend only on the oldest and the newest member of each cohort, and those members together are the *sample*. If an
+    event leaves the sample as it is, the runs stay as they are.
+    """
 
     def __init__(self) -> None:
         # `add` and `remove` keep these fields up to date. A cohort is identified by what `_cohort_of` returns.

@@ -14,14 +14,12 @@ What can hold back an item that fits:
 
 - `left_to_callers`: the item is labelled for a controller to place.
 - `quota`: the caller already holds too much.
-- `rivals`: another scheduler may be binding to the same capacity. `rival_table` stores its pending items, and
-  `sharing` counts the candidates that both schedulers use.
-- `warm_ups`: its device selectors take long to evaluate. `shared_indexes` does the common work in advance.
+- `rivals`: another scheduler may be binding to the same capacity. `sharing` counts the candidates that both use.
+- `warm_ups`: its device selectors take long to evaluate.
 
 Checking a reservation again, at a renewal or a bind:
 
 - `validity`: whether it still fits, and which one ends if two conflict.
-- `loss_causes`: what has caused its end.
 
 Calls that reserve nothing:
 
@@ -32,7 +30,6 @@ Calls that reserve nothing:
 Building the results:
 
 - `rows`: candidates, scores and rejections.
-- `diagnosis`: the counts of the rejections, and the status message.
-- `nearest_miss`: how close the best rejected candidate came.
+- `diagnosis`: why the candidates reject an item, and how close the best one came.
 - `descriptions`: reservations, and the errors about them.
 """

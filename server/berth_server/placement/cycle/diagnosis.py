@@ -1,17 +1,12 @@
-"""Counts a pool's rejections by reason, and builds the status message of a pending item.
+"""Explains why the candidates of a pool reject an item.
 
-The message contains only reasons and counts. So its length does not depend on users' data, and it reveals nothing about
-other tenants. Names and amounts are in separate fields. The exception is a mistake in the item's own request, whose
-text is cut to a fixed length.
+A diagnosis counts the rejections by reason. But "7 InsufficientCapacity" does not say whether one cpu is missing or
+fifty. So each reason also gets a *nearest miss*: the best rejected candidate, with what the item needs and what is free
+there.
 
-A row is the index of a candidate in the item's pool, and a code is the number of a rejection reason. A nearest miss
-says how close the best rejected candidate comes to fitting.
-
-JOINED nearest_miss (with_nearest_miss, group_miss_text):
-Describes nearest misses: how close the best rejected candidate comes to fitting.
-
-"7 InsufficientCapacity" does not say whether one cpu is missing or fifty. So for each reason, a diagnosis also names
-one candidate with what the item needs and what is free there. `group_miss_text` says the same of a group.
+The status message contains only reasons and counts. So its length does not depend on users' data, and it reveals
+nothing about other tenants. Names and amounts are in separate fields. The exception is a mistake in the item's own
+request, whose text is cut to a fixed length.
 
 A row is a candidate's index in the pool, and a code is the number of a rejection reason.
 """
@@ -21,9 +16,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from berth.amounts import needed, rounded, shortage
+from berth.amounts import needed, shortage
 from berth_server.api.results import Diagnosis, ReasonCount
-from berth_server.framework.advice import in_words
 from berth_server.framework.contracts import FEASIBLE, NO_ROW, Codes, Lack, Nearest
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.kind import Kind
@@ -232,47 +226,3 @@ def _count_equally_close(cycle: Cycle, rows: Rows, lacks: Sequence[Lack]) -> int
             has_enough = free[resource_index, close_rows] >= amount
             close_rows = close_rows[has_enough]
     return len(close_rows)
-
-
-def group_miss_text(
-    kind: Kind, members: int, totals: Sequence[tuple[Lack, int]], others: Sequence[ReasonCount], *, exact: bool
-) -> str:
-    """Describe what a group lacks, for example `lacks 2 members: needs 16 gpu, has 14 free`.
-
-    `members` is the number of members without a place, and an upper bound unless `exact`. `totals` pairs the group's
-    shortage of each resource with one member's request. `others` are the rejections that are not about resources.
-    """
-    clauses = [_group_shortage_clause(kind, total, request) for total, request in totals]
-    for rejected in others:
-        clauses.append(_ruled_out_clause(kind, rejected, follows_others=bool(clauses)))
-    causes = "; ".join(clauses) or f"there are no {kind.messages.candidates.title()}"
-    return f"lacks {_member_count_text(members, exact=exact)}: {causes}"
-
-
-def _member_count_text(members: int, *, exact: bool) -> str:
-    if members == 1:
-        return "1 member"
-    return f"{members} members" if exact else f"up to {members} members"
-
-
-def _group_shortage_clause(kind: Kind, total: Lack, member_request: int) -> str:
-    """Describe a group's shortage of one resource. The total may suffice, but be spread over too many candidates."""
-    needs = needed(kind.name, total.resource, total.needs)
-    piece = needed(kind.name, total.resource, member_request)
-    free = rounded(kind.name, total.resource, total.free)
-    if total.free < total.needs:
-        return f"needs {needs} {total.resource}, has {free} free"
-    return f"has {free} {total.resource} free, but not in pieces of {piece}"
-
-
-def _ruled_out_clause(kind: Kind, rejected: ReasonCount, *, follows_others: bool) -> str:
-    """Return a clause such as `2 other Nodes are cordoned`."""
-    noun = kind.messages.candidates.title()
-    verb = "are"
-    if rejected.count == 1:
-        noun = noun.removesuffix("s")
-        verb = "is"
-    phrase = kind.messages.phrases.get(rejected.reason) or in_words(rejected.reason)
-    predicate = kind.advice.ruled_out(rejected.reason, rejected.count) or f"{verb} ruled out ({phrase})"
-    other = "other " if follows_others else ""
-    return f"{rejected.count} {other}{noun} {predicate}"

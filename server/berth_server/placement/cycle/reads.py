@@ -4,10 +4,7 @@ A row is the index of a candidate in the item's pool. A code is the number of a 
 """
 
 from berth_server.api import paging, results
-from berth_server.api.requests import (
-    FilterRequest,
-    ScoreRequest,
-)
+from berth_server.api.requests import FilterRequest, ScoreRequest
 from berth_server.framework.contracts import NO_ROW
 from berth_server.placement.cycle.diagnosis import invalid_spec_diagnosis
 from berth_server.placement.cycle.evaluation import Evaluation

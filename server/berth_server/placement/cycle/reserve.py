@@ -22,13 +22,7 @@ from berth_server.placement.context.attempts import CONFLICT, Attempts, CycleRes
 from berth_server.placement.context.decisions import DecisionRing
 from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.descriptions import (
-    check_owner,
-    check_single,
-    conflict,
-    not_eligible,
-    stale_target,
-)
+from berth_server.placement.cycle.descriptions import check_owner, check_single, conflict, not_eligible, stale_target
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.cycle.rows import rejection_at

@@ -1,4 +1,4 @@
-"""Follows the pending items of other schedulers, which compete with Berth for capacity as it is freed.
+"""Keeps Berth from racing with the pending items of other schedulers for capacity that was just freed.
 
 For example, a Pod ends and frees 4 cpu on a Node. One Pod of Berth and one of kube-scheduler each wait for 4 cpu. The
 same event wakes both schedulers, and the API server accepts both binds, so the Node is overcommitted.
@@ -6,19 +6,7 @@ same event wakes both schedulers, and the API server accepts both binds, so the 
 Another scheduler ignores Berth's kept places unless a guard keeps it away. So without a guard, Berth lets the rival go
 first: it puts its own entry back for a few seconds, and then sees whether the capacity is still free.
 
-An entry is put back only if all of this holds:
-
-1. No guard protects its place.
-2. Capacity was freed there within the last HEAD_START_SECONDS.
-3. The entry has given way for less than MAX_YIELD_SECONDS.
-4. In a trial, the rivals that fit there leave too little for the entry's items, or are too many to try (MAX_CYCLES).
-
 Preemption runs similar trials, with `place_rival` and `place_beside_rivals`.
-
-JOINED rival_table (RivalTable, first_of):
-Stores the pending items of other schedulers by their template, for `rivals`.
-
-A Deployment may have 1,000 pending Pods. They all fit alike, so if one does not fit, `Rivals` can skip the rest.
 """
 
 from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
@@ -58,42 +46,17 @@ _SCORE_MARGIN: Final = 10
 """Another scheduler breaks ties at random and sees a slightly different cluster, so this close a score may win."""
 
 
-def extender_marker(kind: str) -> Related:
-    """Return the related object which records that the extender is on. Dumps and simulations then know it too."""
-    pool = PoolKey(kind, namespace="", name="")
-    return Related(pool, kind="Extender", namespace="", name="", uid="", version=0, value=None)
-
-
-def has_extender(state: ClusterState, kind: str) -> bool:
-    """Whether the extender guards the kept places of this kind of item."""
-    return extender_marker(kind).key in state.related
-
-
-class _YieldTimes:
-    """Since when each queue entry has given way, so that a stream of rivals cannot starve an entry."""
-
-    def __init__(self) -> None:
-        self._began_at: dict[str, float] = {}
-        """By the UID of the entry. The earliest time comes first."""
-
-    def has_yielded_enough(self, uid: str, now: float) -> bool:
-        return uid in self._began_at and now >= self._began_at[uid] + MAX_YIELD_SECONDS
-
-    def note_yield(self, uid: str, now: float) -> None:
-        self._began_at.setdefault(uid, now)
-        # Forget the entries that never came back, because they were deleted or no longer fit.
-        while True:
-            oldest_uid = next(iter(self._began_at))
-            if self._began_at[oldest_uid] >= now - 2 * MAX_YIELD_SECONDS:
-                return
-            del self._began_at[oldest_uid]
-
-    def reset(self, uid: str) -> None:
-        self._began_at.pop(uid, None)
-
-
 class Rivals:
-    """Postpones a placement while another scheduler may be binding to the same freed capacity."""
+    """Postpones a placement while another scheduler may be binding to the same freed capacity.
+
+    An entry is put back only if all of this holds:
+
+    1. No guard protects its place.
+    2. Capacity was freed there within the last HEAD_START_SECONDS.
+    3. The entry has given way for less than MAX_YIELD_SECONDS.
+    4. In a trial, the rivals that fit there leave too little for the entry's items, or are too many to try
+       (MAX_CYCLES).
+    """
 
     def __init__(self, reader: Reader, ingest: Ingest) -> None:
         ingest.subscribe(self._on_update)
@@ -264,8 +227,24 @@ def place_beside_rivals(reader: Reader, trial: Trial, placed: Iterable[Placed], 
         yield is_displaced
 
 
+def extender_marker(kind: str) -> Related:
+    """Return the related object which records that the extender is on. Dumps and simulations then know it too."""
+    pool = PoolKey(kind, namespace="", name="")
+    return Related(pool, kind="Extender", namespace="", name="", uid="", version=0, value=None)
+
+
+def has_extender(state: ClusterState, kind: str) -> bool:
+    """Whether the extender guards the kept places of this kind of item."""
+    return extender_marker(kind).key in state.related
+
+
 class RivalTable:
-    """Each rival is stored under exactly one template, and each template has at least one rival."""
+    """Stores the rivals by their template.
+
+    A Deployment may have 1,000 pending Pods. They all fit alike, so if one does not fit, `Rivals` can skip the rest.
+
+    Each rival is stored under exactly one template, and each template has at least one rival.
+    """
 
     def __init__(self) -> None:
         self._rivals_by_template: dict[Hashable, dict[str, Item]] = {}
@@ -309,3 +288,26 @@ def _template_of(rival: Item) -> Hashable:
     # The labels are left out. The Pods of a StatefulSet or an indexed Job differ in a label, which nearly never decides
     # where they fit. Replicas usually share one spec object, so its `id` saves a slow comparison.
     return rival.namespace, (rival.owners, id(rival.spec), rival.requests, rival.priority)
+
+
+class _YieldTimes:
+    """Since when each queue entry has given way, so that a stream of rivals cannot starve an entry."""
+
+    def __init__(self) -> None:
+        self._began_at: dict[str, float] = {}
+        """By the UID of the entry. The earliest time comes first."""
+
+    def has_yielded_enough(self, uid: str, now: float) -> bool:
+        return uid in self._began_at and now >= self._began_at[uid] + MAX_YIELD_SECONDS
+
+    def note_yield(self, uid: str, now: float) -> None:
+        self._began_at.setdefault(uid, now)
+        # Forget the entries that never came back, because they were deleted or no longer fit.
+        while True:
+            oldest_uid = next(iter(self._began_at))
+            if self._began_at[oldest_uid] >= now - 2 * MAX_YIELD_SECONDS:
+                return
+            del self._began_at[oldest_uid]
+
+    def reset(self, uid: str) -> None:
+        self._began_at.pop(uid, None)

@@ -7,13 +7,9 @@ reservation now fails its filters because of the other. Ending the one that happ
 higher priority. So, as in the search for victims, all such *contenders* are taken out of a trial, and put back one by
 one, the strongest first. Whichever then fails its filters ends. So checking one reservation can end others.
 
-When a reservation ends, `_cause_of_rejection` finds the cause for its owner's error.
-
-JOINED loss_causes (newcomer_loss, supply_loss, device_loss):
-Finds out why a filter rejects a place that it once accepted, so that the error names the real cause.
-
-"Insufficient cpu" alone does not say who is responsible: another scheduler, the resize of a neighbour, or a Node that
-offers less. An item is blamed only if the reservation would still fit without it.
+When a reservation ends, `_cause_of_rejection` finds the cause for its owner's error. "Insufficient cpu" alone does not
+say who is responsible: another scheduler, the resize of a neighbour, or a Node that offers less. An item is blamed only
+if the reservation would still fit without it.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence

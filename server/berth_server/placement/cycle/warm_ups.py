@@ -1,4 +1,4 @@
-"""Keeps the warm-ups of one namespace from holding up the queue.
+"""Keeps the warm-ups of plugins from holding up the queue.
 
 A *warm-up* is slow work that a plugin does ahead of a cycle, in short steps, so that the cycle finds the results in a
 cache. For example, it evaluates a claim's CEL selector on thousands of devices. See `WarmsUp.warm_up`.
@@ -7,12 +7,7 @@ A driver plans one entry after another, so an entry with a long warm-up delays a
 use a share of the driver's time. Beyond that its entries go back to the queue, and are warmed up in the background. The
 clock decides only when an entry is tried, never what the result is.
 
-JOINED shared_indexes (build_shared_indexes, refresh_on_standby):
-Builds the indexes that items share before a replica leads, so that no item waits for them.
-
-An index is otherwise built by the first item that needs it. With 150,000 Pods, counting the volumes of every Node takes
-over a second, and the first Pod with a volume would hold up the whole queue for that long. A replica that only
-reads builds none in advance, because it may never need one.
+The indexes that all items share belong to no namespace, and are built before a replica leads.
 """
 
 import asyncio
@@ -38,29 +33,6 @@ _SIDE_BY_SIDE: Final = 4
 """How many entries of a namespace take turns in the background, so that a short warm-up can overtake a long one."""
 _RETRY_SECONDS: Final = 60.0
 """A fallback: the end of the warm-up activates the entry."""
-
-REFRESH_SECONDS: Final = 60.0
-
-
-class _TimeBudgets:
-    """How much of the driver's time each namespace may still spend on warm-ups. Each budget is a token bucket."""
-
-    def __init__(self) -> None:
-        self._full_again_at: dict[str, float] = {}
-        """When each namespace has its whole burst again. With a share of 0.2, 0.1 s of work delays that by 0.5 s."""
-
-    def seconds_left(self, namespace: str, now: float) -> float:
-        seconds_until_full = self._full_at(namespace, now) - now
-        return _BURST_SECONDS - seconds_until_full * _SHARE
-
-    def spend(self, namespace: str, *, began: float, ended: float) -> None:
-        if namespace not in self._full_again_at:
-            # Before the table grows, drop the namespaces that have their whole burst again.
-            self._full_again_at = {name: at for name, at in self._full_again_at.items() if at > began}
-        self._full_again_at[namespace] = self._full_at(namespace, began) + (ended - began) / _SHARE
-
-    def _full_at(self, namespace: str, now: float) -> float:
-        return max(self._full_again_at.get(namespace, now), now)
 
 
 class WarmUps:
@@ -167,8 +139,34 @@ class WarmUps:
         return True
 
 
+class _TimeBudgets:
+    """How much of the driver's time each namespace may still spend on warm-ups. Each budget is a token bucket."""
+
+    def __init__(self) -> None:
+        self._full_again_at: dict[str, float] = {}
+        """When each namespace has its whole burst again. With a share of 0.2, 0.1 s of work delays that by 0.5 s."""
+
+    def seconds_left(self, namespace: str, now: float) -> float:
+        seconds_until_full = self._full_at(namespace, now) - now
+        return _BURST_SECONDS - seconds_until_full * _SHARE
+
+    def spend(self, namespace: str, *, began: float, ended: float) -> None:
+        if namespace not in self._full_again_at:
+            # Before the table grows, drop the namespaces that have their whole burst again.
+            self._full_again_at = {name: at for name, at in self._full_again_at.items() if at > began}
+        self._full_again_at[namespace] = self._full_at(namespace, began) + (ended - began) / _SHARE
+
+    def _full_at(self, namespace: str, now: float) -> float:
+        return max(self._full_again_at.get(namespace, now), now)
+
+
 async def build_shared_indexes(reader: Reader) -> None:
-    """Build the indexes of each kind that has a scheduler name, in short steps."""
+    """Build the indexes of each kind that has a scheduler name, in short steps.
+
+    An index is otherwise built by the first item that needs it. With 150,000 Pods, counting the volumes of every Node
+    takes over a second, and the first Pod with a volume would hold up the whole queue for that long. A replica that
+    only reads builds none in advance, because it may never need one.
+    """
     pause = ShortSteps(reader.clock)
     for kind in reader.kinds:
         # A view is taken for an item. Any item will do, because these indexes cover the whole pool.
@@ -178,6 +176,9 @@ async def build_shared_indexes(reader: Reader) -> None:
         for plugin in reader.profile_of(sample).warming:  # the plugins that fill caches ahead of a cycle
             for _ in plugin.build_all_indexes(partial(reader.state.view, sample)):
                 await pause()
+
+
+REFRESH_SECONDS: Final = 60.0
 
 
 async def refresh_on_standby(reader: Reader) -> None:

@@ -13,19 +13,14 @@ The calls:
 The steps of the cycle:
 
 - `trees`: finds the group that a request names, and assembles its tree.
-- `inline_group`: builds a tree from manifests that are not in the cluster. `inline_objects` decodes the manifests,
-  and `inline_merge` joins them with the rest of their tree.
+- `inline_group`: builds a tree from manifests that are not in the cluster.
 - `ownership`: refuses a tree that a caller or another scheduler must place.
-- `overlapping_runs`: tries each of the gang runs that overlap in one PodGroup.
-- `reserver`: renews a hold, or makes one for the sender of the request or for a caller in line.
-- `commit`: reserves all placed members, or none.
+- `reserver`: renews a hold, or reserves all placed members or none.
 - `rejections`: collects the filters' reasons, which decide what wakes a rejected tree.
-- `blocked_member`: recognizes a gang that no new Node could start.
 
 The response:
 
 - `results`: the results of a cycle, for the queue and for the call.
-- `verdict`: whether the tree would be placed.
 - `describer`: the result of each group, domain and member.
 - `nearest_miss`: what a group lacks in each domain.
 """

@@ -6,33 +6,9 @@ group or pending member of the same name. A member that is already assigned or r
 
 `draft_of` has three steps:
 
-1. Decode each manifest, simulate its admission, and make the requested copies of each member (`inline_objects`).
+1. Decode each manifest, simulate its admission, and make the requested copies of each member (`DraftObjects`).
 2. Derive the groups that members declare without a PodGroup of the Workload API, for example by a label.
-3. Merge all that with the rest of the tree from the cluster, and find the root (`inline_merge`).
-
-JOINED inline_objects (DraftObjects):
-Turns the manifests of a request into the groups and members that would exist if they were applied.
-
-Each manifest is decoded and passes a simulated admission. The manifest of a member can ask for copies, as the Pod
-template of a Job does. The objects do not exist in the cluster, so they get synthetic UIDs.
-
-`given` is one entry of the request: `given.what` has its manifest, and `given.field` is its path, which errors name.
-If the manifest belongs to a Job that exists already, `job_pods` are the Pods of that Job. The manifest then stands for
-that Job's real group or Pods, and takes over their generated names.
-
-A manifest is one of three things:
-
-- A PodGroup or CompositePodGroup of the Workload API, which becomes a group.
-- A member, which becomes one item or its copies. A copy for a StatefulSet uses its claims again if they all exist.
-- The PodGroup of another project, such as Volcano. It is only noted. After the last manifest, `derive_groups` builds
-  its group, and those of the gangs that only their members declare.
-
-JOINED inline_merge (merge_groups, merge_members, find_common_root):
-Joins the groups and members from a request's manifests with the rest of their tree from the cluster.
-
-For example, a request has one more Pod for a gang that exists. The answer must count the gang's other Pods too. Where
-an object of the request has the name of a stored one, it replaces that one, but keeps its UID and age. A member that is
-already assigned or reserved is not replaced.
+3. Merge all that with the rest of the tree from the cluster, and find the root.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -104,11 +80,6 @@ class Draft(Frozen):
         return [*shown, f"{hidden_count} more constraints of its members"]
 
 
-def shown_uid(uid: str) -> str:
-    """Return the UID for a response, or "" if it is synthetic."""
-    return "" if uid.startswith(SYNTHETIC_UID_PREFIX) else uid
-
-
 async def draft_of(reader: Reader, inline: InlineGroup) -> Draft:
     """Overlay the manifests on the current cluster state. Raises PlacementError INVALID_FIELD."""
     pause = ShortSteps(reader.clock)
@@ -149,61 +120,23 @@ async def _find_pods_of_jobs(state: ClusterState, inline: InlineGroup, steps: Sh
     return pods_by_job
 
 
-async def check_size(context: PlacementContext, root: Tree, field: str) -> None:
-    """Raise PlacementError INVALID_FIELD if an inline tree has more than MAX_TRIES (group, domain) pairs.
-
-    `field` is the path of the tree in the request, for the error.
-    """
-    # Each entry is a group, with the regions that its parent is tried in.
-    to_visit: list[tuple[Tree, list[Region]]] = [(root, [_WHOLE_POOL])]
-    tries = 0
-    while to_visit:
-        tree, parent_regions = to_visit.pop()
-        own_regions = await _list_regions(context, tree, parent_regions)
-        tries += max(len(own_regions), len(parent_regions))
-        if tries > MAX_TRIES:
-            fault = f"its groups would be tried in more than {MAX_TRIES} topology domains in total: send fewer groups"
-            raise invalid_field(field, fault)
-        if not isinstance(tree, Leaf):
-            to_visit += [(child, own_regions) for child in tree.children]
-
-
-async def _list_regions(context: PlacementContext, tree: Tree, parent_regions: Sequence[Region]) -> list[Region]:
-    """Return the regions in which a group would be tried. A region has one domain for each topology key so far."""
-    regions: list[Region] = []
-    for parent_region in parent_regions:
-        await context.pause()
-        with suppress(PinnedError):  # the evaluation reports it
-            regions += context.regions_for(tree, parent_region)
-    return regions
-
-
-class _DraftSize:
-    """The estimated memory of a draft. It is limited, because copies and defaults make it far larger than the request.
-
-    The methods raise PlacementError, which names `field`, if the total is too large.
-    """
-
-    def __init__(self) -> None:
-        self._bytes = 0
-
-    def add_admitted(self, admissions: Sequence[Admitted | None], field: str) -> None:
-        """Count objects with the size that they have after admission."""
-        self._bytes += sum(admitted.size for admitted in admissions if admitted is not None)
-        check_created(self._bytes, field)
-
-    def add_copies(self, member: Item, copies: int, field: str) -> None:
-        """Count the copies of a member. They share one manifest, which counts once.
-
-        But a placed copy has an index entry for each affinity term, host port and claim, and all entries are removed in
-        a single step of the event loop. So each entry counts as an object.
-        """
-        self._bytes += copies * len(member.effects) * SMALLEST_OBJECT
-        self.add_admitted([member.admitted], field)
-
-
 class DraftObjects:
-    """The groups and members that the manifests of one request define, collected one manifest at a time."""
+    """The groups and members that the manifests of one request define, collected one manifest at a time.
+
+    Each manifest is decoded and passes a simulated admission. The manifest of a member can ask for copies, as the Pod
+    template of a Job does. The objects do not exist in the cluster, so they get synthetic UIDs.
+
+    `given` is one entry of the request: `given.what` has its manifest, and `given.field` is its path, which errors
+    name. If the manifest belongs to a Job that exists already, `job_pods` are the Pods of that Job. The manifest then
+    stands for that Job's real group or Pods, and takes over their generated names.
+
+    A manifest is one of three things:
+
+    - A PodGroup or CompositePodGroup of the Workload API, which becomes a group.
+    - A member, which becomes one item or its copies. A copy for a StatefulSet uses its claims again if they all exist.
+    - The PodGroup of another project, such as Volcano. It is only noted. After the last manifest, `derive_groups`
+      builds its group, and those of the gangs that only their members declare.
+    """
 
     def __init__(self, reader: Reader, pause: ShortSteps) -> None:
         self._reader = reader
@@ -406,6 +339,30 @@ def _claim_exists(reader: Reader, claim: HypotheticalItem, item_kind: str, field
     return (item_kind, claim.kind, claim.namespace, name) in reader.state.related
 
 
+class _DraftSize:
+    """The estimated memory of a draft. It is limited, because copies and defaults make it far larger than the request.
+
+    The methods raise PlacementError, which names `field`, if the total is too large.
+    """
+
+    def __init__(self) -> None:
+        self._bytes = 0
+
+    def add_admitted(self, admissions: Sequence[Admitted | None], field: str) -> None:
+        """Count objects with the size that they have after admission."""
+        self._bytes += sum(admitted.size for admitted in admissions if admitted is not None)
+        check_created(self._bytes, field)
+
+    def add_copies(self, member: Item, copies: int, field: str) -> None:
+        """Count the copies of a member. They share one manifest, which counts once.
+
+        But a placed copy has an index entry for each affinity term, host port and claim, and all entries are removed in
+        a single step of the event loop. So each entry counts as an object.
+        """
+        self._bytes += copies * len(member.effects) * SMALLEST_OBJECT
+        self.add_admitted([member.admitted], field)
+
+
 def merge_groups(
     stored_groups: Groups, namespace: str, new_groups: Mapping[KindAndName, Group], named: Iterable[KindAndName]
 ) -> Groups:
@@ -444,7 +401,12 @@ def _fill_in_priority(merged: Groups, new_groups: Mapping[KindAndName, Group], s
 
 
 def merge_members(state: ClusterState, groups: Groups, new_members: Mapping[KindAndName, Item]) -> dict[str, Item]:
-    """Return the members of `groups` by UID: those from the manifests, merged with those in the real `state`."""
+    """Return the members of `groups` by UID: those from the manifests, merged with those in the real `state`.
+
+    For example, a request has one more Pod for a gang that exists. The answer must count the gang's other Pods too.
+    Where an object of the request has the name of a stored one, it replaces that one, but keeps its UID and age. A
+    member that is already assigned or reserved is not replaced.
+    """
     members = _add_stored_members(state, groups, new_members)
 
     # Members can share the claims of their PodGroup. The real state may lack that group, so each member carries it.
@@ -505,3 +467,37 @@ def find_common_root(
             raise invalid_field(field, f"belongs to {root.title}, but others to {roots[0].title}: send one tree")
         roots.append(root)
     return roots[0]
+
+
+async def check_size(context: PlacementContext, root: Tree, field: str) -> None:
+    """Raise PlacementError INVALID_FIELD if an inline tree has more than MAX_TRIES (group, domain) pairs.
+
+    `field` is the path of the tree in the request, for the error.
+    """
+    # Each entry is a group, with the regions that its parent is tried in.
+    to_visit: list[tuple[Tree, list[Region]]] = [(root, [_WHOLE_POOL])]
+    tries = 0
+    while to_visit:
+        tree, parent_regions = to_visit.pop()
+        own_regions = await _list_regions(context, tree, parent_regions)
+        tries += max(len(own_regions), len(parent_regions))
+        if tries > MAX_TRIES:
+            fault = f"its groups would be tried in more than {MAX_TRIES} topology domains in total: send fewer groups"
+            raise invalid_field(field, fault)
+        if not isinstance(tree, Leaf):
+            to_visit += [(child, own_regions) for child in tree.children]
+
+
+async def _list_regions(context: PlacementContext, tree: Tree, parent_regions: Sequence[Region]) -> list[Region]:
+    """Return the regions in which a group would be tried. A region has one domain for each topology key so far."""
+    regions: list[Region] = []
+    for parent_region in parent_regions:
+        await context.pause()
+        with suppress(PinnedError):  # the evaluation reports it
+            regions += context.regions_for(tree, parent_region)
+    return regions
+
+
+def shown_uid(uid: str) -> str:
+    """Return the UID for a response, or "" if it is synthetic."""
+    return "" if uid.startswith(SYNTHETIC_UID_PREFIX) else uid

@@ -9,13 +9,6 @@ it is reserved. If the decision is no longer valid, the tree is evaluated again,
 A request with an `attempt_id` comes from a driver, which has popped the tree from the queue. Only such a request can
 preempt. Any other request comes from a caller. Several gang runs, such as two Jobs of a CronJob, can overlap in one
 PodGroup. A cycle places only one of them, which is selected by the UID of one of its members.
-
-JOINED overlapping_runs (try_each_run):
-Tries, one after another, the gang runs that overlap in one PodGroup.
-
-For example, two Jobs of a CronJob wait at the same time, and their Pods name the same PodGroup. They share one entry of
-the queue, but the first Job must not block the second. So `GroupPlacer` tries each run, and this module merges their
-failures into the one `Wait` that an entry can have.
 """
 
 import asyncio
@@ -357,6 +350,10 @@ async def try_each_run(
     runs: Sequence[Sequence[str]], cycle: Callable[[str], Awaitable[GroupCycleResult]]
 ) -> GroupCycleResult:
     """Try the runs in order, until one is placed, preempts, or fails for a reason that concerns the whole tree.
+
+    For example, two Jobs of a CronJob wait at the same time, and their Pods name the same PodGroup. They share one
+    entry of the queue, but the first Job must not block the second. So the failures of the runs are merged into the one
+    `Wait` that an entry can have.
 
     `runs` has the UIDs of each run's pending members, and `cycle` tries the run of the member that it is given. If no
     run is placed, the entry waits for every event, and the earliest time, that may help any of the runs.

@@ -3,11 +3,8 @@
 The tree may exist in the cluster, or be given as manifests. If its members belong to another scheduler, the result
 shows what Berth would do with them. `GroupPlacer` builds the plans in its responses with this module too.
 
-JOINED verdict (verdict_of_tree, find_not_judged_verdict, find_not_judged_verdict_of_items, left_out):
-Turns the evaluation of a tree of groups into a `Verdict`: whether the tree would be placed, and if not, why.
-
-A placement alone does not decide that. For example, a tree that fits is NOT_JUDGED if a placed member has a constraint
-that Berth cannot evaluate. `placement.cycle.evaluation` does the same for one item.
+A placement alone does not decide the verdict. For example, a tree that fits is NOT_JUDGED if a placed member has a
+constraint that Berth cannot evaluate. `placement.cycle.evaluation` does the same for one item.
 """
 
 from collections.abc import Iterator, Sequence
@@ -31,8 +28,9 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.cycle.evaluation import MEMBER_OF_GROUP, invalid_fields
-from berth_server.placement.groups.describer import GroupDescriber, MemberRefusal, outcome_of, refusal_of
+from berth_server.placement.groups.describer import GroupDescriber, outcome_of
 from berth_server.placement.groups.inline_group import Draft, check_size
+from berth_server.placement.groups.nearest_miss import MemberRefusal, refusal_of
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import Rows

@@ -1,13 +1,7 @@
-"""Collects the filters' reasons while a tree of groups is evaluated, for the `Wait` of a tree that does not fit.
+"""Finds the reasons for the `Wait` of a tree of groups that does not fit.
 
 Each reason has queueing hints, which name the cluster events after which the queue retries the tree. For example, if
 one member lacked CPU and another met a taint, both freed capacity and a changed Node wake the tree.
-
-JOINED blocked_member (with_blocked_member, blocking_refusals):
-Recognizes a gang that no new Node could start, because a member that it needs is refused on every Node.
-
-A launcher may name a claim that does not exist. If its workers said `Unschedulable`, an autoscaler would add Nodes for
-them, and those would stay empty for as long as the gang waits. So the members get another reason.
 """
 
 from collections.abc import Container
@@ -126,7 +120,12 @@ class Rejections:
 
 
 async def with_blocked_member(reader: Reader, tree: Tree, profile: str, wait: Wait, pause: Pause) -> Wait:
-    """Return the wait of a rejected tree, with the reason MEMBER_BLOCKED if more capacity would not help."""
+    """Return the wait of a rejected tree, with the reason MEMBER_BLOCKED if more capacity would not help.
+
+    That is so if a member that the gang needs is refused on every Node. A launcher may name a claim that does not
+    exist. If its workers said `Unschedulable`, an autoscaler would add Nodes for them, and those would stay empty for
+    as long as the gang waits. So the members get another reason.
+    """
     members = [item for leaf in leaves(tree) for item in leaf.pending]
     refusals = await blocking_refusals(reader, tree, profile, pause)
     if not refusals:

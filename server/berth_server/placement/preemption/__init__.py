@@ -7,11 +7,9 @@ placement. docs/design/preemption.md gives the reasons.
 Planning, which changes nothing:
 
 - `planner`: checks that the preemptor may evict, and returns a plan or why there is none.
-- `plan_search`: runs the search, and repeats it if its result is stale or too slow.
 - `victim_policy`: decides who may be a victim.
 - `search`: the package that finds the cheapest victims.
 - `contest`: predicts whether another scheduler would take the freed capacity.
-- `lost_places`: the candidates on which that has happened lately.
 - `previewer`, `summary`: describe a plan for PreviewPreemption.
 
 Deciding to evict:
@@ -20,24 +18,23 @@ Deciding to evict:
 - `draining`: lets a preemptor wait while its place is still being freed.
 - `limits`: the rate of evictions, and the repeats of one preemptor.
 - `bind_check`: tries the preemptor's binding as a dry run.
-- `validity`, `plan_fit`: check that a plan still holds, and that its placement passes the filters.
-- `starter`: records the decision, and starts the plan.
+- `validity`: checks that a plan still holds.
 - `waits`: why the preemptor waits afterwards, and for how long.
 
 Evicting:
 
 - `actuator`: owns each preemption from its start to its end.
-- `ongoing`, `ongoing_table`: the record of one preemption, and the table of all.
+- `ongoing`: records how far each preemption has got.
 - `plan_writer`: the order of a preemption's writes and checks.
 - `watcher`, `reviewer`: end the preemptions whose preemptor is placed or gone, or whose place is lost.
-- `evictor`, `eviction`: send the writes to the victims, and record how far one unit has got.
+- `evictor`: sends the writes to the victims.
 - `marks`: lets a new leader complete the interrupted eviction of a group.
 - `departures`: follows the victims until they are gone.
 - `tainter`: keeps other schedulers off the Nodes meanwhile.
 
 Also:
 
-- `resizes`, `resize_reporter`: preemption for a running Pod that wants to grow.
+- `resizes`: preemption for a running Pod that wants to grow.
 - `evicted_priority`: the highest priority that was evicted for an item, which limits a transfer of its place.
 - `parts`: builds these objects.
 

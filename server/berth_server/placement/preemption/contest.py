@@ -1,4 +1,4 @@
-"""Predicts whether another scheduler would take the capacity that a plan frees, and steers the search away from it.
+"""Steers a preemption away from the capacity that another scheduler would take once it is freed.
 
 kube-scheduler ignores Berth's nominations. For example, Berth evicts a Pod of a Deployment, and kube-scheduler binds
 its replacement to the freed place before the preemptor gets there. That eviction was in vain.
@@ -12,13 +12,7 @@ The planner repeats these steps:
    on.
 
 A plan is also lost if a replacement would land on a candidate to which another item of Berth is nominated, or if it
-evicts where a place was really taken lately (`lost_places`). This module only reads the state.
-
-JOINED lost_places (lost_place, paused_until):
-Records the candidates on which another scheduler has taken what a preemption freed.
-
-Evicting there again would probably be in vain too, so nobody is evicted there for `repeatPause`. `PlaceReviewer` stores
-the record, and `Contest` reads it. It is a related object in the state, so previews, simulations and dumps know it too.
+evicts where a place was really taken lately (`lost_place`). This module only reads the state.
 """
 
 from collections.abc import Collection, Hashable, Sequence
@@ -357,7 +351,12 @@ def _queue_order(rival: Item) -> tuple[int, int, str]:
 
 
 def lost_place(candidate: Candidate, until: int) -> Related:
-    """Return the object that pauses preemption on a candidate. `until` is in wall microseconds."""
+    """Return the object that pauses preemption on a candidate. `until` is in wall microseconds.
+
+    Another scheduler has taken what a preemption freed there. Evicting there again would probably be in vain too, so
+    nobody is evicted there for `repeatPause`. `PlaceReviewer` stores the record, and `Contest` reads it. It is a
+    related object in the state, so previews, simulations and dumps know it too.
+    """
     pool = candidate.pool
     return Related(pool, _LOST_PLACE, pool.namespace, candidate.name, uid="", version=0, value=until)
 

@@ -10,11 +10,6 @@ It runs after each attempt of a driver in which the filters found no place, if p
 The attempt fails in any case. The result only says why the entry waits, and when to try it again. The queue applies
 that wait to all equal entries too, unless the wait `is_own`. The rules of eligibility and the messages are those of
 kube-scheduler 1.38.
-
-JOINED starter (PreemptionStarter):
-Starts a plan that has passed all checks: words its messages, records the decision, and calls the actuator.
-
-The preemptor's message and the note in the victims' Events are those of kube-scheduler 1.38.
 """
 
 import asyncio
@@ -39,15 +34,7 @@ from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.preemption.actuator import DID_NOT_FIT, Actuator
 from berth_server.placement.preemption.bind_check import BindCheck
 from berth_server.placement.preemption.departures import Departures
-from berth_server.placement.preemption.draining import (
-    LATER_SECONDS,
-    RECHECK_SECONDS,
-    SOON_SECONDS,
-    DrainCheck,
-    PreemptionWait,
-    format_suffix,
-    wait_for_place,
-)
+from berth_server.placement.preemption.draining import DrainCheck
 from berth_server.placement.preemption.evicted_priority import evicted_priority
 from berth_server.placement.preemption.evictor import Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
@@ -59,6 +46,14 @@ from berth_server.placement.preemption.search.units import InFlight
 from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator, pending_of
 from berth_server.placement.preemption.victim_policy import has_unreadable_group
+from berth_server.placement.preemption.waits import (
+    LATER_SECONDS,
+    RECHECK_SECONDS,
+    SOON_SECONDS,
+    PreemptionWait,
+    format_suffix,
+    wait_for_place,
+)
 from berth_server.placement.preemption.watcher import PreemptionWatcher
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.status.wanted_status import VictimNote
@@ -410,7 +405,10 @@ class DefaultPreemption(PostFilter):
 
 @dataclass(eq=False)
 class PreemptionStarter:
-    """Turns an accepted plan into a recorded decision and a preemption in progress."""
+    """Turns an accepted plan into a recorded decision and a preemption in progress.
+
+    The preemptor's message and the note in the victims' Events are those of kube-scheduler 1.38.
+    """
 
     _reader: Reader
     _telemetry: Telemetry

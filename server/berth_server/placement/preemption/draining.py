@@ -3,12 +3,6 @@
 The queue may try a preemptor again before its victims have gone, and that attempt fails like the first. The preemptor
 must then go on waiting if items are still leaving its place. It must also wait if the victims have gone, but their
 devices or volumes are not released yet.
-
-JOINED waits (PreemptionWait, wait_for_place, format_suffix):
-What preemption adds to the wait of a rejected entry: a message, a reason, and a time at which to plan again.
-
-An attempt fails even if it starts a preemption, so every path through `DefaultPreemption` ends in such a wait. The time
-is needed because many obstacles, such as a PodDisruptionBudget, can pass without an event that wakes the entry.
 """
 
 from dataclasses import dataclass
@@ -29,19 +23,12 @@ from berth_server.placement.preemption.ongoing import Ongoing, subject_of
 from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.validity import Validator, pending_of
-from berth_server.queue.wait import PREEMPTION_LEAD, WaitReason
+from berth_server.placement.preemption.waits import PreemptionWait, format_suffix, wait_for_place
 
 _AWAITS_DEVICES: Final = (
     "not eligible while ResourceClaims of preempted pods on the nominated node are being deallocated"
 )
 _AWAITS_VOLUMES: Final = "not eligible while volumes of preempted pods on the nominated node are being detached"
-
-SOON_SECONDS: Final = 1.0
-"""When to plan again if the obstacle passes by itself within moments, such as a change of the cluster."""
-RECHECK_SECONDS: Final = 15.0
-"""When to plan again if time, a budget's status or the end of a rival can make a victim available."""
-LATER_SECONDS: Final = 300.0
-"""When to plan again otherwise. Queueing hints cover only the first filter that rejects each candidate."""
 
 
 class _NomineeRejection(Frozen):
@@ -170,29 +157,3 @@ class DrainCheck:
             if candidate := state.candidate_named(item.pool, item.nominated):
                 placed.append(Placed(item, candidate.uid))
         return tuple(placed)
-
-
-class PreemptionWait(Frozen):
-    """Why a preemptor waits. `text` is appended to the filters' message."""
-
-    text: str
-    reason: WaitReason = WaitReason.UNSCHEDULABLE
-    seconds: float | None = None
-    """When to plan again even without an event."""
-    is_own: bool = False
-    """Whether this applies to this preemptor alone. Otherwise the queue applies it to all equal entries too."""
-
-
-def wait_for_place(ongoing: Ongoing, text: str) -> PreemptionWait:
-    """Return the wait of a preemptor that has a place. The actuator ends it when the last victim has gone."""
-    if ongoing.awaited:
-        return PreemptionWait(text, WaitReason.PREEMPTING, LATER_SECONDS, is_own=True)
-    # Without victims nothing wakes the entry. A pause keeps it from spinning if its next attempt fails again.
-    seconds = SOON_SECONDS if ongoing.is_writing else RECHECK_SECONDS
-    return PreemptionWait(text, WaitReason.NOMINATED, seconds, is_own=True)
-
-
-def format_suffix(request: PostFilterRequest, text: str) -> str:
-    """Return `text` as the end of the filters' message, with kube-scheduler's separator."""
-    separator = ". " if isinstance(request.preemptor, Item) else ", pod group "
-    return f"{separator}{PREEMPTION_LEAD}{text}"

@@ -1,23 +1,11 @@
-"""The record of one preemption that is being carried out, and the evictions that its plan turns into.
+"""Records how far each preemption in progress has got.
 
-A preemptor that is a single item is its own only member. `Actuator` and its helpers change the record as the preemption
-goes through three stages:
+A preemptor that is a single item is its own only member. `Actuator` and its helpers change its `Ongoing` as the
+preemption goes through three stages:
 
 1. Writing (`is_writing`): the nominations and `evictions` are sent, in one or more tries.
 2. Draining: the writes are over, and `awaited` shrinks as the victims go.
 3. Keeping: `awaited` is empty, and `waiting` shrinks as the members are scheduled.
-
-JOINED ongoing_table (OngoingTable):
-The table of the preemptions in progress, which the actuator and its helpers share.
-
-An event names a single item, such as a Pod that was bound or a victim that has gone. So the table also finds a
-preemption by its members, the items that its plan places, and by the leaving items that it awaits.
-
-JOINED eviction (EvictionCause, Eviction):
-The record of one victim unit's eviction, which `Evictor` updates with the result of each write.
-
-Each victim gets two writes: an announcement in its status, which can be withdrawn, and then its removal. A write that
-times out has an unknown outcome, so the record also says what may have been applied.
 """
 
 import asyncio
@@ -44,11 +32,6 @@ DryRun = asyncio.Task[str]
 """A dry run of a preemptor's binding. The task returns why the binding would fail, or "" if it would succeed."""
 
 
-def subject_of(preemptor: Item | ReadyTree) -> Item | Group:
-    """Return the item, or the root of the tree. Its UID is that of the queue entry."""
-    return preemptor if isinstance(preemptor, Item) else preemptor.objects[preemptor.tree.uid]
-
-
 class EvictionCause(Frozen):
     """The content of the victims' Events."""
 
@@ -59,7 +42,13 @@ class EvictionCause(Frozen):
 
 
 class Eviction(Mutable, eq=False):
-    """The eviction of one victim unit. The sets hold UIDs."""
+    """The record of one victim unit's eviction, which `Evictor` updates with the result of each write.
+
+    Each victim gets two writes: an announcement in its status, which can be withdrawn, and then its removal. A write
+    that times out has an unknown outcome, so the record also says what may have been applied.
+
+    The sets hold UIDs.
+    """
 
     remaining: dict[str, Item]
     """The items that have yet to be removed, as they were when they were chosen."""
@@ -135,42 +124,12 @@ class Ongoing(Mutable, eq=False):
         return [member for member in self.plan.placed if member.item.uid in self.waiting]
 
 
-def build_unit_eviction(
-    reader: Reader, unit: Unit, preemptor: Item | ReadyTree, plan: Preemption, cause: EvictionCause
-) -> Eviction:
-    """Return the eviction of one of a plan's victim units, with its writes and its charge to the budgets."""
-    kind = reader.kind(unit.items[0])
-    is_all_or_nothing = len(unit.items) > 1
-    mark = mark_of(unit.items, reader.clock.wall()) if is_all_or_nothing else ""
-    charge = _charge_budgets(unit, plan)
-
-    # The victims' kind builds the writes, which name an item of that kind that the capacity is for.
-    beneficiary = _find_member_of_kind(plan, kind.name)
-    writes = kind.writes.eviction(beneficiary, subject_of(preemptor).kind.lower(), mark)
-    victims = {item.uid: item for item in unit.items}
-    return Eviction(victims, writes, cause, charge, is_all_or_nothing)
-
-
-def _charge_budgets(unit: Unit, plan: Preemption) -> BudgetCharge:
-    """Count the evictions of a unit against each PodDisruptionBudget that covers one of its items."""
-    counts = Counter[RelatedKey]()
-    for budgets_of_item in unit.budgets:
-        counts.update(budgets_of_item)
-    if not counts:
-        return BudgetCharge({})
-    versions = {use.budget.key: use.budget.version for use in plan.budgets}
-    return BudgetCharge({key: ChargedBudget(versions[key], count) for key, count in counts.items()})
-
-
-def _find_member_of_kind(plan: Preemption, kind: str) -> Item | None:
-    for member in plan.placed:
-        if member.item.kind == kind:
-            return member.item
-    return None
-
-
 class OngoingTable:
-    """The preemptions in progress. A queue entry has at most one, and a waiting item is a member of at most one."""
+    """The preemptions in progress. A queue entry has at most one, and a waiting item is a member of at most one.
+
+    An event names a single item, such as a Pod that was bound or a victim that has gone. So the table also finds a
+    preemption by its members, the items that its plan places, and by the leaving items that it awaits.
+    """
 
     def __init__(self) -> None:
         self.by_entry: dict[str, Ongoing] = {}
@@ -222,3 +181,42 @@ class OngoingTable:
     def pop_awaiting(self, uid: str) -> Sequence[Ongoing]:
         """Forget that an item is awaited, and return the preemptions that have waited for it."""
         return self._by_awaited_item.pop(uid, ())
+
+
+def subject_of(preemptor: Item | ReadyTree) -> Item | Group:
+    """Return the item, or the root of the tree. Its UID is that of the queue entry."""
+    return preemptor if isinstance(preemptor, Item) else preemptor.objects[preemptor.tree.uid]
+
+
+def build_unit_eviction(
+    reader: Reader, unit: Unit, preemptor: Item | ReadyTree, plan: Preemption, cause: EvictionCause
+) -> Eviction:
+    """Return the eviction of one of a plan's victim units, with its writes and its charge to the budgets."""
+    kind = reader.kind(unit.items[0])
+    is_all_or_nothing = len(unit.items) > 1
+    mark = mark_of(unit.items, reader.clock.wall()) if is_all_or_nothing else ""
+    charge = _charge_budgets(unit, plan)
+
+    # The victims' kind builds the writes, which name an item of that kind that the capacity is for.
+    beneficiary = _find_member_of_kind(plan, kind.name)
+    writes = kind.writes.eviction(beneficiary, subject_of(preemptor).kind.lower(), mark)
+    victims = {item.uid: item for item in unit.items}
+    return Eviction(victims, writes, cause, charge, is_all_or_nothing)
+
+
+def _charge_budgets(unit: Unit, plan: Preemption) -> BudgetCharge:
+    """Count the evictions of a unit against each PodDisruptionBudget that covers one of its items."""
+    counts = Counter[RelatedKey]()
+    for budgets_of_item in unit.budgets:
+        counts.update(budgets_of_item)
+    if not counts:
+        return BudgetCharge({})
+    versions = {use.budget.key: use.budget.version for use in plan.budgets}
+    return BudgetCharge({key: ChargedBudget(versions[key], count) for key, count in counts.items()})
+
+
+def _find_member_of_kind(plan: Preemption, kind: str) -> Item | None:
+    for member in plan.placed:
+        if member.item.kind == kind:
+            return member.item
+    return None

@@ -5,18 +5,6 @@ scheduler would take the capacity that they free, the planner searches again wit
 
 Previews and real preemptions both use this planner, with the same config, so a preview shows what Berth would do. A
 plan is computed in short steps, so the cluster can change before the caller acts on it.
-
-JOINED plan_search (PreemptionRequest, PlanSearch):
-Runs the search for victims for one preemptor, and repeats it if the result is not good enough.
-
-The `search` package finds the cheapest victims, but there are two reasons to search again:
-
-- The search runs in short steps, and a change of the cluster may invalidate its result.
-- The cheapest victim may take very long to go, such as a Pod with a grace period of an hour.
-
-A plan waits for the items of its victims (`items`), and for items that leave without an eviction (`awaited`), such as
-Pods that terminate already. It may also count on *departed* items: Pods that have ended, but whose devices or volumes
-the controllers have yet to release.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -55,10 +43,24 @@ from berth_server.state.view_sources import Departed
 
 POLICY_NEVER: Final = NoPreemption(Obstacle.NEVER, "its preemptionPolicy is Never")
 
-TRIES: Final = 3
-"""How many times a plan is computed while changes of the cluster invalidate it."""
-LONG_WAIT_SECONDS: Final = 300
-"""A plan that may take longer gives way to a quicker one. Ordinary grace periods are well below this."""
+
+class PreemptionRequest(Frozen):
+    """The members for which to evict."""
+
+    tree: Tree
+    priority: int
+    profile: str
+    pause: Pause
+    fitting: Sequence[Placed] = ()
+    """Further members, which need no preemption."""
+    is_lone_item: bool = False
+    """Whether the tree only wraps an item without a group."""
+    resizing: Item | None = None
+    """The one member, if it is assigned already and wants to grow."""
+
+    def members(self) -> list[Item]:
+        """Return the pending items of the tree."""
+        return [item for leaf in leaves(self.tree) for item in leaf.pending]
 
 
 @dataclass(eq=False)
@@ -140,7 +142,7 @@ class PreemptionPlanner:
             return False
         return self.reader.profile_of(item).preempts_to_resize
 
-    async def _plan(self, request: "PreemptionRequest") -> Preemption | NoPreemption:
+    async def _plan(self, request: PreemptionRequest) -> Preemption | NoPreemption:
         members = request.members()
         kinds = {item.kind for item in members}
         refusal = self._refusal_before_search(request, members, kinds)
@@ -163,7 +165,7 @@ class PreemptionPlanner:
         return plan
 
     def _refusal_before_search(
-        self, request: "PreemptionRequest", members: Sequence[Item], kinds: AbstractSet[str]
+        self, request: PreemptionRequest, members: Sequence[Item], kinds: AbstractSet[str]
     ) -> NoPreemption | None:
         """Return why there can be no preemption for the members, if that is clear without a search."""
         for item in members:
@@ -277,27 +279,24 @@ def _policy_allows_evictions(root: Group | None, members: Iterable[Item]) -> boo
     return all(item.preempts for item in members)
 
 
-class PreemptionRequest(Frozen):
-    """The members for which to evict."""
-
-    tree: Tree
-    priority: int
-    profile: str
-    pause: Pause
-    fitting: Sequence[Placed] = ()
-    """Further members, which need no preemption."""
-    is_lone_item: bool = False
-    """Whether the tree only wraps an item without a group."""
-    resizing: Item | None = None
-    """The one member, if it is assigned already and wants to grow."""
-
-    def members(self) -> list[Item]:
-        """Return the pending items of the tree."""
-        return [item for leaf in leaves(self.tree) for item in leaf.pending]
+TRIES: Final = 3
+"""How many times a plan is computed while changes of the cluster invalidate it."""
+LONG_WAIT_SECONDS: Final = 300
+"""A plan that may take longer gives way to a quicker one. Ordinary grace periods are well below this."""
 
 
 class PlanSearch(Frozen):
-    """The searches for one request. Their result is a plan, or why a search has failed, or None if no victims help."""
+    """The searches for one request. Their result is a plan, or why a search has failed, or None if no victims help.
+
+    The `search` package finds the cheapest victims, but there are two reasons to search again:
+
+    - The search runs in short steps, and a change of the cluster may invalidate its result.
+    - The cheapest victim may take very long to go, such as a Pod with a grace period of an hour.
+
+    A plan waits for the items of its victims (`items`), and for items that leave without an eviction (`awaited`), such
+    as Pods that terminate already. It may also count on *departed* items: Pods that have ended, but whose devices or
+    volumes the controllers have yet to release.
+    """
 
     request: PreemptionRequest
     reader: Reader

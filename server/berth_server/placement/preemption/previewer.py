@@ -8,11 +8,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from berth_server.api.preemption import (
-    PreemptorPlacement,
-    PreviewOutcome,
-    PreviewResult,
-)
+from berth_server.api.preemption import PreemptorPlacement, PreviewOutcome, PreviewResult
 from berth_server.api.requests import (
     ExistingItem,
     GroupRef,

@@ -8,13 +8,7 @@ from collections import Counter
 from dataclasses import replace
 from typing import Final
 
-from berth_server.api.preemption import (
-    BrokenBudget,
-    Evictions,
-    PreviewOutcome,
-    PreviewResult,
-    Victim,
-)
+from berth_server.api.preemption import BrokenBudget, Evictions, PreviewOutcome, PreviewResult, Victim
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.workload import controller_name

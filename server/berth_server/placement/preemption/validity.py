@@ -10,19 +10,6 @@ deleted, or another Pod takes its place. `Validator` has a check for each stage 
    not be released yet.
 
 The first two return a reason in words, or "" if all is well.
-
-A plan has three sets of items. The members (`placed`) get a place. The victims are evicted: `victims` has them as
-units, and `items` one by one. The `awaited` items free capacity without an eviction.
-
-Besides victims, reservations can be in a plan's way. Those yield: they end, and nobody is evicted. But revoking the
-reservation of a caller needs the same checks as an eviction.
-
-JOINED plan_fit (departed_for, misfit):
-Runs the filters for a planned placement on a trial, as if some items were gone.
-
-Removing an item frees its requests at once, but not its devices and volumes: controllers release those a while after
-the item has ended. A check can either take them as they are now, or assume the release. The argument `departed` says
-which. None assumes no release, and a set has the UIDs of the ended items whose devices and volumes count as released.
 """
 
 from collections import Counter
@@ -54,15 +41,15 @@ from berth_server.state.trial import Trial
 from berth_server.state.view_sources import Departed
 
 
-def pending_of(preemptor: Item | ReadyTree) -> list[Item]:
-    """Return the items that a preemptor wants to place."""
-    if isinstance(preemptor, Item):
-        return [preemptor]
-    return [item for leaf in leaves(preemptor.tree) for item in leaf.pending]
-
-
 class Validator(Frozen):
-    """Compares plans with the current state. Changes nothing."""
+    """Compares plans with the current state. Changes nothing.
+
+    A plan has three sets of items. The members (`placed`) get a place. The victims are evicted: `victims` has them as
+    units, and `items` one by one. The `awaited` items free capacity without an eviction.
+
+    Besides victims, reservations can be in a plan's way. Those yield: they end, and nobody is evicted. But revoking the
+    reservation of a caller needs the same checks as an eviction.
+    """
 
     reader: Reader
     departures: Departures
@@ -331,20 +318,6 @@ def _uid_of(group: Group | None) -> str | None:
     return None if group is None else group.uid
 
 
-def departed_for(reader: Reader, members: Iterable[Item]) -> Departed:
-    """Return the UIDs of the ended items whose devices and volumes a plan for these members may treat as released.
-
-    Even an empty set assumes that unused volumes get detached. Return None, which assumes no release, if the members
-    need neither devices nor volumes.
-    """
-    member_by_template = {item.template: item for item in members}
-    released = [released_soon(item, reader.state) for item in member_by_template.values()]
-    uid_sets = [uids for uids in released if uids is not None]
-    if not uid_sets:
-        return None
-    return frozenset[str]().union(*uid_sets)
-
-
 async def misfit(
     reader: Reader,
     profile: str,
@@ -355,7 +328,10 @@ async def misfit(
 ) -> str:
     """Describe the first member that a filter rejects once the items with the UIDs `gone` are gone, or return "".
 
-    With `departed`, the devices and attachments of items that have ended count as released.
+    Removing an item frees its requests at once, but not its devices and volumes: controllers release those a while
+    after the item has ended. A check can either take them as they are now, or assume the release. The argument
+    `departed` says which. None assumes no release, and a set has the UIDs of the ended items whose devices and volumes
+    count as released.
     """
     trial = Trial(reader.state, departed=departed)
     for chunk in chunks(list(gone)):
@@ -384,3 +360,24 @@ def _try_to_place(reader: Reader, profile: str, member: Placed, trial: Trial) ->
     row = cycle.view.columns.row_of_uid[member.candidate]
     trial.place(member.item, member.candidate, cycle.reserve(row))
     return ""
+
+
+def departed_for(reader: Reader, members: Iterable[Item]) -> Departed:
+    """Return the UIDs of the ended items whose devices and volumes a plan for these members may treat as released.
+
+    Even an empty set assumes that unused volumes get detached. Return None, which assumes no release, if the members
+    need neither devices nor volumes.
+    """
+    member_by_template = {item.template: item for item in members}
+    released = [released_soon(item, reader.state) for item in member_by_template.values()]
+    uid_sets = [uids for uids in released if uids is not None]
+    if not uid_sets:
+        return None
+    return frozenset[str]().union(*uid_sets)
+
+
+def pending_of(preemptor: Item | ReadyTree) -> list[Item]:
+    """Return the items that a preemptor wants to place."""
+    if isinstance(preemptor, Item):
+        return [preemptor]
+    return [item for leaf in leaves(preemptor.tree) for item in leaf.pending]

@@ -13,13 +13,9 @@ In the order in which an entry meets them:
 
 The parts of `group_entries`:
 
-- `waiting_members`: indexes the unassigned members of each PodGroup.
-- `relevant_fields`: which changes of a member or group can affect a placement.
+- `waiting_members`: the unassigned members of each PodGroup, with their retry delays.
 - `completeness`: whether a tree is worth an attempt yet.
-- `retry_delays`: times the retry delays of members.
-- `tree_reports`: delays the message that a tree is incomplete.
 - `tree_signature`: which trees get the same verdict.
-- `tree_walks`: finds the top and the PodGroups of a tree.
 
 Also:
 

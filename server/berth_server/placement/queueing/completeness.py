@@ -6,17 +6,9 @@ together. There are two such cases:
 
 - Scheduling gates are removed from one Pod at a time.
 - An operator, like every controller of Pods other than a Job, creates and deletes one Pod at a time.
-
-JOINED waiting_members (WaitingMembers):
-Indexes the unassigned members of each PodGroup, so that a tree's entry can be updated without a pass over all items.
-
-The index uses the name that the members give, because a member can arrive before its PodGroup does.
-
-JOINED tree_walks (leaf_of_member, leaves_below):
-Finds the PodGroups of a tree that may be incomplete or invalid, because its objects arrive in any order.
 """
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from berth_server.groups.model.assembly import (
@@ -31,22 +23,18 @@ from berth_server.groups.model.assembly import (
 from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.forgone import has_non_job_controller
 from berth_server.groups.model.headcount import next_wave
-from berth_server.groups.model.relatives import all_below
-from berth_server.groups.model.seats import is_dropping_out
+from berth_server.groups.model.relatives import leaves_below
 from berth_server.groups.model.waves import most_done
-from berth_server.objects.group import POD_GROUP, Group
+from berth_server.objects.group import Group
 from berth_server.objects.item import Item, Stage, is_waiting
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Timers
-from berth_server.state.cluster import ClusterState
+from berth_server.placement.queueing.waiting_members import PodGroupName, WaitingMembers
 
 RELEASE_SECONDS: Final = 2.0
 """After a member's scheduling gates are removed, its tree waits this long for the other gated members to follow."""
 ARRIVAL_SECONDS: Final = 3.0
 """A wave (the members that must start at once) that may still grow waits until none has changed for this long."""
-
-PodGroupName = tuple[str, str]
-"""(namespace, name) of a PodGroup."""
 
 
 class WhyIncomplete(NamedTuple):
@@ -164,65 +152,3 @@ def _group_if_live(item: Item | None) -> str | None:
     if item is None or item.stage is Stage.TERMINAL or item.terminating:
         return None
     return item.group
-
-
-class WaitingMembers:
-    """The UIDs of each PodGroup's unassigned members, including reserved ones. A PodGroup without any has no entry."""
-
-    def __init__(self, state: ClusterState) -> None:
-        self._state = state
-        self._uids_by_group: dict[PodGroupName, set[str]] = {}
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether no PodGroup has a waiting member."""
-        return not self._uids_by_group
-
-    def add(self, member: Item) -> None:
-        """Note that a member waits."""
-        self._uids_by_group.setdefault(_group_name_of(member), set()).add(member.uid)
-
-    def discard(self, member: Item) -> None:
-        """Note that a member does not wait, whether or not it did before."""
-        name = _group_name_of(member)
-        uids = self._uids_by_group.get(name)
-        if uids is None:
-            return
-        uids.discard(member.uid)
-        if not uids:
-            del self._uids_by_group[name]
-
-    def uids_in(self, leaf: Group) -> Collection[str]:
-        """Return the UIDs of a PodGroup's waiting members."""
-        return self._uids_by_group.get((leaf.namespace, leaf.name), ())
-
-    def pod_groups(self) -> Iterator[Group]:
-        """Yield the existing PodGroups that have waiting members."""
-        for namespace, name in self._uids_by_group:
-            leaf = self._state.groups.named(POD_GROUP, namespace, name)
-            if leaf is not None:
-                yield leaf
-
-    def members_dropping_out(self, top: Group) -> frozenset[str]:
-        """Return the UIDs of a tree's members that are terminating or cancelled, or whose candidate is gone."""
-        state = self._state
-        dropping_out: list[str] = []
-        for leaf in leaves_below(state, top):
-            # Skip the pass over a PodGroup whose members all wait.
-            if state.groups.size(leaf) > len(self.uids_in(leaf)):
-                dropping_out += [uid for uid in state.groups.linked(leaf) if is_dropping_out(state, state.items[uid])]
-        return frozenset(dropping_out)
-
-
-def _group_name_of(member: Item) -> PodGroupName:
-    return member.namespace, member.group or ""
-
-
-def leaf_of_member(state: ClusterState, item: Item) -> Group | None:
-    """Return the PodGroup that an item names, if it exists."""
-    return state.groups.named(POD_GROUP, item.namespace, item.group or "")
-
-
-def leaves_below(state: ClusterState, top: Group) -> list[Group]:
-    """Return the PodGroups of a subtree, even of one that is too deep. For a PodGroup, that is the group itself."""
-    return [group for group in all_below(state, top) if group.kind == POD_GROUP]

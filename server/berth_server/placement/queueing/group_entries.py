@@ -8,67 +8,38 @@ An entry has the UID of the tree's top.
    cause one update.
 3. If a cheap check shows that the tree is incomplete, such as a gang with 3 of its 4 Pods, the entry waits without an
    attempt. Otherwise it is activated.
-
-A tree can also change without any event of its own members or groups:
-
-- A member's retry delay ends, or one of the short waits of `completeness` does. A timer then marks the PodGroup.
-- A candidate is added or removed. A placed member counts only while its candidate exists, so `flush` checks for each
-  waiting tree whether the same members are dropping out as at its last update (see `groups.model.headcount`).
-
-JOINED retry_delays (MemberRetryDelays):
-Times the retry delays of group members, so that a tree is tried again when a member's delay ends.
-
-A Run that has failed waits before its next execution. That delay is over as soon as the wall clock or the monotonic
-clock says so. But the wall clock can jump back, and put a member back into its delay. So a delay that is over only by
-the wall clock gets a second timer, for its end by the monotonic clock.
-
-JOINED tree_reports (DelayedTreeReports):
-Delays the status message that says why a tree of groups cannot be evaluated.
-
-While a Job creates the Pods of a gang one by one, the gang is incomplete for a moment. A message about that would cost
-a write for each member, and be outdated at once. So it is written only if it has not been cancelled in the meantime.
 """
 
 from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
 from typing import Final
 
-from berth_server.framework.eligibility import Ineligible
 from berth_server.groups.model.assembly import groups_below
 from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.headcount import rank_of
-from berth_server.groups.model.relatives import top_of
+from berth_server.groups.model.relatives import leaf_of_member, leaves_below, top_of
+from berth_server.groups.model.seats import seat_of
+from berth_server.groups.model.succeeded import has_succeeded, record_of
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import Clock
 from berth_server.objects.group import POD_GROUP, Group
-from berth_server.objects.item import Item
+from berth_server.objects.item import PLACED_BY, Item, Stage
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Deadlines, Timers
 from berth_server.placement.context.updates import Update
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
-from berth_server.placement.queueing.completeness import (
-    PodGroupName,
-    TreeCompleteness,
-    WaitingMembers,
-    WhyIncomplete,
-    leaf_of_member,
-    leaves_below,
-)
-from berth_server.placement.queueing.tree_signature import (
-    relevant_fields_of_group,
-    relevant_fields_of_member,
-    signature_of_tree,
-)
+from berth_server.placement.queueing.completeness import TreeCompleteness, WhyIncomplete
+from berth_server.placement.queueing.tree_signature import signature_of_tree
+from berth_server.placement.queueing.waiting_members import MemberRetryDelays, PodGroupName, WaitingMembers
 from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.unschedulable import Signature
+from berth_server.state.cluster import ClusterState
 
 _CANDIDATE_CHANGES: Final = frozenset({ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_REMOVED})
 _NEXT_FLUSH: Final = ""
 """The only entry of the flush timer. All changes of one step share it."""
-
-_DISTANT_PAST: Final = 0
-"""At this wall time, only the monotonic clock can have ended a delay."""
 
 REPORT_SECONDS: Final = 3.0
 """Members learn that their tree is incomplete once it has not changed for this long. Most trees are complete sooner."""
@@ -78,7 +49,14 @@ WriteTreeReport = Callable[[str, str, str], None]
 
 
 class GroupEntries:
-    """Maintains the queue entries of group trees. `EventHandlers` reports every change of a member or group to it."""
+    """Maintains the queue entries of group trees. `EventHandlers` reports every change of a member or group to it.
+
+    A tree can also change without any event of its own members or groups:
+
+    - A member's retry delay ends, or one of the short waits of `completeness` does. A timer then marks the PodGroup.
+    - A candidate is added or removed. A placed member counts only while its candidate exists, so `flush` checks for
+      each waiting tree whether the same members are dropping out as at its last update (see `groups.model.headcount`).
+    """
 
     def __init__(self, reader: Reader, queue: PendingQueue, timers: Timers, report: WriteTreeReport) -> None:
         self._reader = reader
@@ -427,54 +405,43 @@ class GroupEntries:
             self._last_members_dropping_out[top.uid] = dropping_out
 
 
-class MemberRetryDelays:
-    """At most one timer for each member, by UID. `on_end` is called with a member whose timer has run out."""
+def relevant_fields_of_member(state: ClusterState, item: Item | None, reserved_on: str | None) -> object:
+    """Return the properties of a member that affect its group. `reserved_on` is its reserved candidate's UID, if any.
 
-    def __init__(self, reader: Reader, timers: Timers, on_end: Callable[[Item], None]) -> None:
-        self._reader = reader
-        self._on_end = on_end
-        self._running_delays = timers.deadlines(self._timer_ran_out)
-        self._monotonic_ends = timers.deadlines(self._timer_ran_out)
-        """The timers of the delays that are over by the wall clock only."""
+    For a placed member, that is mainly its candidate. So the bind of a reserved member does not count as a change.
 
-    def is_delayed(self, uid: str) -> bool:
-        """Whether the member is in its retry delay."""
-        return uid in self._running_delays
+    Most updates from the watch change none of them, such as a new status message. `GroupEntries` compares the fields
+    before and after an update, and leaves the tree alone if they are equal. Only the equality of two results has a
+    meaning.
+    """
+    if item is None or not item.group:
+        return None
+    candidate_uid = reserved_on or seat_of(state, item)
+    if candidate_uid is not None:
+        is_ending = item.terminating or item.cancelled
+        return item.group, item.owner_uid, candidate_uid, is_ending
+    if item.stage is Stage.TERMINAL:
+        return item.group, None, has_succeeded(item)
+    return item.group, item.owner_uid, item.retried_by, item.spec, item.stage, item.terminating, item.cancelled
 
-    def has_timer(self, uid: str) -> bool:
-        """Whether the member is in its retry delay, or a jump of the wall clock could put it back there."""
-        return uid in self._running_delays or uid in self._monotonic_ends
 
-    def cancel(self, uid: str) -> None:
-        """Remove the member's timer, if it has one."""
-        self._running_delays.cancel(uid)
-        self._monotonic_ends.cancel(uid)
-
-    def restart(self, member: Item) -> None:
-        """Set the timer of a waiting member anew. A member without a delay gets none."""
-        self.cancel(member.uid)
-        end = self._end_of_delay(member, wall=self._reader.clock.wall())
-        if end is not None:
-            self._running_delays.set(member.uid, end)
-            return
-        monotonic_end = self._end_of_delay(member, wall=_DISTANT_PAST)
-        if monotonic_end is not None:
-            self._monotonic_ends.set(member.uid, monotonic_end)
-
-    def _end_of_delay(self, member: Item, *, wall: int) -> float | None:
-        """Return the monotonic time at which the delay ends if the wall clock shows `wall`, or None if it is over."""
-        eligibility = self._reader.kind(member).eligibility
-        delay = eligibility.delayed(member, wall=wall, monotonic=self._reader.clock.monotonic())
-        return delay.retry_at if isinstance(delay, Ineligible) else None
-
-    def _timer_ran_out(self, uid: str) -> None:
-        member = self._reader.state.items[uid]
-        self.restart(member)  # a jump of the wall clock may have extended the delay
-        self._on_end(member)
+def relevant_fields_of_group(group: Group) -> object:
+    """Return the properties of a group that affect its placement."""
+    spec = replace(group, version=0)
+    succeeded_members = record_of(group)
+    left_to_caller = group.labels.get(PLACED_BY)
+    return spec, succeeded_members, left_to_caller
 
 
 class DelayedTreeReports:
-    """The reports that are not due yet, by the UID of the tree's entry. Each has a timer, a reason and a message."""
+    """Delays the status message that says why a tree of groups cannot be evaluated.
+
+    While a Job creates the Pods of a gang one by one, the gang is incomplete for a moment. A message about that would
+    cost a write for each member, and be outdated at once. So it is written only if it has not been cancelled in the
+    meantime.
+
+    A `uid` is that of the tree's entry.
+    """
 
     def __init__(self, clock: Clock, timers: Timers, write: WriteTreeReport) -> None:
         self._clock = clock

@@ -5,7 +5,7 @@ Berth cannot repair that, because a Pod may be using each claim.
 
 from dataclasses import dataclass, field
 
-from berth_server.kinds.pod.devices.conflicts import conflicts
+from berth_server.kinds.pod.devices.index import conflicts
 from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
 

@@ -6,8 +6,7 @@ until the large Pod starts. Nothing is evicted. The item or tree that waits is t
 
 The life of a reservation:
 
-- `keeper`: the entry points, and the two forms of a reservation. Start here.
-- `creator`: makes new reservations.
+- `keeper`: makes reservations, in their two forms. Start here.
 - `maintainer`: updates, moves and ends the existing ones.
 - `records`: stores the reservations in the state.
 
@@ -16,14 +15,11 @@ Who gets one, and for how long:
 - `recipients`: finds what an entry of the queue has to place, and whether keeping capacity could help that entry.
 - `rules`: which entries may get a reservation now, and on which candidates.
 - `progress`: whether a reservation is getting nearer to its start.
-- `patience`: counts how long each candidate has been kept without progress.
 
 Where it goes:
 
-- `planner`: chooses the candidates on which a recipient will fit soonest.
+- `planner`: chooses the candidates on which a recipient will fit soonest, or a part of a gang fits now.
 - `forecast`: predicts when the running items end.
-- `outlook`: estimates how near the start of a plan is.
-- `gathering`: finds where some members of a gang fit right now.
 - `waiting_gangs`: records what each gang needs, so that new Nodes are used last without any planning.
 
 This package only maintains the records (`state.kept_places.Standing`). The filters and `framework.steering` apply them.

@@ -1,4 +1,4 @@
-"""Creates, moves and ends standing reservations: freed capacity that is kept for an entry that has waited long.
+"""Manages standing reservations: freed capacity that is kept for an entry that has waited long.
 
 Here a *reservation* always means a standing one. Its recipient is an entry of the queue: an item or a tree of groups. A
 reservation has two forms:
@@ -11,34 +11,7 @@ reservation has two forms:
 Both count towards `maxReservations`, and a soft one always gives way to a hard one. A reservation is planned where the
 whole recipient is expected to fit soonest. A gang also has *gathered* places: where some of its members fit right now.
 
-For example, a gang needs four whole Nodes, and small Pods keep arriving:
-
-1. Its attempt fails while one Node is empty. `gang_failed` gathers that Node in a soft reservation, so small Pods go
-   there only if they fit nowhere else.
-2. After `reserveAfter`, `check` plans the four Nodes that should be empty soonest, and makes the reservation hard.
-3. Each further `check` updates the expected start. Every REVIEW_SECONDS it moves the plan if other Nodes are better.
-4. The gang is placed, and the state ends the reservation. But if there is no progress for `giveUpAfter`, `check` gives
-   the reservation up, and those Nodes take no new reservations for a while (see `patience`).
-
-Nothing is stored in the cluster: a new leader derives the reservations again, in `take_over`. Planning yields to the
-event loop, so every step checks afterwards that the recipient still waits. docs/design/queue.md has the whole policy.
-
-JOINED creator (StandingCreator):
-Makes new standing reservations for the entries that wait for capacity.
-
-The hard form of a reservation blocks other items. It needs a plan: the candidates on which the whole recipient is
-expected to fit soonest. The soft form only steers other items away, so it is enough that some members of the gang fit
-right now. Planning is costly, so each check tries only a few entries.
-
-A try has three possible results:
-
-- The reservation is made.
-- The entry cannot have one, for example because it would not fit even on empty candidates. It is passed over for a
-  while.
-- The entry qualifies, but the cluster has changed during the planning, which pauses. Nothing is stored, and the entry
-  is not passed over, so the next check can try it again.
-
-A new leader calls `inherit` instead of `create`, to find the candidates that the last leader has kept.
+docs/design/queue.md has the whole policy.
 """
 
 from collections.abc import Hashable, Iterable, Sequence
@@ -58,23 +31,30 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.standing.forecast import OutdatedError
 from berth_server.placement.standing.maintainer import StandingMaintainer
-from berth_server.placement.standing.planner import StandingPlan, StandingPlanner
+from berth_server.placement.standing.planner import StandingPlan, StandingPlanner, gather_places
 from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import StandingRecords
 from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
-from berth_server.placement.standing.waiting_gangs import WaitingGangs, gather_places
+from berth_server.placement.standing.waiting_gangs import WaitingGangs
 from berth_server.queue.entry import QueueEntry
-
-HOPELESS_SECONDS: Final = 120.0
-"""How long an entry is passed over after it was found not to fit even on empty candidates."""
-TRIES_A_CHECK: Final = 8
-"""For how many entries a check tries to plan a new reservation, in each form."""
-_TRIES_TO_INHERIT: Final = 2
-"""A new leader plans once more if a candidate is added or removed during its first try."""
 
 
 class StandingKeeper:
-    """Maintains the standing reservations of the state. It acts only on the leader."""
+    """Maintains the standing reservations of the state. It acts only on the leader.
+
+    For example, a gang needs four whole Nodes, and small Pods keep arriving:
+
+    1. Its attempt fails while one Node is empty. `gang_failed` gathers that Node in a soft reservation, so small Pods
+       go there only if they fit nowhere else.
+    2. After `reserveAfter`, `check` plans the four Nodes that should be empty soonest, and makes the reservation hard.
+    3. Each further `check` updates the expected start. Every REVIEW_SECONDS it moves the plan if other Nodes are
+       better.
+    4. The gang is placed, and the state ends the reservation. But if there is no progress for `giveUpAfter`, `check`
+       gives the reservation up, and those Nodes take no new reservations for a while (see `progress`).
+
+    Nothing is stored in the cluster: a new leader derives the reservations again, in `take_over`. Planning yields to
+    the event loop, so every step checks afterwards that the recipient still waits.
+    """
 
     def __init__(self, context: ContextParts, health: BindHealth) -> None:
         self._reader = context.reader
@@ -260,9 +240,32 @@ def _was_tried_by_last_leader(recipient: Recipient) -> bool:
     return any(member.message for member in recipient.members)
 
 
+HOPELESS_SECONDS: Final = 120.0
+"""How long an entry is passed over after it was found not to fit even on empty candidates."""
+TRIES_A_CHECK: Final = 8
+"""For how many entries a check tries to plan a new reservation, in each form."""
+_TRIES_TO_INHERIT: Final = 2
+"""A new leader plans once more if a candidate is added or removed during its first try."""
+
+
 @dataclass(eq=False)
 class StandingCreator:
-    """Plans reservations, and stores those whose recipient still waits afterwards."""
+    """Makes new standing reservations for the entries that wait for capacity.
+
+    The hard form of a reservation blocks other items. It needs a plan: the candidates on which the whole recipient is
+    expected to fit soonest. The soft form only steers other items away, so it is enough that some members of the gang
+    fit right now. Planning is costly, so each check tries only a few entries.
+
+    A try has three possible results:
+
+    - The reservation is made.
+    - The entry cannot have one, for example because it would not fit even on empty candidates. It is passed over for a
+      while.
+    - The entry qualifies, but the cluster has changed during the planning, which pauses. Nothing is stored, and the
+      entry is not passed over, so the next check can try it again.
+
+    A new leader calls `inherit` instead of `create`, to find the candidates that the last leader has kept.
+    """
 
     _reader: Reader
     _recipients: Recipients

@@ -12,15 +12,12 @@ For example, a Pod needs a whole Node. The Pods on Node a end in 1 and in 60 min
 
 The argument `closed` has the candidates that the keeper does not allow for this reservation.
 
-JOINED outlook (Outlook, estimate_outlook):
-Estimates how near the start of a standing reservation is, from the items that still run on its candidates.
-
-For example, the waiting recipient needs all 8 GPUs of a Node, and 2 are used by a Pod with 300 s left until its
-deadline. The outlook is then a wait of 300 s, with a share of 0.25 in use.
+A gang's reservation also has the candidates on which some members fit right now, which `gather_places` finds.
 """
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from math import inf
 from typing import Final, NamedTuple
 
@@ -32,7 +29,8 @@ from berth_server.groups.algorithm.bounds import classify
 from berth_server.groups.algorithm.context import Pause, PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.algorithm.recheck import place_again, placed_leaves
-from berth_server.groups.model.outcome import Placed, Region
+from berth_server.groups.model.outcome import Outcome, Placed, Region
+from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
 from berth_server.kinds.pod.model.neighbours import is_autoscaled, is_of_karpenter, runs_autoscaler
 from berth_server.kinds.pod.preemption import may_block
 from berth_server.objects.candidate import PoolKey
@@ -40,6 +38,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.groups.rejections import blocking_refusals
 from berth_server.placement.standing.forecast import (
     Blockers,
     Forecast,
@@ -89,25 +88,6 @@ class StandingPlan(Frozen):
     def has_all_candidates(self, state: ClusterState) -> bool:
         """Whether all candidates of the plan still exist."""
         return all(member.candidate in state.candidates for member in self.members)
-
-
-class _OpenCandidates(PlacementContext):
-    """Places nothing on the candidates whose UIDs are in `closed`."""
-
-    def __init__(self, reader: Reader, trial: Trial, pause: Pause, closed: frozenset[str] = frozenset()) -> None:
-        super().__init__(reader.state, reader.engines_of(""), reader.kinds, trial, pause)
-        self._closed = closed
-
-    @override
-    def rows(self, view: View, region: Region) -> Rows:
-        rows = super().rows(view, region)
-        if not self._closed:
-            return rows
-        if region:
-            return rows  # a domain's rows are chosen among those of the whole pool, which lack the closed ones already
-        row_of_uid = view.columns.row_of_uid
-        closed_rows = [row_of_uid[uid] for uid in self._closed if uid in row_of_uid]
-        return np.delete(rows, closed_rows)
 
 
 class StandingPlanner:
@@ -282,6 +262,25 @@ class _PlanSearch(Frozen):
         return [(leaf.region, member) for leaf in placed_leaves(outcome) for member in leaf.placed]
 
 
+class _OpenCandidates(PlacementContext):
+    """Places nothing on the candidates whose UIDs are in `closed`."""
+
+    def __init__(self, reader: Reader, trial: Trial, pause: Pause, closed: frozenset[str] = frozenset()) -> None:
+        super().__init__(reader.state, reader.engines_of(""), reader.kinds, trial, pause)
+        self._closed = closed
+
+    @override
+    def rows(self, view: View, region: Region) -> Rows:
+        rows = super().rows(view, region)
+        if not self._closed:
+            return rows
+        if region:
+            return rows  # a domain's rows are chosen among those of the whole pool, which lack the closed ones already
+        row_of_uid = view.columns.row_of_uid
+        closed_rows = [row_of_uid[uid] for uid in self._closed if uid in row_of_uid]
+        return np.delete(rows, closed_rows)
+
+
 def _has_changed_member(plan: StandingPlan, recipient: Recipient) -> bool:
     """Whether a member of the plan is no longer pending, or has another spec by now."""
     current_specs = {item.uid: item.spec for item in recipient.members}
@@ -293,7 +292,11 @@ def _has_changed_member(plan: StandingPlan, recipient: Recipient) -> bool:
 
 
 class Outlook(NamedTuple):
-    """How near the start of a reservation is. For both fields, less is nearer."""
+    """How near the start of a reservation is. For both fields, less is nearer.
+
+    For example, the waiting recipient needs all 8 GPUs of a Node, and 2 are used by a Pod with 300 s left until its
+    deadline. The outlook is then a wait of 300 s, with a share of 0.25 in use.
+    """
 
     wait: float
     """The seconds until the kept capacity is free by declared run times, or infinity if they do not free it."""
@@ -369,3 +372,75 @@ def _seconds_until_freed(
 
 def _is_anything_lacking(lack: Mapping[str, int]) -> bool:
     return max(lack.values(), default=0) > 0
+
+
+async def gather_places(reader: Reader, recipient: Recipient, pause: Pause) -> Sequence[Placed]:
+    """Return a placement of as many members of a gang as fit right now.
+
+    For example, a gang needs four whole Nodes, and an autoscaler has added the first. The gang gathers that Node, so
+    that other items use it last. To find such places, the gang is evaluated as if a single further member were enough.
+    """
+    if not recipient.is_gang:
+        return ()
+    # With the empty name of a profile, here and below, each member gets its own profile.
+    if await blocking_refusals(reader, recipient.tree, profile="", pause=pause):
+        return ()  # no Node could start this gang, for example because its launcher's claim is missing
+
+    context = PlacementContext(reader.state, reader.engines_of(""), reader.kinds, Trial(reader.state), pause)
+    tree = _with_lowest_minimums(recipient.tree, _relative_sizes(recipient.members))
+    outcome = await _place_greedily(context, tree)
+
+    # The scores prefer a domain with little capacity left, but the gang is closest to its start in the domain that
+    # takes most members. If that is another one, raise the minimum so that only such a domain fits.
+    count_in_chosen_domain = outcome.found
+    count_in_roomiest_domain = max((domain.placed for domain in outcome.tried), default=0)
+    if isinstance(tree, Leaf) and count_in_roomiest_domain > count_in_chosen_domain:
+        stricter_tree = replace(tree, minimum=_already_counted(tree) + count_in_roomiest_domain)
+        outcome = await _place_greedily(context, stricter_tree)
+    return outcome.placed
+
+
+async def _place_greedily(context: PlacementContext, tree: Tree) -> Outcome:
+    """Evaluate the tree in one greedy pass, without a search for another placement if that fails.
+
+    The pass skips the domains that cannot win, and does not steer away from the capacity that other gangs wait for.
+    """
+    return await evaluate(context, tree, search=False, skip=True, steer=False)
+
+
+def _with_lowest_minimums(tree: Tree, sizes: Mapping[Requests, float]) -> Tree:
+    """Return the tree with minimums that one more member meets, and with its large members first.
+
+    In another order, a small launcher could take the one new Node, and a worker would no longer fit there.
+    """
+    if isinstance(tree, Composite):
+        largest_first = sorted(tree.children, key=lambda child: _size_of_largest_member(child, sizes), reverse=True)
+        children = tuple(_with_lowest_minimums(child, sizes) for child in largest_first)
+        return replace(tree, minimum=1, children=children)
+    pending = sorted(tree.pending, key=lambda item: sizes[item.requests], reverse=True)
+    # Any member will do, so none stays `required`, as a master among workers otherwise is.
+    return replace(tree, minimum=_already_counted(tree) + 1, pending=tuple(pending), required=frozenset())
+
+
+def _already_counted(leaf: Leaf) -> int:
+    """Return how many members count toward the minimum already, because they are placed or have succeeded."""
+    return len(leaf.seats) + leaf.succeeded
+
+
+def _size_of_largest_member(tree: Tree, sizes: Mapping[Requests, float]) -> float:
+    members = (item for leaf in leaves(tree) for item in leaf.pending)
+    return max((sizes[item.requests] for item in members), default=0.0)
+
+
+def _relative_sizes(members: Sequence[Item]) -> dict[Requests, float]:
+    """Give each distinct request a size: the sum of its amounts, each relative to the largest among the members."""
+    distinct_requests = {item.requests for item in members}
+    largest: dict[str, int] = {}
+    for requests in distinct_requests:
+        for resource, amount in requests:
+            largest[resource] = max(amount, largest.get(resource, 1))
+
+    sizes: dict[Requests, float] = {}
+    for requests in distinct_requests:
+        sizes[requests] = sum(amount / largest[resource] for resource, amount in requests)
+    return sizes

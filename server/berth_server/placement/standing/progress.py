@@ -8,16 +8,6 @@ A reservation makes progress in two ways:
 The time without progress is counted in two ways. A hard reservation blocks other items, so its time is charged to the
 candidates that it keeps, in `Patience`. Those counts outlive the reservation: the next one of the same priority goes on
 from them. A soft reservation blocks nobody. It is timed by itself, and only to give the next gang a turn.
-
-JOINED patience (Patience):
-Counts how long standing reservations have kept each candidate without progress, summed over their recipients.
-
-A reservation is given up when the count of one of its candidates reaches the `limit`, which is `giveUpAfter`. For
-example, with a limit of 30 minutes, one recipient keeps a Node in vain for 20 minutes and is deleted. The next
-recipient then has only 10 minutes there. After that the Node is *closed* to reservations for 30 minutes.
-
-If each recipient had its own count, two that never fit would hand a candidate to each other for ever. Each priority
-does have its own count, so that a low one cannot use up the time of a high one. Times are monotonic seconds.
 """
 
 from collections.abc import Iterable
@@ -91,7 +81,16 @@ class _InVain(Mutable):
 
 
 class Patience:
-    """A candidate is closed once it was kept in vain for `limit`. It opens when it has not been kept for as long."""
+    """Counts how long standing reservations have kept each candidate without progress, summed over their recipients.
+
+    A reservation is given up when the count of one of its candidates reaches the `limit`, which is `giveUpAfter`. For
+    example, with a limit of 30 minutes, one recipient keeps a Node in vain for 20 minutes and is deleted. The next
+    recipient then has only 10 minutes there. After that the Node is *closed* to reservations, until it has not been
+    kept for 30 minutes.
+
+    If each recipient had its own count, two that never fit would hand a candidate to each other for ever. Each priority
+    does have its own count, so that a low one cannot use up the time of a high one. Times are monotonic seconds.
+    """
 
     def __init__(self) -> None:
         self._in_vain: dict[tuple[str, int], _InVain] = {}

@@ -7,7 +7,7 @@ a member is placed or deleted, and `forget_ended` then drops the other part.
 The metric counts hard reservations.
 
 A reservation that makes no progress for too long is given up. The next check counts that time from `counted_until`. For
-the hard form, `patience` sums the time for each candidate, over all recipients of a priority.
+the hard form, `Patience` sums the time for each candidate, over all recipients of a priority.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

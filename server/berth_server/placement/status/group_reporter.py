@@ -1,7 +1,8 @@
-"""Computes the conditions of groups: why a group is pending, that it is scheduled, or that it is below its minimum.
+"""Keeps the conditions of groups up to date.
 
-Each change of a group or member, and each attempt, schedules a reconcile of the tree: one pass that computes the
-conditions of all its groups. `group_conditions` then writes those that differ.
+They say why a group is pending, that it is scheduled, or that it is below its minimum. Each change of a group or
+member, and each attempt, schedules a reconcile of the tree: one pass that computes the conditions of all its groups.
+`GroupConditions` then writes those that differ.
 
 A reconcile starts at the topmost group that exists. That group is the tree's root, unless it names a parent: then that
 parent is missing, or the parents form a cycle.
@@ -12,15 +13,6 @@ records the names of such members.
 Only failures, which come from the scheduling cycle, and names that the record still lacks are kept in memory. The rest
 is derived from the observed objects, so it is correct after a restart too. Groups of other schedulers are left alone.
 This module makes no scheduling decisions.
-
-JOINED group_conditions (GroupConditions):
-Decides whether and when the conditions of a group are written.
-
-`group_reporter` computes the conditions, and offers them here. This module compares them with the stored conditions:
-
-- A new status or reason is written at once.
-- A change of only the message waits until TEXT_PAUSE_SECONDS after the last write.
-- If nothing differs, nothing is written.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -65,16 +57,6 @@ GATHER_SECONDS: Final = 0.5
 """Members arrive and are bound one at a time, so changes within this period are handled together."""
 STANDBY_SECONDS: Final = 5.0
 """How often a standby replica checks whether it has become the leader."""
-
-TEXT_PAUSE_SECONDS: Final = 60.0
-"""A write that changes only messages waits until this long after the group's previous write."""
-_GROUP_STATUS: Final = "a group's status"
-"""With a group's UID, the key of its write in the reconciler."""
-INVALID_SINCE: Final = 38
-"""The first minor version of Kubernetes that has a dedicated reason for an invalid group."""
-
-ReconcileLater = Callable[[str, float], None]
-"""Schedules another reconcile of the group with this UID, after the given number of seconds."""
 
 
 class GroupReporter:
@@ -230,6 +212,17 @@ class GroupReporter:
         return (state.items[uid] for subgroup in all_below(state, group) for uid in state.groups.linked(subgroup))
 
 
+TEXT_PAUSE_SECONDS: Final = 60.0
+"""A write that changes only messages waits until this long after the group's previous write."""
+_GROUP_STATUS: Final = "a group's status"
+"""With a group's UID, the key of its write in the reconciler."""
+INVALID_SINCE: Final = 38
+"""The first minor version of Kubernetes that has a dedicated reason for an invalid group."""
+
+ReconcileLater = Callable[[str, float], None]
+"""Schedules another reconcile of the group with this UID, after the given number of seconds."""
+
+
 class _Sent(Mutable):
     """The state of a group's last status write."""
 
@@ -254,6 +247,10 @@ class _ConditionChanges(Frozen):
 @dataclass(eq=False)
 class GroupConditions:
     """Writes the conditions that were last offered for each group.
+
+    - A new status or reason is written at once.
+    - A change of only the message waits until TEXT_PAUSE_SECONDS after the last write.
+    - If nothing differs, nothing is written.
 
     It never writes for an outdated version of the group, and never changes a `final` condition that is True.
     """

@@ -1,4 +1,4 @@
-"""Decides what the status of a pending item says: a message, a reason and a nomination.
+"""Decides what the status of a pending item says.
 
 An attempt reports why the item waits. The reporter records an Event, and has `item_writes` write the new status.
 
@@ -8,19 +8,6 @@ the nomination lasts for `GROUP_WAIT_SECONDS` first.
 
 A preemption writes its preemptor's nomination through `nominate` and `confirm`. While it runs, attempts record only
 Events for that item. A reserved item that waits for its claims or its caller is nominated too, through `reserved`.
-
-A label can leave an item to a caller. The rejection of such an item ends with the words NO_CALLER while no caller waits
-in line for it, so that a new leader can tell. `correct_no_caller_ending` keeps that ending true between attempts.
-
-One message can be meant for thousands of items, such as the members of a gang. These wait in a backlog, and are
-reported one at a time, as the rate of messages allows. So the cost does not grow with the number of pending items. The
-queue has a second backlog, for the items that share a message because their scheduling inputs are equal.
-
-JOINED terminations (fits_after_termination, awaits_termination):
-Checks whether terminating items are still freeing the candidate to which an item is nominated.
-
-After a preemption, the victims take a while to end. The filters reject the preemptor during that time, but its
-nomination must stay. Once nothing is terminating there any more, a rejection means that the nomination has failed.
 """
 
 from collections import OrderedDict
@@ -64,7 +51,16 @@ _SLOW_BIND: Final = KeepCause.CLAIMS
 
 
 class Reporter:
-    """Shows in the status of each pending item why it waits. No decision waits for these writes."""
+    """Shows in the status of each pending item why it waits. No decision waits for these writes.
+
+    A label can leave an item to a caller. The rejection of such an item ends with the words NO_CALLER while no caller
+    waits in line for it, so that a new leader can tell. `correct_no_caller_ending` keeps that ending true between
+    attempts.
+
+    One message can be meant for thousands of items, such as the members of a gang. These wait in a backlog, and are
+    reported one at a time, as the rate of messages allows. So the cost does not grow with the number of pending items.
+    The queue has a second backlog, for the items that share a message because their scheduling inputs are equal.
+    """
 
     def __init__(
         self,
@@ -334,7 +330,11 @@ class Reporter:
 
 
 def fits_after_termination(reader: Reader, item: Item) -> bool:
-    """Whether the item will fit on its nominated candidate once the terminating items there are gone."""
+    """Whether the item will fit on its nominated candidate once the terminating items there are gone.
+
+    After a preemption, the victims take a while to end. The filters reject the preemptor during that time, but its
+    nomination must stay. Once nothing is terminating there any more, a rejection means that the nomination has failed.
+    """
     leaving = _terminating_on_nominated(reader.state, item)
     if not leaving:
         return False

@@ -1,17 +1,8 @@
-"""Compares the status that a pending item should show with the one that it has, and decides how soon to write it.
+"""Compares the status that a pending item should show with the one that it has.
 
 A change that other components act on is urgent, such as a new reason, which autoscalers read. `is_urgent` lists these
 changes. Any other message is written only if more than its numbers has changed. For example, "0/3 nodes: 3
 InsufficientCPU" is not replaced by "0/4 nodes: 4 InsufficientCPU".
-
-JOINED victim_note (VictimNote, note_in, without_note):
-Writes and parses the end of a status message that says how high a priority was evicted for a caller's item.
-
-A caller can transfer its reservation to another item. But a place that was won by evicting priority 100 must not pass
-to priority 50, so the transfer needs the victims' priority. The victims may be gone, and the leader may have changed,
-before the caller has its reservation. The item's status outlasts both.
-
-The note is written before the first victim is removed, and stays for as long as the caller has its turn in line.
 """
 
 import re
@@ -33,8 +24,6 @@ _REASONS_OF_INCOMPLETE_TREE: Final = frozenset(
     reason.value
     for reason in (IncompleteReason.GROUP_NOT_FOUND, IncompleteReason.WAITING_FOR_MEMBERS, IncompleteReason.GATED)
 )
-
-_NOTE: Final = re.compile(r"; the highest priority evicted for it on (\S+) is (-?[0-9]{1,10})$")
 
 
 class WantedStatus(Frozen):
@@ -129,7 +118,7 @@ class StatusComparer:
 def _keeping_victim_note(message: str, shown: str) -> str:
     """Return `message`, with the note of the `shown` message if it has none of its own.
 
-    The note ends a message, and says how high a priority was evicted for a caller's item. See `victim_note`.
+    The note ends a message, and says how high a priority was evicted for a caller's item. See `VictimNote`.
     """
     victim_note = note_in(message) or note_in(shown)
     if victim_note is None:
@@ -149,8 +138,18 @@ def same_reasons(written: str, message: str) -> bool:
     return without_counts(written) == without_counts(message)
 
 
+_NOTE: Final = re.compile(r"; the highest priority evicted for it on (\S+) is (-?[0-9]{1,10})$")
+
+
 class VictimNote(Frozen):
-    """The name of a candidate, and the highest priority among the victims of the plans for it."""
+    """The end of a status message that says how high a priority was evicted for a caller's item on a candidate.
+
+    A caller can transfer its reservation to another item. But a place that was won by evicting priority 100 must not
+    pass to priority 50, so the transfer needs the victims' priority. The victims may be gone, and the leader may have
+    changed, before the caller has its reservation. The item's status outlasts both.
+
+    The note is written before the first victim is removed, and stays for as long as the caller has its turn in line.
+    """
 
     candidate: str
     priority: int

@@ -2,8 +2,6 @@
 
 - `requests`: each sort of write, as a value that has not been sent yet.
 - `dispatcher`: sends a request once, in one of five lanes. Binds and evictions use it directly.
-- `slots`: limits how many writes of one lane are in flight.
 - `reconciler`: repeats a write until it has succeeded, within a rate limit. Status is written this way.
-- `rate`: the rate limit of the reconciler.
 - `parts`: builds the dispatcher and the reconciler.
 """

@@ -33,7 +33,6 @@ from berth_server.objects.steps import STEP_SECONDS, ShortSteps
 from berth_server.observability.logging import Log
 from berth_server.placement.context.timers import Timed
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
-from berth_server.placement.writes.rate import StatusRate
 from berth_server.placement.writes.requests import WriteRequest
 from berth_server.queue.wait import BASE, backoff
 
@@ -50,6 +49,12 @@ _NOT_SCHEDULED: Final = inf
 Key = tuple[str, str]
 """(what is written, the object's UID). The first part appears in the log, for example "a status message"."""
 Desired = Callable[[], WriteRequest[Any] | None]
+
+MESSAGES_A_SECOND: Final = 50
+"""The rate of the three lanes for status together.
+
+It is kube-scheduler's default for all its writes. An API server handles a few hundred, and binds need them most.
+"""
 
 
 class _KeyRecord(Mutable):
@@ -289,3 +294,26 @@ def _title_of(ref: ObjectRef) -> str:
 
 def _nothing() -> None:
     """The `desired` of a key that has been forgotten."""
+
+
+class StatusRate:
+    """Limits how many status writes start in a second, so that a flood of messages does not crowd out the binds.
+
+    Counts writes in windows of one second. The first write after the end of a window opens the next one.
+    """
+
+    def __init__(self) -> None:
+        self._window_ends = -inf
+        self._writes_in_window = 0
+
+    def allowed_from(self) -> float:
+        """Return the monotonic time from which the next write may start. It may be in the past."""
+        is_window_full = self._writes_in_window >= MESSAGES_A_SECOND
+        return self._window_ends if is_window_full else -inf
+
+    def count_write(self, now: float) -> None:
+        """Count a write that starts now."""
+        if now >= self._window_ends:
+            self._window_ends = now + 1
+            self._writes_in_window = 0
+        self._writes_in_window += 1

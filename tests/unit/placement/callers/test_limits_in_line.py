@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.api.errors import Reason
 from berth_server.api.requests import BindRequest
-from berth_server.placement.preemption.draining import RECHECK_SECONDS
+from berth_server.placement.preemption.waits import RECHECK_SECONDS
 from testkit.calls.holders import ME, MINE, error_of, hold_on, waiting
 from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import node_json, node_of, pod_json

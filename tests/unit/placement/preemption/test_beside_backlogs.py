@@ -3,7 +3,7 @@
 import pytest
 
 from berth_server.api.ports import RefusedError
-from berth_server.placement.writes.rate import MESSAGES_A_SECOND
+from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND
 from testkit.pods import node_json, pod_json
 from testkit.victims.builders import gang, high
 from testkit.victims.other_schedulers import N1, N2, URGENT, ours, started, taints, theirs

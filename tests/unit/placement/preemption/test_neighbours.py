@@ -9,9 +9,9 @@ from berth_server.api.ports import RefusedError
 from berth_server.kinds.pod.model.taints import PREEMPTING
 from berth_server.placement.cycle import rivals
 from berth_server.placement.cycle.rivals import HEAD_START_SECONDS, MAX_CYCLES, MAX_YIELD_SECONDS
-from berth_server.placement.preemption.draining import RECHECK_SECONDS
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.tainter import ADOPTION_SECONDS, LINGER_SECONDS
+from berth_server.placement.preemption.waits import RECHECK_SECONDS
 from testkit.groups.group_objects import pod_group
 from testkit.objects.devices import allocated, device_claim, device_class, device_slice, uses
 from testkit.pods import node_json, node_of, pod_json

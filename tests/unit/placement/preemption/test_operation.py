@@ -8,11 +8,11 @@ from berth import embedded
 from berth.cli.watch import COLUMNS
 from berth_server.api.decisions import DecisionsRequest
 from berth_server.app.components import build_kinds, preemption_of
-from berth_server.app.demo.console_changes import describe_preemptions
+from berth_server.app.demo.console import describe_preemptions
 from berth_server.app.needs import needed_rights
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import PreemptionConfig
-from berth_server.config.file_parser import parse_config
+from berth_server.config.loading import parse_config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.kube.memory.manifests import load_cluster

@@ -11,7 +11,7 @@ from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree, assemble
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.placement.writes.rate import MESSAGES_A_SECOND
+from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND
 from berth_server.state.trial import Trial
 from testkit.builders import Json, runtime_pod
 from testkit.groups.group_objects import composite, member_pod, member_run, pod_group, stage

@@ -8,7 +8,7 @@ import pytest
 
 from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError, ThrottledError
 from berth_server.placement.status.wanted_status import same_reasons
-from berth_server.placement.writes.rate import MESSAGES_A_SECOND
+from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND
 from testkit.builders import run, runtime_pod
 from testkit.harness import Harness
 from testkit.pods import condition_of, node_json, pod_json, stage

@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.api.ports import ConflictError, ObjectRef, RefusedError, ThrottledError
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS, Lane
-from berth_server.placement.writes.rate import MESSAGES_A_SECOND
+from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND
 from berth_server.placement.writes.requests import WriteRequest
 from testkit.harness import Harness
 

@@ -14,29 +14,26 @@ A single Pod is searched as a group of one member. The terms:
 What is chosen:
 
 - `choice`: the entry point, `choose`. Start here.
-- `victim_unit`, `units`, `budgets`: what a unit is, which units may be evicted, and what their budgets allow.
-- `victim_rules`: what limits the choice besides priority, and what earlier preemptions have under way.
+- `units`: which units may be evicted, and what their budgets allow.
 - `cost`: what a set of victims costs.
-- `harm`: decides between equal costs. It uses `mobility` and `fullness`.
+- `harm`: keeps the best solution, and decides between equal costs. `mobility` says whether a victim could move.
 - `result`: the plan, or why there is none.
 
 The searches:
 
-- `item_search`: for an item without a group. Its parts are `item_ranking` and `row_deficit`.
-- `victim_search`: branch and bound, for a group. Its parts are `search_round`, `branch` and `row_options`.
+- `item_search`: for an item without a group.
+- `group_search`: branch and bound, for a group. `search_round` has the state of one round.
 - `upstream`: kube-scheduler's algorithm for a group, whose result Berth must match or beat.
 - `resize`: for a running Pod that wants to grow.
 
 What the searches use:
 
-- `problem`: builds the input of a search from the modules below.
-- `best`, `work`: the best solution so far, and the limits on the effort.
+- `problem`: the input of a search, with the rows and domains to try first. It uses the modules below.
+- `work`: the limits on the effort.
 - `steps`: turns a tree of groups into a list of choices.
 - `filter_summaries`: on which rows evictions could help a member.
-- `ranking`: which rows and domains to try first.
 - `row_covers`, `covers`: list the covers of one row, with the filters and by arithmetic.
-- `constraints`: remembers the verdicts of the filters other than capacity.
-- `scenario`: runs the real filters without a set of victims. It uses `blockers` and `sparing`.
-- `index`: what each row could free, by priority. It is kept between searches, in `item_arrays` and `spent_budgets`.
-- `capacity`, `bounds`: lower bounds on the cost, from that index.
+- `scenario`: runs the real filters without a set of victims. `sparing` finds those that can stay.
+- `index`: what each row could free, by priority. It is kept between searches, in `item_arrays`.
+- `capacity`: lower bounds on the cost, from that index.
 """

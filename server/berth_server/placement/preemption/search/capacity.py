@@ -1,4 +1,4 @@
-"""The free capacity of one pool during a search for victims, and lower bounds on the number of victims.
+"""Computes lower bounds on the victims of a search from the free capacity of one pool.
 
 The bounds assume that every victim is as large as the largest item of its candidate. For example, members request 2 cpu
 each, and a Node has 3 cpu free and four evictable Pods of 1 cpu. One member fits now, and at most three after
@@ -9,21 +9,6 @@ confirm every result.
 
 Victim units have levels by what is evicted: 0 for a single item, 1 for a PodGroup, 2 for a CompositePodGroup. Among
 equal costs a lower level wins, so this module also estimates which level each row or domain must lose.
-
-JOINED bounds (least_costs):
-Computes, for one item and all candidates at once, the least that the victims on each candidate can cost.
-
-`ItemSearch` reads the candidates in the order of these lower bounds. The three parts of a `Cost` are found in turn:
-
-1. Violations: how many items that a spent budget protects must go, even if all unprotected ones do.
-2. Priority: the lowest priority up to which victims must be admitted for that number of violations to be enough.
-3. Items: how many of the admitted items must go, if the largest go first.
-
-For example, a Node lacks 4 cpu. It runs two Pods of priority 0 with 1 cpu each, one of priority 10 with 3 cpu, and one
-of priority 20 with 4 cpu. Priority 10 is enough, and then two Pods must go, so the bound is `Cost(0, 10, 2)`.
-
-A bound is exact if one resource is short, all items can go singly, and no victims share a budget. Arrays of amounts are
-indexed by [position, row], where a row is a candidate and each position stands for one of its items.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -46,11 +31,6 @@ from berth_server.state.view import Rows, View
 UnitLevels = NDArray[np.int8]
 Deficit = tuple[float, ...]
 """How much of each resource a row lacks for a member."""
-
-
-def round_up_items(bound: Floats) -> Floats:
-    """Round a lower bound on items up. A rounding error must not add an item, or the search would prune the optimum."""
-    return np.ceil(bound - 1e-9)
 
 
 class Prospects(NamedTuple):
@@ -191,7 +171,7 @@ class FreeCapacity:
         return tuple(deficit)
 
     def least_costs(self, requests: Floats, rows: Rows, priorities: Sequence[int]) -> Int64s:
-        """Return a lower bound on the Cost of one more member on each of `rows`. See `bounds.least_costs`."""
+        """Return a lower bound on the Cost of one more member on each of `rows`. See the function `least_costs`."""
         requested = requests[:, None]  # indexed by [resource, row], with the same value for every row
         deficits = np.where(requested > 0, requested - self._free[:, rows], 0.0)
         # Only the resources that some row lacks matter.
@@ -272,8 +252,26 @@ def _round_down_members(members: Floats) -> Floats:
     return np.floor(np.maximum(members, 0.0))
 
 
+def round_up_items(bound: Floats) -> Floats:
+    """Round a lower bound on items up. A rounding error must not add an item, or the search would prune the optimum."""
+    return np.ceil(bound - 1e-9)
+
+
 def least_costs(arrays: ItemTable, deficits: Floats, priorities: Sequence[int]) -> Int64s:
     """Return a lower bound on each row's Cost, indexed by [field of `Cost`, row].
+
+    `ItemSearch` reads the candidates in the order of these lower bounds. The three parts of a `Cost` are found in turn:
+
+    1. Violations: how many items that a spent budget protects must go, even if all unprotected ones do.
+    2. Priority: the lowest priority up to which victims must be admitted for that number of violations to be enough.
+    3. Items: how many of the admitted items must go, if the largest go first.
+
+    For example, a Node lacks 4 cpu. It runs two Pods of priority 0 with 1 cpu each, one of priority 10 with 3 cpu, and
+    one of priority 20 with 4 cpu. Priority 10 is enough, and then two Pods must go, so the bound is `Cost(0, 10, 2)`.
+
+    A bound is exact if one resource is short, all items can go singly, and no victims share a budget. From here on,
+    arrays of amounts are indexed by [position, row], where a row is a candidate and each position stands for one of its
+    items.
 
     `deficits` has what each row lacks, with one line for each resource of `arrays.amounts`. `priorities` are those that
     may be evicted, in ascending order, and the highest must free enough on every row.

@@ -12,13 +12,6 @@ best solution.
 For example, two Pods of 4 cpu must share a rack, and all Nodes have 4 cpu and are full. In rack a each Node runs one
 Pod, and in rack b four Pods, all of priority 0. The bounds are 2 and 8 victims. The greedy pass finds a solution with 2
 victims in rack a, so rack b is never entered.
-
-JOINED row_options (RowChoice, RowOption, GreedyRowScan, FullRowScan):
-Proposes rows (candidates) and victims for the next member of a group, for the two passes of a search.
-
-The ranking of the rows comes from arithmetic that ignores budgets and the size of groups, so a row near the top may
-turn out to be expensive. Only its covers show a row's real cost. Listing covers is slow, so both classes here do that
-for a few rows at a time.
 """
 
 from abc import ABC, abstractmethod
@@ -54,16 +47,6 @@ if TYPE_CHECKING:
 
 _Choices = AsyncGenerator[bool, None]
 """The choices of one step. Advancing the generator takes its last choice back, makes the next one, and yields True."""
-
-MAX_SCANNED_ROWS: Final = 200
-"""How many rows the greedy pass prices for one member.
-
-In a cluster where every row breaks a budget, the pass would otherwise price all rows for every member.
-"""
-_VIOLATION_PRICE: Final = 2.0**30
-"""The price of an eviction beyond a budget. It exceeds any count of items, so one float orders rows as Cost does."""
-_UNKNOWN_PRICE: Final = 0.0
-"""The price of a row that has not been priced. No real price is lower, so the row's rank alone decides."""
 
 
 class VictimSearch:
@@ -302,6 +285,17 @@ class _FullPass(_SearchPass):
         self._scan.include_again(member, excluded_rows)
 
 
+MAX_SCANNED_ROWS: Final = 200
+"""How many rows the greedy pass prices for one member.
+
+In a cluster where every row breaks a budget, the pass would otherwise price all rows for every member.
+"""
+_VIOLATION_PRICE: Final = 2.0**30
+"""The price of an eviction beyond a budget. It exceeds any count of items, so one float orders rows as Cost does."""
+_UNKNOWN_PRICE: Final = 0.0
+"""The price of a row that has not been priced. No real price is lower, so the row's rank alone decides."""
+
+
 class RowChoice(NamedTuple):
     """A row for a member, and the victims to evict for it."""
 
@@ -320,6 +314,10 @@ class RowOption(NamedTuple):
 
 class GreedyRowScan:
     """For the greedy pass: finds one cheap row for a member.
+
+    The ranking of the rows comes from arithmetic that ignores budgets and the size of groups, so a row near the top may
+    turn out to be expensive. Only its covers show a row's real cost. Listing covers is slow, so both scans do that
+    for a few rows at a time.
 
     It remembers the real price of each row that it has read, so that the next member scans other rows first.
     """

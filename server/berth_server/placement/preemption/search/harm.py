@@ -1,21 +1,8 @@
-"""Keeps the best solution that a search for victims has found, and says which other costs are still worth a try.
+"""Decides which of the solutions of a search for victims is the best.
 
 A lower cost always wins. Between equal costs the lower `Harm` wins, but a uniform cluster has thousands of such ties.
 So a search spends only MAX_TIE_WORK on ties, and starts that count again whenever it finds a cheaper solution.
 The module `work` explains how the effort is counted.
-
-JOINED harm (Harm, HarmMeter):
-Decides between sets of victims that cost the same.
-
-For example, either of two Pods of priority 0 would free enough. One serves traffic and the other is not ready. Both
-have the same `Cost`, but evicting the second does less harm. The fields of `Harm` are the criteria, in their order.
-
-JOINED fullness (scored_resources, Fullness):
-Computes how full a topology domain gets with a preemptor. Among equal plans, the one in the fullest domain wins.
-
-The formula is that of `groups.algorithm.scores`, which chooses the domain when nobody is evicted. As in kube-scheduler,
-items of lower priority do not count, whether this plan evicts them or not. For a gang of 3 cpu, a rack of 6 cpu with 2
-cpu of equal priority is 83 % full, and a rack of 4 cpu that has only lower priorities is 75 % full.
 """
 
 from collections import Counter
@@ -41,7 +28,7 @@ from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.steps import SearchScope, SearchStep
 from berth_server.placement.preemption.search.units import Unit
 from berth_server.placement.preemption.search.work import MAX_TIE_WORK, STEP_WORK
-from berth_server.state.pool import topology_value
+from berth_server.state.domains import topology_value
 from berth_server.state.view import Rows, View
 
 _FILTERED_ROWS_PER_WORK: Final = 100
@@ -101,7 +88,11 @@ class BestSoFar:
 
 
 class Harm(NamedTuple):
-    """What decides between solutions of equal cost. Harms compare as tuples, and the lowest is best."""
+    """What decides between solutions of equal cost. Harms compare as tuples, and the lowest is best.
+
+    For example, either of two Pods of priority 0 would free enough. One serves traffic and the other is not ready. Both
+    have the same `Cost`, but evicting the second does less harm. The fields of `Harm` are the criteria, in their order.
+    """
 
     top_groups: tuple[tuple[int, int], ...]
     """The groups that are evicted whole, among the victims of the highest priority.
@@ -211,7 +202,13 @@ def scored_resources(context: PlacementContext, members: Sequence[Item], view: V
 
 
 class Fullness:
-    """The fullness of the domains of one pool, for one preemptor."""
+    """How full each domain of a pool gets with one preemptor. Among equal plans, the fullest domain wins.
+
+    The formula is that of `groups.algorithm.scores`, which chooses the domain when nobody is evicted. As in
+    kube-scheduler, items of lower priority do not count, whether this plan evicts them or not. For a gang of 3 cpu, a
+    rack of 6 cpu with 2 cpu of equal priority is 83 % full, and a rack of 4 cpu that has only lower priorities is 75 %
+    full.
+    """
 
     def __init__(
         self, context: PlacementContext, members: Sequence[Item], view: View, arrays: ItemArrays, priority: int

@@ -4,24 +4,8 @@ Reading all items of 5,000 Nodes for each preemption would be too slow. So the f
 index, and later ones read only the rows (candidates) that have changed. This module finds those rows, and writes each
 of their items to a position in the `ItemArrays`, with the item's priority and requests.
 
-`refresh` first marks rows as stale, and then reads them. A row is stale if:
-
-- the pool's log of changes names it, such as after a bind;
-- one of its items has been chosen as a victim, or has stopped being a victim;
-- a PodGroup with members there has changed its priority, or what is evicted with them;
-- the search needs a resource that the index lacks so far.
-
-The arrays also say whether each item is protected by a budget that allows no further eviction. That changes with
-budgets and readiness, so it is marked and read separately, without rewriting the row.
-
 The index ignores the size of groups, and the budgets that still allow an eviction, so it gives only bounds. The search
 reads the real victims of the candidates that it tries.
-
-JOINED spent_budgets (SpentBudgets):
-Follows the PodDisruptionBudgets that allow no further eviction, for the index of a pool.
-
-Such a budget is *spent*. Evicting an item that it covers is certain to be a violation. When a budget becomes spent or
-recovers, only the candidates that run its items must be read again.
 """
 
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping
@@ -83,7 +67,18 @@ async def current_index(units: Units, pool: Pool, resources: Iterable[str], paus
 
 
 class OccupantIndex:
-    """The index of a pool, for one numbering of its rows. An item that is leaving anyway has no position."""
+    """The index of a pool, for one numbering of its rows. An item that is leaving anyway has no position.
+
+    `refresh` first marks rows as stale, and then reads them. A row is stale if:
+
+    - the pool's log of changes names it, such as after a bind;
+    - one of its items has been chosen as a victim, or has stopped being a victim;
+    - a PodGroup with members there has changed its priority, or what is evicted with them;
+    - the search needs a resource that the index lacks so far.
+
+    The arrays also say whether each item is protected by a budget that allows no further eviction. That changes with
+    budgets and readiness, so it is marked and read separately, without rewriting the row.
+    """
 
     def __init__(self, columns: Columns) -> None:
         self.columns = columns
@@ -260,7 +255,11 @@ def _rank_of(state: ClusterState, key: _GroupKey) -> _GroupRank | None:
 
 
 class SpentBudgets:
-    """The spent budgets as of the last `update`."""
+    """The PodDisruptionBudgets that allow no further eviction, as of the last `update`.
+
+    Such a budget is *spent*. Evicting an item that it covers is certain to be a violation. When a budget becomes spent
+    or recovers, only the candidates that run its items must be read again.
+    """
 
     def __init__(self) -> None:
         self._budgets: dict[RelatedKey, Budget] = {}

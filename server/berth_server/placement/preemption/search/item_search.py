@@ -8,36 +8,8 @@ A `Cost` is the tuple (evictions beyond a budget, highest priority of a victim, 
    It finds them by removing all units, and then sparing one by one those that can stay.
 4. The search stops at the first row whose bound cannot beat the best solution. `Harm` decides between equal costs.
 
-Ties get a limited amount of work (see `work`). The search adds its work to `BestSoFar.tie_work`. `is_beaten_by` accepts
-only a lower cost; `can_win` also an equal one, until that work is used up.
-
 For example, Node a has the bound "two Pods of priority 0", and Node b "one Pod of priority 100". If two such Pods on a
 are really enough, the Pods of b are never read.
-
-Step 2 has two forms. If a row lacks only capacity, arithmetic lists its covers (`RowDeficit`). If something else
-rejects the item too, such as anti-affinity, the filters first find the blocking items, which must go (`CoverFinder`).
-Every set of victims goes to `_offer`, the only method that replaces the best solution.
-
-Bounds are too low for groups that go whole, for victims that share a budget, and for victims that a filter requires. So
-if more rows can still win after MAX_SEARCHED, the search only samples the rest, as kube-scheduler does.
-
-JOINED item_ranking (rank_by_least_cost):
-Ranks the rows (candidates) for an item without a group, by the least that their victims can cost.
-
-For example, "two Pods of priority 0" on Node a ranks before "one Pod of priority 100" on Node b. These costs are lower
-bounds that come from the index of the pool, so no real victim is read.
-
-Among equal bounds, a row that can lose single items goes before one that must lose a whole group. Then the row that
-needs fewer victims goes first, by the estimate before it is rounded up.
-
-`problem.capacity` estimates with the admitted items as possible victims: those up to a priority, which
-`switch_admitted_to` sets for all later estimates.
-
-JOINED row_deficit (RowDeficit):
-Chooses victims on one row (candidate) by arithmetic alone, for an item without a group.
-
-For example, the row lacks 3 cpu, and the evictable Pods have 1, 2 and 3 cpu. Together they free 3 cpu too much, so the
-two small Pods can be spared, and the large one is the victim.
 """
 
 from collections import Counter
@@ -60,12 +32,7 @@ from berth_server.placement.preemption.search.item_arrays import Floats
 from berth_server.placement.preemption.search.problem import Problem
 from berth_server.placement.preemption.search.row_covers import CoverRequest
 from berth_server.placement.preemption.search.units import BudgetAllowances, Unit
-from berth_server.placement.preemption.search.work import (
-    MAX_ALIKE_ROWS,
-    SKIP_WORK,
-    STEP_WORK,
-    sample_priorities,
-)
+from berth_server.placement.preemption.search.work import MAX_ALIKE_ROWS, SKIP_WORK, STEP_WORK, sample_priorities
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 
@@ -81,7 +48,19 @@ _ROWS_PER_PAUSE: Final = 1024
 
 
 class ItemSearch:
-    """One search for a single item. After `run`, `best` has the result."""
+    """One search for a single item. After `run`, `best` has the result.
+
+    Covers are listed in two ways. If a row lacks only capacity, arithmetic lists its covers (`RowDeficit`). If
+    something else rejects the item too, such as anti-affinity, the filters first find the blocking items, which must go
+    (`CoverFinder`). Every set of victims goes to `_offer`, the only method that replaces the best solution.
+
+    Bounds are too low for groups that go whole, for victims that share a budget, and for victims that a filter
+    requires. So if more rows can still win after MAX_SEARCHED, the search only samples the rest, as kube-scheduler
+    does.
+
+    Ties get a limited amount of work (see `work`). The search adds its work to `BestSoFar.tie_work`. `is_beaten_by`
+    accepts only a lower cost; `can_win` also an equal one, until that work is used up.
+    """
 
     def __init__(self, problem: Problem) -> None:
         (member,) = problem.members
@@ -345,6 +324,15 @@ async def rank_by_least_cost(problem: Problem) -> tuple[Rows, Int64s]:
     """Return the rows that could take the problem's only member, the cheapest first, and lower bounds on their costs.
 
     The bounds are indexed by [field of `Cost`, position in the rows].
+
+    For example, "two Pods of priority 0" on Node a ranks before "one Pod of priority 100" on Node b. These costs are
+    lower bounds that come from the index of the pool, so no real victim is read.
+
+    Among equal bounds, a row that can lose single items goes before one that must lose a whole group. Then the row that
+    needs fewer victims goes first, by the estimate before it is rounded up.
+
+    `problem.capacity` estimates with the admitted items as possible victims: those up to a priority, which
+    `switch_admitted_to` sets for all later estimates.
     """
     (member,) = problem.members
     capacity = problem.capacity
@@ -399,7 +387,11 @@ async def _bounds_by_capacity(problem: Problem, requests: Floats, rows: Rows) ->
 
 
 class RowDeficit:
-    """What one row lacks for one item, and the ways to free that."""
+    """Chooses victims on one row (candidate) by arithmetic alone, for an item without a group.
+
+    For example, the row lacks 3 cpu, and the evictable Pods have 1, 2 and 3 cpu. Together they free 3 cpu too much, so
+    the two small Pods can be spared, and the large one is the victim.
+    """
 
     def __init__(self, capacity: FreeCapacity, item: Item, row: int) -> None:
         self._capacity = capacity

@@ -3,13 +3,6 @@
 `ItemSearch` and `VictimSearch` decide what to try next. A `Problem` builds the objects that give them the facts.
 Several searches can run on one problem, one after another, and then share its caches.
 
-JOINED ranking (NeedRanking):
-Ranks rows and topology domains by how many evictions they need at least, so that a search tries the best first.
-
-A *need* is a lower bound on the number of evicted items. It comes from arithmetic on the index of the pool, so no real
-victim is read. A need of infinity means that no evictions are enough. For example, a rack that lacks 8 cpu and runs
-only Pods of 1 cpu has a need of 8, and a rack with one Pod of 8 cpu has a need of 1.
-
 A *scope* is the whole pool, or a group with a topology key, with the members to place in it. As in `groups.algorithm`,
 a region selects rows by the labels of nested domains, such as (("zone", "b"), ("rack", "b1")). The empty region is the
 whole pool.
@@ -140,7 +133,11 @@ class _Domains(NamedTuple):
 
 
 class NeedRanking:
-    """Computes needs at the current point of a search.
+    """Ranks rows and topology domains by their needs, so that a search tries the best first.
+
+    A *need* is a lower bound on the number of evicted items. It comes from arithmetic on the index of the pool, so no
+    real victim is read. A need of infinity means that no evictions are enough. For example, a rack that lacks 8 cpu and
+    runs only Pods of 1 cpu has a need of 8, and a rack with one Pod of 8 cpu has a need of 1.
 
     A need depends on which items may be victims (the admitted ones), on what the search has placed in the shared
     `FreeCapacity`, and on the `region` that the search has chosen for each scope.

@@ -1,4 +1,4 @@
-"""Reads the real victims of one row (candidate), and finds the sets of them with which a member fits there.
+"""Finds the sets of real victims with which a member fits one row (candidate).
 
 Such a minimal set is a cover. If only capacity can reject the member, arithmetic finds the covers. Otherwise placed
 items may block the member by something else, such as a host port or anti-affinity. Then:
@@ -9,12 +9,6 @@ items may block the member by something else, such as a host port or anti-affini
 Such a cover may still evict what the member has affinity to, so a search checks each cover that it uses.
 
 That is costly, so the search for a single item first asks `is_hopeless`, and skips the rows that no eviction opens.
-
-JOINED constraints (Circumstances, ConstraintChecker):
-Checks a member's constraints other than capacity, and runs the filters only once for equal circumstances.
-
-Most victims and most other members cannot change such a verdict. For example, to a Pod with a host port, only the Pods
-with host ports on the same Node matter. A search asks about that Node in thousands of branches, which differ elsewhere.
 """
 
 from collections.abc import Collection, Hashable, Iterable, Sequence
@@ -29,7 +23,7 @@ from berth_server.placement.preemption.search.filter_summaries import FILTER_PAS
 from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.sparing import find_needed
 from berth_server.placement.preemption.search.units import Unit
-from berth_server.state.pool import ONE_CANDIDATE, WHOLE_POOL
+from berth_server.state.domains import ONE_CANDIDATE, WHOLE_POOL
 
 _Domains = frozenset[tuple[str, str]]
 """Each is a topology key with a value."""
@@ -242,7 +236,14 @@ class Circumstances(NamedTuple):
 
 
 class ConstraintChecker:
-    """Answers for the members of one preemptor. A solution still needs `Scenario.all_fit`, which remembers nothing."""
+    """Checks a member's constraints other than capacity, and runs the filters only once for equal circumstances.
+
+    Most victims and most other members cannot change such a verdict. For example, to a Pod with a host port, only the
+    Pods with host ports on the same Node matter. A search asks about that Node in thousands of branches, which differ
+    elsewhere.
+
+    A solution still needs `Scenario.all_fit`, which remembers nothing.
+    """
 
     def __init__(self, scenario: Scenario, members: Sequence[Item], filter_summaries: dict[str, FilterSummary]) -> None:
         self._scenario = scenario

@@ -1,14 +1,9 @@
-"""Searches for a group's victims up to a certain priority.
+"""Tracks one *round* of a group's search: the part that admits the victims up to a certain priority.
 
 The round decides when to give up. It cuts off a branch whose lower bound cannot beat the best solution, and it ends
 when its work is used up. On a large problem the result is therefore the best solution found, which may not be optimal.
 
 All work counts against two limits: the round's own, and the smaller one of `BestSoFar` for solutions that only tie.
-
-JOINED branch (SearchBranch):
-The partial solution on which a group's search is working: the members that are placed so far, and their victims.
-
-The search goes depth first. It adds one member with its victims, explores what can follow, and takes the member back.
 """
 
 from math import inf
@@ -114,7 +109,11 @@ class _Addition(NamedTuple):
 
 
 class SearchBranch:
-    """A partial solution. Its totals and the pool's `FreeCapacity` always match `placed` and `victims`."""
+    """A partial solution. Its totals and the pool's `FreeCapacity` always match `placed` and `victims`.
+
+    The search goes depth first. It adds one member with its victims, explores what can follow, and takes the member
+    back.
+    """
 
     def __init__(self, capacity: FreeCapacity, budgets: BudgetAllowances, max_priority: int) -> None:
         """`max_priority` is the highest priority that a victim may have. The costs count any victim at it."""

@@ -2,7 +2,7 @@
 
 A unit is a set of victims that can only go together. There are three sorts:
 
-- A single item.
+- A single item, as most units are.
 - All assigned or reserved members below the highest group whose disruption mode is `all`. For example, evicting one
   Pod of such a gang of eight costs eight evictions, on whatever Nodes they run.
 - The other unassigned members of a tree that a caller has reserved, because their reservations end together.
@@ -11,26 +11,6 @@ An item that a caller has reserved is chosen as if it ran, but only loses its pl
 there is no unit. Terminating items are never victims, because their capacity becomes free without an eviction.
 
 `PreemptionPlanner` creates one `Units` for each search, with the `VictimRules` that follow from its settings.
-
-JOINED victim_unit (Unit, importance):
-A victim unit: the items that preemption can evict only together.
-
-Most units are one Pod. A gang whose disruption mode is `all` is one unit, even if its Pods run on many Nodes.
-
-JOINED victim_rules (InFlight, VictimRules):
-What a search must know besides the cluster state: the rules for victims, and what is already under way.
-
-The search reads no settings and remembers no earlier preemption, so its caller passes both in as `VictimRules`. For
-example, a Pod was evicted a moment ago, and the watch still shows it as running. `InFlight.evicting` keeps the next
-search from evicting it again, and `InFlight.spent` charges that eviction to its PodDisruptionBudget.
-
-With the defaults, any item of lower priority may be evicted, and nothing is under way.
-
-JOINED budgets (BudgetAllowances):
-Counts evictions against PodDisruptionBudgets.
-
-An eviction beyond what a budget allows is a violation. For example, a budget allows one eviction and covers three
-victims. The first victim uses the allowance up, and the other two are violations.
 """
 
 from collections.abc import Callable, Container, Iterable, Mapping
@@ -51,7 +31,7 @@ from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.cluster import ClusterState
-from berth_server.state.pool import WHOLE_POOL
+from berth_server.state.domains import WHOLE_POOL
 from berth_server.state.reservation_records import Reservation
 from berth_server.state.view import View
 
@@ -61,40 +41,24 @@ ITEM_LEVEL: Final = 0
 POD_GROUP_LEVEL: Final = 1
 COMPOSITE_LEVEL: Final = 2
 
-EvictionsByBudget = dict[RelatedKey, int]
 
+class Unit(Struct, frozen=True, eq=False):
+    """Items that are evicted together. It compares by identity."""
 
-def items_on(state: ClusterState, candidate: str) -> list[Item]:
-    """Return the items that use a candidate's capacity."""
-    items = map(state.items.get, state.occupancy.ledger.items_on(candidate))
-    return [item for item in items if item is not None]
-
-
-def disruption_root(state: ClusterState, item: Item) -> Group | None:
-    """Return the highest group of mode `all` above an item, or None if the item is evicted alone."""
-    if not item.group:
-        return None
-    return highest_group_evicted_whole(state, state.groups.named(POD_GROUP, item.namespace, item.group))
-
-
-def highest_group_evicted_whole(state: ClusterState, group: Group | None) -> Group | None:
-    """Return the highest group of mode `all` among a group and its ancestors, or None."""
-    highest = None
-    current = group
-    for _ in range(MAX_DEPTH):
-        if current is None:
-            break
-        if current.all_together:
-            highest = current
-        current = state.groups.parent(current)
-    return highest
-
-
-def level_of(root: Group | None) -> int:
-    """Return the `Unit.level` of the items that have this `disruption_root`."""
-    if root is None:
-        return ITEM_LEVEL
-    return POD_GROUP_LEVEL if root.kind == POD_GROUP else COMPOSITE_LEVEL
+    items: tuple[Item, ...]
+    candidates: tuple[str, ...]
+    """The UID of each item's candidate."""
+    priority: int
+    budgets: tuple[tuple[RelatedKey, ...], ...]
+    """For each item that a budget covers, the keys of its budgets."""
+    group: Group | None
+    """The group of mode `all` that makes the items a unit."""
+    level: int
+    """What is evicted: ITEM_LEVEL, POD_GROUP_LEVEL or COMPOSITE_LEVEL."""
+    started: float
+    """When its first item started. The creation time stands in for an unknown start."""
+    exempt: int
+    """How many items a budget selects but does not charge for, because they have not started or are not ready."""
 
 
 class Units:
@@ -112,7 +76,7 @@ class Units:
         """The units so far, by the UID of their item or group. None means that it may not be evicted."""
         self._by_candidate: dict[str, list[Unit]] = {}
 
-    def on(self, candidate: str) -> "list[Unit]":
+    def on(self, candidate: str) -> list[Unit]:
         """Return the units that have an item on a candidate, the most important first."""
         if candidate not in self._by_candidate:
             units = {self.unit_of(item) for item in items_on(self.state, candidate)}
@@ -121,7 +85,7 @@ class Units:
             self._by_candidate[candidate] = sorted(here, key=importance)
         return self._by_candidate[candidate]
 
-    def unit_of(self, item: Item) -> "Unit | None":
+    def unit_of(self, item: Item) -> Unit | None:
         """Return an item's unit, or None if the item may not be evicted."""
         if self.state.groups.priority_of(item) >= self.priority or self.is_leaving(item):
             return None
@@ -140,14 +104,14 @@ class Units:
         """Whether an item is terminating, or has just been evicted."""
         return item.terminating or item.uid in self.rules.in_flight.evicting
 
-    def reprieve_order(self, units: "Iterable[Unit]") -> "list[Unit]":
+    def reprieve_order(self, units: Iterable[Unit]) -> list[Unit]:
         """Sort units as kube-scheduler tries to spare them: those that break a budget first, then by importance."""
         violations = self.budgets.violations_by_unit(sorted(units, key=importance))
         breaking = [unit for unit, count in violations.items() if count]
         harmless = [unit for unit, count in violations.items() if not count]
         return breaking + harmless
 
-    def _unit_of_group(self, group: Group) -> "Unit | None":
+    def _unit_of_group(self, group: Group) -> Unit | None:
         """Return the unit of the assigned or reserved members below a group, except those that are leaving."""
         if group.uid not in self._by_uid:
             members = []
@@ -158,7 +122,7 @@ class Units:
             self._by_uid[group.uid] = self._build_unit(members, group)
         return self._by_uid[group.uid]
 
-    def _unit_of_reserved_tree(self, root_uid: str) -> "Unit | None":
+    def _unit_of_reserved_tree(self, root_uid: str) -> Unit | None:
         """Return the unit of a tree that a caller has reserved. Its reservations end together, whatever its mode."""
         if root_uid not in self._by_uid:
             members = []
@@ -172,7 +136,7 @@ class Units:
             self._by_uid[root_uid] = self._build_unit(members, group=None)
         return self._by_uid[root_uid]
 
-    def _build_unit(self, items: list[Item], group: Group | None) -> "Unit | None":
+    def _build_unit(self, items: list[Item], group: Group | None) -> Unit | None:
         """Build the unit of these items, or return None if they may not all be evicted."""
         priority = _BELOW_ALL_PRIORITIES
         started = inf
@@ -213,28 +177,42 @@ class Units:
         return has_place and self.rules.can_evict(item)
 
 
-class Unit(Struct, frozen=True, eq=False):
-    """Items that are evicted together. It compares by identity."""
-
-    items: tuple[Item, ...]
-    candidates: tuple[str, ...]
-    """The UID of each item's candidate."""
-    priority: int
-    budgets: tuple[tuple[RelatedKey, ...], ...]
-    """For each item that a budget covers, the keys of its budgets."""
-    group: Group | None
-    """The group of mode `all` that makes the items a unit."""
-    level: int
-    """What is evicted: ITEM_LEVEL, POD_GROUP_LEVEL or COMPOSITE_LEVEL."""
-    started: float
-    """When its first item started. The creation time stands in for an unknown start."""
-    exempt: int
-    """How many items a budget selects but does not charge for, because they have not started or are not ready."""
-
-
 def importance(unit: Unit) -> tuple[int, int, int, float, str]:
     """Return a sort key that puts the unit most worth keeping first, as kube-scheduler does."""
     return -unit.priority, -unit.level, -len(unit.items), unit.started, unit.items[0].uid
+
+
+def items_on(state: ClusterState, candidate: str) -> list[Item]:
+    """Return the items that use a candidate's capacity."""
+    items = map(state.items.get, state.occupancy.ledger.items_on(candidate))
+    return [item for item in items if item is not None]
+
+
+def disruption_root(state: ClusterState, item: Item) -> Group | None:
+    """Return the highest group of mode `all` above an item, or None if the item is evicted alone."""
+    if not item.group:
+        return None
+    return highest_group_evicted_whole(state, state.groups.named(POD_GROUP, item.namespace, item.group))
+
+
+def highest_group_evicted_whole(state: ClusterState, group: Group | None) -> Group | None:
+    """Return the highest group of mode `all` among a group and its ancestors, or None."""
+    highest = None
+    current = group
+    for _ in range(MAX_DEPTH):
+        if current is None:
+            break
+        if current.all_together:
+            highest = current
+        current = state.groups.parent(current)
+    return highest
+
+
+def level_of(root: Group | None) -> int:
+    """Return the `Unit.level` of the items that have this `disruption_root`."""
+    if root is None:
+        return ITEM_LEVEL
+    return POD_GROUP_LEVEL if root.kind == POD_GROUP else COMPOSITE_LEVEL
 
 
 class InFlight(Frozen):
@@ -259,7 +237,14 @@ class InFlight(Frozen):
 
 
 class VictimRules(Frozen):
-    """What limits the choice of victims, besides priority."""
+    """What limits the choice of victims, besides priority.
+
+    The search reads no settings and remembers no earlier preemption, so its caller passes both in here. For
+    example, a Pod was evicted a moment ago, and the watch still shows it as running. `InFlight.evicting` keeps the next
+    search from evicting it again, and `InFlight.spent` charges that eviction to its PodDisruptionBudget.
+
+    With the defaults, any item of lower priority may be evicted, and nothing is under way.
+    """
 
     # A placed item can keep a pending one off other candidates too, for example by an anti-affinity for a zone.
     blocking_keys: Callable[[Item, Item], Iterable[str]] = lambda _placed, _pending: ()
@@ -282,8 +267,15 @@ class VictimRules(Frozen):
     in_flight: InFlight = msgspec.field(default_factory=InFlight)
 
 
+EvictionsByBudget = dict[RelatedKey, int]
+
+
 class BudgetAllowances:
-    """What the budgets allow during one search. The budgets of a namespace are read once, on first use."""
+    """What the budgets allow during one search. The budgets of a namespace are read once, on first use.
+
+    An eviction beyond what a budget allows is a violation. For example, a budget allows one eviction and covers three
+    victims. The first victim uses the allowance up, and the other two are violations.
+    """
 
     def __init__(
         self, state: ClusterState, recent_evictions: Mapping[tuple[str, int], int], reserved_uids: Container[str]

@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from berth_server.api.ports import STALL_SECONDS
-from berth_server.placement.writes.slots import STALLED_TENANTS, WriteSlots
+from berth_server.placement.writes.dispatcher import STALLED_TENANTS, WriteSlots
 from testkit.fakes.clock import FakeClock
 
 
