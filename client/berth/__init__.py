@@ -6,9 +6,8 @@ Calling a server:
 
 - `client`: the async `Client`.
 - `sync`: the blocking `SyncClient`, which runs a `Client` in a `loop_thread`.
-- `stream`: the `StreamClient`, which sends its calls through one `pipe`.
+- `stream`: the `StreamClient`, which sends its calls over one stream.
 - `offline`: clients that answer from files. `embedded` starts the server for them, in this process.
-- `lacking_kinds`: corrects their answers if the files have no object of some kind.
 - `channel`, `tokens`: the gRPC channel, and its credentials. `in_cluster` finds both from inside a Pod.
 - `items`, `whatif`: build the arguments of calls and of simulations.
 - `outcomes`, `listing`, `errors`: read results, paginated lists and failures.

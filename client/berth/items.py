@@ -6,7 +6,8 @@ from typing import Any, Final
 
 from google.protobuf.struct_pb2 import Struct
 
-from berth.manifests.exact import Model, as_json, find_lone_surrogate, is_deeper, is_snake_case
+from berth.manifests.exact import find_lone_surrogate, is_deeper
+from berth.manifests.models import Model, as_json, is_snake_case
 from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import queue_service_pb2 as queue_pb

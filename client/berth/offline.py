@@ -5,18 +5,6 @@
 
 Files often have only a part of a cluster. If an answer calls a claim missing and the files have no claims at all,
 `OfflineClient` adds the advice to dump that kind too.
-
-JOINED lacking_kinds (LackingKinds):
-Corrects the responses for a cluster in files that have no object of some kind.
-
-If a dump was taken without claims, the server answers that a Pod's claim does not exist, although the real cluster may
-have it. `OfflineClient` uses this module to say instead that the dump contains no claims.
-
-A response is a tree of protobuf messages, and is changed in place:
-
-- A cause or a nearest miss that blames an object of a lacking kind gets the text "the dump contains no claims".
-- Each message that blames such an object, and each message around it, loses its remedies. The real cluster may have
-  the object, so that no remedy is needed.
 """
 
 import logging
@@ -38,21 +26,6 @@ from berth.v1.resources_pb2 import Cause, ReasonCount, Verdict
 from berth.v1.simulation_pb2 import SimulationResult
 
 _logger: Final = logging.getLogger(__name__)
-
-_KIND_OF_REASON: Final = {
-    "ClaimNotFound": "PersistentVolumeClaim",
-    "VolumeNotFound": "PersistentVolume",
-    "InsufficientStorage": "CSIStorageCapacity",
-    "WorkspaceNotFound": "PersistentWorkspace",
-    "ResourceClaimNotFound": "ResourceClaim",
-    "DeviceClassNotFound": "DeviceClass",
-    "InsufficientDevices": "ResourceSlice",
-    "NoNodes": "Node",
-}
-"""For each rejection reason that reports a missing object: the kind of that object."""
-_GROUP_NOT_FOUND: Final = "GroupNotFound"
-"""The reason for a missing PodGroup, and also for a missing CompositePodGroup."""
-_REMEDY_FIELDS: Final = ("would_fit_if", "remedies")
 
 
 class OfflineClient(Client):
@@ -167,6 +140,22 @@ class SyncOfflineClient(SyncClient):
         return self
 
 
+_KIND_OF_REASON: Final = {
+    "ClaimNotFound": "PersistentVolumeClaim",
+    "VolumeNotFound": "PersistentVolume",
+    "InsufficientStorage": "CSIStorageCapacity",
+    "WorkspaceNotFound": "PersistentWorkspace",
+    "ResourceClaimNotFound": "ResourceClaim",
+    "DeviceClassNotFound": "DeviceClass",
+    "InsufficientDevices": "ResourceSlice",
+    "NoNodes": "Node",
+}
+"""For each rejection reason that reports a missing object: the kind of that object."""
+_GROUP_NOT_FOUND: Final = "GroupNotFound"
+"""The reason for a missing PodGroup, and also for a missing CompositePodGroup."""
+_REMEDY_FIELDS: Final = ("would_fit_if", "remedies")
+
+
 class _KindWording(NamedTuple):
     """How a message names a kind, and what to add to `kubectl get` to dump it."""
 
@@ -182,7 +171,17 @@ _SPECIAL_WORDINGS: Final = {
 
 
 class LackingKinds:
-    """The kinds of which the files have no object."""
+    """Corrects responses for the kinds of which the files have no object.
+
+    If a dump was taken without claims, the server answers that a Pod's claim does not exist, although the real cluster
+    may have it.
+
+    A response is a tree of protobuf messages, and is changed in place:
+
+    - A cause or a nearest miss that blames an object of a lacking kind gets the text "the dump contains no claims".
+    - Each message that blames such an object, and each message around it, loses its remedies. The real cluster may have
+      the object, so that no remedy is needed.
+    """
 
     def __init__(self, kubectl_resource_by_kind: Mapping[str, str]) -> None:
         self._kubectl_resource_by_kind = kubectl_resource_by_kind

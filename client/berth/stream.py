@@ -5,12 +5,6 @@
 
 It has the methods, responses and errors of `Client`. A call is much cheaper than a unary call, and concurrent calls are
 cheaper still, because they share one message.
-
-JOINED pipe (Pipe):
-Multiplexes calls over one QueueService.Drive stream. Concurrent calls are batched into one message.
-
-This module matches answers to calls, and fails the open calls when the stream ends. `berth.stream` decides which RPCs
-use it.
 """
 
 import asyncio
@@ -107,7 +101,11 @@ def _method_through_pipe(pipe: "Pipe", verb: str) -> Callable[..., Awaitable[Any
 
 
 class Pipe:
-    """Sends calls on a stream, and opens a new one on demand. Use it from one event loop only."""
+    """Sends calls on a stream, and opens a new one on demand. Use it from one event loop only.
+
+    It multiplexes them over QueueService.Drive: it matches answers to calls, and fails the open calls when the stream
+    ends.
+    """
 
     def __init__(self, open_stream: Callable[[], _Call]) -> None:
         self._open_stream = open_stream

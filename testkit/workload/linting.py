@@ -3,8 +3,7 @@
 import json
 from typing import Any
 
-from berth.lint.findings import Finding, Summary
-from berth.lint.report import line_of_text
+from berth.lint.findings import Finding, Summary, line_of_text
 from berth.lint.run import lint
 from berth.lint.target import Target
 from berth.manifests.documents import documents

@@ -11,19 +11,17 @@ Reading the input:
 
 - `reader`: the entry point, which decides what each object means.
 - `model`: the result, and the steps that it gives.
-- `trees`: finds the manifests that form one tree of groups, and so one step.
 - `values`: looks up fields in manifests that were not validated. `scope` does so with errors that name file and line.
 - `fields`: warns of misspelled and misplaced fields.
-- `autoscalers`, `tolerations`: change a workload as its autoscaler and an admission plugin would.
+- `tolerations`: adds the tolerations that an admission plugin would.
 
 Translating custom objects:
 
 - `kinds`: the descriptions of custom kinds, from `kinds.yaml`.
 - `operators`: adds the containers and labels that an operator would add.
 - `trainer`: turns a TrainJob into a JobSet.
-- `embedded_objects`: finds the objects inside an object, such as the RayCluster of a RayJob.
 - `pod_sets`: finds the templates and their counts.
-- `substitute_jobs`: turns Pod sets into Jobs. `labels` gives their Pods the operator's labels.
+- `substitute_jobs`: turns Pod sets into Jobs, with the operator's labels.
 - `expansion`: limits those Jobs to what a request can hold.
 - `gangs`: adds the PodGroups that the Jobs need.
 - `gang_order`, `queues`: add caveats about the start order of a gang, and about other projects' quotas.
@@ -32,8 +30,7 @@ Helm upgrades:
 
 - `helm`: reads a release, and picks what its upgrade changes.
 - `helm_objects`: what the upgrade would do to one object.
-- `helm_needs`: finds the ConfigMaps, Secrets and other objects that a workload's Pods need.
-- `helm_warnings`: warns if the upgrade deletes such an object, or creates it too late.
+- `helm_needs`: warns if the upgrade deletes an object that a workload's Pods need, or creates it too late.
 """
 
 from berth.application.model import Application, InputError, Workload

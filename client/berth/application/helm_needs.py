@@ -4,12 +4,6 @@ For example, a pre-upgrade Job reads a ConfigMap that Helm creates only after it
 
 Helm applies the pre-upgrade hooks, then the ordinary resources, and then the post-upgrade hooks. The `events` of a hook
 say when it runs.
-
-JOINED helm_needs (needs, required_configuration, missing_keys):
-Finds the objects without which the Pods of a workload cannot be created, placed or started.
-
-`helm_warnings` uses this to warn of an upgrade that deletes such an object or creates it too late. For example, a
-pre-upgrade Job reads a ConfigMap that Helm creates only after its hooks.
 """
 
 from collections.abc import Iterator, Sequence

@@ -1,4 +1,4 @@
-"""The result of reading manifests: workloads, the steps that place them, and where each came from.
+"""The `Application`: the user's manifests, arranged as the steps of a simulation.
 
 A *step* is one entry of a Simulate request: one manifest, or a tree of groups with its members. From small to large:
 
@@ -6,28 +6,16 @@ A *step* is one entry of a Simulate request: one manifest, or a tree of groups w
 - An `Entry` is a manifest for the server, such as one of the Jobs and PodGroups that substitute for that JobSet.
 - A `Workload` has the steps that place the JobSet.
 - The `Application` has all workloads, and maps the server's errors back to files and lines.
-
-JOINED trees (InputGroupKey, group_into_steps, key_of_group, parent_group):
-Finds the manifests that belong to one tree of groups, because the server must get a tree in a single step.
-
-For example, two Jobs name the PodGroups `a` and `b`, whose parent is the CompositePodGroup `train`. All five manifests
-are one step. A Deployment that names no group is a step of its own.
-
-JOINED tolerations (tolerate_extended_resources):
-Imitates the admission plugin ExtendedResourceToleration, which many managed clusters run.
-
-In such a cluster, a Pod that asks for `nvidia.com/gpu` gets a toleration for the taint of that name. A simulation
-without that toleration would say that the Pod fits on no GPU Node.
 """
 
 import re
 from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from berth import items, whatif
-from berth.amounts import is_extended
+from berth.application.tolerations import tolerate_extended_resources
 from berth.application.values import (
     GROUPS,
     JSON,
@@ -38,7 +26,6 @@ from berth.application.values import (
     has_berth_gang,
     mapping,
     put,
-    sequence,
     template_path_of,
     text,
 )
@@ -282,9 +269,7 @@ class Application:
         return [step_entries for workload in self.workloads for step_entries in workload.parts]
 
 
-def _split_into_steps(entries: Sequence[Entry]) -> list[list[Entry]]:
-    indexes_by_step = group_into_steps([entry.manifest for entry in entries])
-    return [[entries[index] for index in indexes] for indexes in indexes_by_step]
+# --- the entries of one step ------------------------------------------------------------------------------------------
 
 
 def _owner_of_step(step_entries: Sequence[Entry]) -> Origin | None:
@@ -368,6 +353,14 @@ def _parse_path(dotted_path: str) -> Path:
     return tuple(int(segment) if segment.isdigit() else segment for segment in segments)
 
 
+# --- which manifests form one step ------------------------------------------------------------------------------------
+
+
+def _split_into_steps(entries: Sequence[Entry]) -> list[list[Entry]]:
+    indexes_by_step = group_into_steps([entry.manifest for entry in entries])
+    return [[entries[index] for index in indexes] for indexes in indexes_by_step]
+
+
 class InputGroupKey(NamedTuple):
     """Identifies a PodGroup or a CompositePodGroup among the manifests."""
 
@@ -381,7 +374,12 @@ _Parents = dict[InputGroupKey, InputGroupKey | None]
 
 
 def group_into_steps(manifests: Sequence[JSON]) -> list[list[int]]:
-    """Return the indexes of the manifests of each step. The steps are in the order of their first manifests."""
+    """Return the indexes of the manifests of each step. The steps are in the order of their first manifests.
+
+    The server must get a tree of groups in a single step. For example, two Jobs name the PodGroups `a` and `b`, whose
+    parent is the CompositePodGroup `train`. All five manifests are one step. A Deployment that names no group is a step
+    of its own.
+    """
     parents: _Parents = {}
     for manifest in manifests:
         group = key_of_group(manifest)
@@ -450,35 +448,3 @@ def _find_root(group: InputGroupKey, parents: _Parents) -> InputGroupKey:
     for descendant in visited:
         parents[descendant] = root
     return root
-
-
-def tolerate_extended_resources(manifest: JSON) -> Any:
-    """Return the manifest with a toleration for the NoSchedule taint named like each of its extended resources."""
-    kind = manifest["kind"]
-    if kind not in TEMPLATES:
-        return manifest
-    if kind == "DaemonSet":  # its controller chooses the Nodes before admission adds anything
-        return manifest
-
-    spec_path = (*TEMPLATES[kind], "spec")
-    pod_spec = mapping(manifest, *spec_path)
-    tolerations = sequence(pod_spec, "tolerations")
-    missing = []
-    for resource in _extended_resources(pod_spec):
-        toleration = {"key": resource, "operator": "Exists", "effect": "NoSchedule"}
-        if toleration not in tolerations:
-            missing.append(toleration)
-
-    if not missing:
-        return manifest
-    if not isinstance(pod_spec.get("tolerations"), list | None):  # left for the server to report
-        return manifest
-    return put(manifest, (*spec_path, "tolerations"), [*tolerations, *missing])
-
-
-def _extended_resources(pod_spec: JSON) -> list[str]:
-    """Return the extended resources of all containers. Reading the limits is enough, because each must have one."""
-    resources: set[str] = set()
-    for container in (*sequence(pod_spec, "containers"), *sequence(pod_spec, "initContainers")):
-        resources.update(mapping(container, "resources", "limits"))
-    return sorted(resource for resource in resources if is_extended(resource))

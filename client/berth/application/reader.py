@@ -1,4 +1,4 @@
-"""Sorts the objects of the input into workloads, objects that affect placement, and objects that are skipped.
+"""Reads the input into an `Application`, by deciding what each object means for placement.
 
 `_Reader._add` makes that choice for each object:
 
@@ -13,18 +13,6 @@
 An `Origin` is an object in the user's file, and collects its caveats. A `Scope` is a part of it, with its path for
 messages; `whole` is the Scope of the object being sorted, which may be embedded in another. An `Entry` is a manifest
 for the server.
-
-JOINED autoscalers (InputAutoscalers):
-Raises the replicas of a workload to the minimum of its HorizontalPodAutoscaler in the same input.
-
-A Deployment with an autoscaler often states no replicas. Without this step, a simulation would place one Pod, although
-the cluster will run `minReplicas`.
-
-JOINED embedded_objects (find_embedded_objects):
-Finds the objects that a custom object contains, and that its operator will create.
-
-An AppWrapper contains whole objects, such as a JobSet. A RayJob contains only the spec of a RayCluster, so an object is
-built around that spec.
 """
 
 import unicodedata
@@ -46,9 +34,9 @@ from berth.application.scope import Scope
 from berth.application.values import GROUPS, JSON, TEMPLATES, api_group, get, mapping, put, text
 from berth.manifests import documents, limits
 from berth.manifests.documents import Document
-from berth.manifests.exact import Model, as_json
 from berth.manifests.faults import Fault
 from berth.manifests.gangs import API_GROUPS as FOREIGN_POD_GROUP_APIS
+from berth.manifests.models import Model, as_json
 from berth.manifests.objects import Object, objects
 from berth.manifests.quantities import doubtful_quantities
 
@@ -357,43 +345,12 @@ def _with_namespace(body: JSON, origin: Origin) -> Any:
     return put(body, ("metadata", "namespace"), origin.namespace)
 
 
-class InputAutoscalers:
-    """The HorizontalPodAutoscalers among the objects of the input."""
-
-    def __init__(self, input_objects: Iterable[Origin]) -> None:
-        self._by_target: dict[tuple[str, str, str], list[Origin]] = {}
-        for origin in input_objects:
-            if origin.source.kind == "HorizontalPodAutoscaler":
-                reference = mapping(origin.source.body, "spec", "scaleTargetRef")
-                target = origin.namespace, text(reference, "kind"), text(reference, "name")
-                self._by_target.setdefault(target, []).append(origin)
-
-    def scale(self, entry: Entry) -> Entry:
-        """Return the entry with at least the minimum of its autoscaler, if it has one. Raises InputError."""
-        workload = entry.origin
-        target = workload.namespace, workload.source.kind, workload.source.name
-        replicas = get(entry.manifest, "spec", "replicas")
-
-        for autoscaler in self._by_target.get(target, ()):
-            min_replicas = Scope(autoscaler.source.body, (), autoscaler).number("spec.minReplicas", default=1)
-            workload.autoscaled = replicas != 0
-            if workload.translated:  # the entry is a Job that stands in for a custom object, and has no replicas
-                workload.caveats.append("its HorizontalPodAutoscaler")
-                return entry
-            if _is_below_minimum(replicas, min_replicas):
-                return replace(entry, manifest=put(entry.manifest, ("spec", "replicas"), max(min_replicas, 1)))
-        return entry
-
-
-def _is_below_minimum(replicas: Any, min_replicas: int) -> bool:
-    """Whether the autoscaler would raise these replicas. As in Kubernetes, 0 replicas stay 0."""
-    if replicas is None:
-        return True
-    return type(replicas) is int and 0 < replicas < min_replicas
-
-
 def find_embedded_objects(outer: Scope, rule: Embeds, outer_name: str) -> Iterator[tuple[str, Scope]]:
-    """Yield the name and the content of each object in `outer`. Raises InputError."""
+    """Yield the name and the content of each object in `outer`. Raises InputError.
+
+    The operator of `outer` will create them. An AppWrapper contains whole objects, such as a JobSet. A RayJob contains
+    only the spec of a RayCluster, so an object is built around that spec.
+    """
     for number, element in enumerate(outer.elements(rule.each)):
         embedded = element.at(rule.path)
         if embedded.value is None:
@@ -425,3 +382,42 @@ class _ObjectAroundSpec(Scope):
         field = super().at(dotted)
         keys_below_spec = dotted.split(".")[1:]
         return Scope(field.value, (*self.path, *keys_below_spec), self.origin)
+
+
+class InputAutoscalers:
+    """Raises the replicas of a workload to the minimum of its HorizontalPodAutoscaler in the same input.
+
+    A Deployment with an autoscaler often states no replicas. Without this step, a simulation would place one Pod,
+    although the cluster will run `minReplicas`.
+    """
+
+    def __init__(self, input_objects: Iterable[Origin]) -> None:
+        self._by_target: dict[tuple[str, str, str], list[Origin]] = {}
+        for origin in input_objects:
+            if origin.source.kind == "HorizontalPodAutoscaler":
+                reference = mapping(origin.source.body, "spec", "scaleTargetRef")
+                target = origin.namespace, text(reference, "kind"), text(reference, "name")
+                self._by_target.setdefault(target, []).append(origin)
+
+    def scale(self, entry: Entry) -> Entry:
+        """Return the entry with at least the minimum of its autoscaler, if it has one. Raises InputError."""
+        workload = entry.origin
+        target = workload.namespace, workload.source.kind, workload.source.name
+        replicas = get(entry.manifest, "spec", "replicas")
+
+        for autoscaler in self._by_target.get(target, ()):
+            min_replicas = Scope(autoscaler.source.body, (), autoscaler).number("spec.minReplicas", default=1)
+            workload.autoscaled = replicas != 0
+            if workload.translated:  # the entry is a Job that stands in for a custom object, and has no replicas
+                workload.caveats.append("its HorizontalPodAutoscaler")
+                return entry
+            if _is_below_minimum(replicas, min_replicas):
+                return replace(entry, manifest=put(entry.manifest, ("spec", "replicas"), max(min_replicas, 1)))
+        return entry
+
+
+def _is_below_minimum(replicas: Any, min_replicas: int) -> bool:
+    """Whether the autoscaler would raise these replicas. As in Kubernetes, 0 replicas stay 0."""
+    if replicas is None:
+        return True
+    return type(replicas) is int and 0 < replicas < min_replicas

@@ -5,22 +5,6 @@ domain, such as a rack, and their Jobs are collected into gangs. A Pod set can a
 
 - Kueue's annotation for a required topology puts the Pods into one domain.
 - An operator's exclusive topology also keeps all other replicas out of that domain.
-
-JOINED labels (Labeller, with_labels, cut_to_label_value):
-Gives the Pods of a custom object the labels that its operator would.
-
-Affinity terms and spread constraints may select by those labels, such as the `job-index` of a JobSet. The Pods are
-simulated as Jobs, and Pods with different labels need a Job each. To keep the Jobs few, a Pod set (the Pods of one
-template) is split by an index only if such a rule of the same object reads a label with that index.
-
-The description of a kind has a pattern for each label, such as `{name}-{set}-{index}`:
-
-- `{name}` is the object's name, `{Set}` the Pod set's, and `{set}` the same in lowercase.
-- `{index}` counts a Pod set's replicas, or the copies if the kind repeats all its Pod sets, as a LeaderWorkerSet does.
-- `{globalIndex}` counts the replicas of all Pod sets, and `{pod}` the Pods of a replica.
-
-So three replicas of two Pods become one Job if no rule reads an index, three Jobs if a rule reads `{index}`, and six if
-one reads `{pod}`. They also become three Jobs if each replica selects Nodes that were labelled for it.
 """
 
 import re
@@ -45,13 +29,6 @@ _REQUIRED_ANTI_AFFINITY: Final = (
     "podAntiAffinity",
     "requiredDuringSchedulingIgnoredDuringExecution",
 )
-
-_PLACEHOLDER: Final = re.compile(r"\{(name|set|Set|index|globalIndex|pod)\}")
-_MAX_JOBS: Final = 500
-"""The most Jobs that one object is split into. That is half of the steps of a request."""
-_JOB_NAME_LABELS: Final = ("job-name", "batch.kubernetes.io/job-name")
-"""The labels in which the Job controller gives a Pod the name of its Job."""
-_MAX_LABEL_LENGTH: Final = 63
 
 
 @dataclass(slots=True)
@@ -203,8 +180,32 @@ def _with_exclusive_domain(job_spec: JSON, rule: Exclusive, gang_name: str, topo
     return job_spec | {"template": template}
 
 
+# --- the operator's labels --------------------------------------------------------------------------------------------
+
+_PLACEHOLDER: Final = re.compile(r"\{(name|set|Set|index|globalIndex|pod)\}")
+_MAX_JOBS: Final = 500
+"""The most Jobs that one object is split into. That is half of the steps of a request."""
+_JOB_NAME_LABELS: Final = ("job-name", "batch.kubernetes.io/job-name")
+"""The labels in which the Job controller gives a Pod the name of its Job."""
+_MAX_LABEL_LENGTH: Final = 63
+
+
 class Labeller:
-    """Builds the labelled Job specs for one custom object, `whole`.
+    """Builds the Job specs for one custom object, `whole`, with the labels that its operator would give the Pods.
+
+    Affinity terms and spread constraints may select by those labels, such as the `job-index` of a JobSet. The Pods are
+    simulated as Jobs, and Pods with different labels need a Job each. To keep the Jobs few, a Pod set (the Pods of one
+    template) is split by an index only if such a rule of the same object reads a label with that index.
+
+    The description of a kind has a pattern for each label, such as `{name}-{set}-{index}`:
+
+    - `{name}` is the object's name, `{Set}` the Pod set's, and `{set}` the same in lowercase.
+    - `{index}` counts a Pod set's replicas, or the copies if the kind repeats all its Pod sets, as a LeaderWorkerSet
+      does.
+    - `{globalIndex}` counts the replicas of all Pod sets, and `{pod}` the Pods of a replica.
+
+    So three replicas of two Pods become one Job if no rule reads an index, three Jobs if a rule reads `{index}`, and
+    six if one reads `{pod}`. They also become three Jobs if each replica selects Nodes that were labelled for it.
 
     The Pods of a Pod set are numbered from 0, through all its replicas and copies. With three replicas of two Pods, Pod
     5 has the `{index}` 2 and the `{pod}` 1.

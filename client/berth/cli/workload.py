@@ -13,8 +13,7 @@ from typing import BinaryIO, Final
 import click
 
 from berth.cli.verbose import verbose_option
-from berth.lint.findings import Finding, Summary
-from berth.lint.report import Format, json_report, line_for_github, line_of_text
+from berth.lint.findings import Finding, Format, Summary, json_report, line_for_github, line_of_text
 from berth.lint.run import lint as lint_documents
 from berth.lint.target import Target
 from berth.manifests.documents import Document, read

@@ -11,7 +11,7 @@ from berth import whatif
 from berth.client.transport import Transport, read_options
 from berth.durations import DurationLike
 from berth.items import ItemLike, to_item
-from berth.manifests.exact import Model
+from berth.manifests.models import Model
 from berth.v1 import history_pb2 as history_pb
 from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import preemption_pb2 as preemption_pb

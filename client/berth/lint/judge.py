@@ -1,7 +1,6 @@
 """Validates one object, and turns each error and warning into a finding with a line number.
 
-JOINED hints (path_of, suggest_field_name, suggest_value):
-Suggests fixes for common mistakes. A hint only extends a message; it never creates a finding.
+For a common mistake, the message also suggests the fix. Such a hint never creates a finding.
 """
 
 import re
@@ -23,25 +22,6 @@ from berth.workload.codec import field_names
 
 _PATH_STEP: Final = re.compile(r"\[([^\]]*)\]|([^.\[\]]+)")
 """Matches one step of a field path: what is in brackets, or else a name between dots."""
-_FIXES_FOR_PLAIN_WORDS: Final = {
-    "basic": "`{basic: {}}`",
-    "gang": "`{gang: {minCount: NUMBER}}`",
-    "single": "`{single: {}}`",
-    "all": "`{all: {}}`",
-    "pod": "`{single: {}}`, which replaces v1alpha2's Pod",
-    "podgroup": "`{all: {}}`, which replaces v1alpha2's PodGroup",
-}
-"""What to write instead of a plain word, as in `schedulingPolicy: Gang`, by that word in lowercase."""
-_FIXES_FOR_MISPLACED_FIELDS: Final = {
-    "minCount": "it belongs in `schedulingPolicy: {gang: {minCount: NUMBER}}`",
-    "minMember": "write `schedulingPolicy: {gang: {minCount: NUMBER}}`",
-    "minGroupCount": "it belongs in `schedulingPolicy: {gang: {minGroupCount: NUMBER}}`",
-    "podGroups": "write `podGroupTemplates`",
-    "podGroupTemplateRef": "write `workloadRef: {workloadName: ..., templateName: ...}`",
-    "podGroupTemplateName": "write `templateName`",
-    "topologyKey": "write `schedulingConstraints: {topology: [{key: ...}]}`",
-}
-"""The fix for each unknown field that is no typo: it is misplaced, or comes from another version or project."""
 
 
 def validate_object(
@@ -140,6 +120,29 @@ def path_of(field: str) -> Path:
         else:
             path.append(in_brackets or name)  # brackets may also have a key, as in `labels[team]`
     return tuple(path)
+
+
+# --- suggested fixes --------------------------------------------------------------------------------------------------
+
+_FIXES_FOR_PLAIN_WORDS: Final = {
+    "basic": "`{basic: {}}`",
+    "gang": "`{gang: {minCount: NUMBER}}`",
+    "single": "`{single: {}}`",
+    "all": "`{all: {}}`",
+    "pod": "`{single: {}}`, which replaces v1alpha2's Pod",
+    "podgroup": "`{all: {}}`, which replaces v1alpha2's PodGroup",
+}
+"""What to write instead of a plain word, as in `schedulingPolicy: Gang`, by that word in lowercase."""
+_FIXES_FOR_MISPLACED_FIELDS: Final = {
+    "minCount": "it belongs in `schedulingPolicy: {gang: {minCount: NUMBER}}`",
+    "minMember": "write `schedulingPolicy: {gang: {minCount: NUMBER}}`",
+    "minGroupCount": "it belongs in `schedulingPolicy: {gang: {minGroupCount: NUMBER}}`",
+    "podGroups": "write `podGroupTemplates`",
+    "podGroupTemplateRef": "write `workloadRef: {workloadName: ..., templateName: ...}`",
+    "podGroupTemplateName": "write `templateName`",
+    "topologyKey": "write `schedulingConstraints: {topology: [{key: ...}]}`",
+}
+"""The fix for each unknown field that is no typo: it is misplaced, or comes from another version or project."""
 
 
 def suggest_field_name(field: str) -> str:

@@ -7,10 +7,8 @@ Nothing is re-exported here, so that `exact` and `limits` can be imported withou
 
 From a name on the command line to objects:
 
-- `files`: the entry point, which joins the next two.
+- `documents`: the entry point. It splits each file into documents, and parses them.
 - `sources`: reads the bytes of files, folders and standard input. `archives` unpacks gzip, tar and zip.
-- `file_formats`: recognizes archives and compressed files. `bounded_reads` loads a file within the limits.
-- `documents`: splits a file into documents, and parses each.
 - `objects`: takes the objects out of documents and lists.
 - `limits`: opens files, and bounds what is read from them.
 - `faults`: the errors. `locations` finds the line of a field for them.
@@ -18,8 +16,8 @@ From a name on the command line to objects:
 Parsing one document:
 
 - `json_values`, `yaml_values`: the two parsers. `parser` selects PyYAML's fastest source of events.
-- `block_yaml`: a faster parser for the YAML that kubectl prints. `block_lines` parses its single lines.
-- `yaml_collections`: fills mappings and lists. `yaml_size` measures a document with its aliases expanded.
+- `block_yaml`: a faster parser for the YAML that kubectl prints.
+- `yaml_size`: measures a document with its aliases expanded.
 - `scalars`: decides whether a YAML scalar is a number, a boolean, null or a string.
 
 Values in manifests:

@@ -1,4 +1,4 @@
-"""Unpacks gzip files, and lists the members of tar and zip archives, for `sources`.
+"""Opens archives and compressed files safely, for `sources`.
 
 An archive may be damaged or hostile. `sources` limits the content of the members that it reads, but the standard
 library can use up memory or time before it returns any content. This module guards against that:
@@ -8,9 +8,6 @@ library can use up memory or time before it returns any content. This module gua
   returns only a few compressed bytes at a time.
 - Very many empty entries, and large tar members that are skipped but must still be decompressed.
 - Tar headers that lead back to an earlier entry, and a truncated tar archive that seems complete.
-
-JOINED file_formats (FileFormat, format_of_file, format_of_bytes):
-Recognizes archives and compressed files by their first bytes, because a name may be wrong, and a pipe has none.
 """
 
 import gzip
@@ -53,66 +50,52 @@ _TAR_MAGIC: Final = slice(257, 263)
 """Where the header of a tar archive has the word `ustar`."""
 
 
-class _LimitedReader(io.BufferedIOBase):
-    """A file with limited reads. It is in one of two modes, and starts in the first.
+class FileFormat(StrEnum):
+    """How the content of a file is packed.
 
-    While headers are read, `header_bytes` counts them, and more than `header_limit` raises TooLargeError. While content
-    is read, nothing is counted, but one read returns at most `max_read` bytes, if that is set.
+    The first bytes decide that, because a name may be wrong, and a pipe has none.
     """
 
-    def __init__(self, file: IO[bytes], header_limit: int) -> None:
-        self._file = file
-        self._header_limit = header_limit
-        self._is_reading_headers = True
-        self.header_bytes = 0
-        self.max_read: int | None = None
-
-    def start_headers(self) -> None:
-        """Count the following reads as the headers of a new entry."""
-        self._is_reading_headers = True
-        self.header_bytes = 0
-
-    def start_content(self) -> None:
-        """Stop counting the reads as headers."""
-        self._is_reading_headers = False
-
-    def read(self, size: int | None = -1, /) -> bytes:
-        if size is None or size < 0:
-            size = _MAX_UNSIZED_READ
-        if self._is_reading_headers:
-            return self._read_headers(size)
-        return self._file.read(min(size, self.max_read) if self.max_read else size)
-
-    def _read_headers(self, size: int) -> bytes:
-        allowed_bytes = self._header_limit - self.header_bytes
-        # Reading one byte more than is allowed shows that the limit is exceeded.
-        data = self._file.read(min(size, allowed_bytes + 1))
-        self.header_bytes += len(data)
-        if self.header_bytes > self._header_limit:
-            limit_in_mib = self._header_limit // 2**20
-            raise TooLargeError(f"has headers or padding larger than the limit of {limit_in_mib} MiB; {_FIX}")
-        return data
-
-    def seek(self, offset: int, whence: int = io.SEEK_SET, /) -> int:
-        return self._file.seek(offset, whence)
-
-    def tell(self) -> int:
-        return self._file.tell()
-
-    def seekable(self) -> bool:
-        return True
+    PLAIN = "plain"
+    GZIP = "gzip"
+    ZIP = "zip"
+    TAR = "tar"
+    BZIP2 = "bzip2"
+    XZ = "xz"
+    ZSTD = "zstd"
 
 
-class _GzipInput(_LimitedReader):
-    """Counts only the reads of one byte as headers.
+UNSUPPORTED_FORMATS: Final = (FileFormat.BZIP2, FileFormat.XZ, FileFormat.ZSTD)
+"""These formats are recognized only to give a clear error."""
+_FORMAT_BY_FIRST_BYTES: Final = {
+    b"\x1f\x8b": FileFormat.GZIP,
+    b"PK\x03\x04": FileFormat.ZIP,
+    b"BZh9": FileFormat.BZIP2,
+    b"\xfd7zXZ": FileFormat.XZ,
+    b"\x28\xb5\x2f\xfd": FileFormat.ZSTD,
+}
 
-    gzip reads file names and padding byte by byte, and gives no output for them that a Budget could count.
-    """
 
-    def read(self, size: int | None = -1, /) -> bytes:
-        if size == 1:
-            return super().read(size)
-        return self._file.read(-1 if size is None else size)
+def format_of_file(file: IO[bytes]) -> FileFormat:
+    """Return the format of a seekable file that is at its start, and rewind the file."""
+    head = file.read(_HEAD_SIZE)
+    file.seek(0)
+    return format_of_bytes(head)
+
+
+def format_of_bytes(head: bytes) -> FileFormat:
+    """Return the format of a file that starts with `head`."""
+    for first_bytes, file_format in _FORMAT_BY_FIRST_BYTES.items():
+        if head.startswith(first_bytes):
+            return file_format
+    return FileFormat.TAR if _is_tar_header(head) else FileFormat.PLAIN
+
+
+def _is_tar_header(head: bytes) -> bool:
+    if head[_TAR_MAGIC] not in (b"ustar\0", b"ustar "):
+        return False
+    # Text may have that word there by chance, but only a real header has NUL bytes before it.
+    return b"\0" in head[: _TAR_MAGIC.start]
 
 
 def gunzipped(file: IO[bytes]) -> IO[bytes]:
@@ -190,7 +173,7 @@ def zip_members(file: IO[bytes]) -> Iterator[Member]:
                 yield entry.filename, partial(_open_zip_entry, archive, entry, limited)
 
 
-def _open_zip_entry(archive: zipfile.ZipFile, entry: zipfile.ZipInfo, limited: _LimitedReader) -> IO[bytes]:
+def _open_zip_entry(archive: zipfile.ZipFile, entry: zipfile.ZipInfo, limited: "_LimitedReader") -> IO[bytes]:
     limited.max_read = None  # the entry's own header must be read whole
     try:
         member = archive.open(entry)
@@ -205,46 +188,63 @@ def _refuse_many_empty_entries(entries: int, content_bytes: int) -> None:
         raise TooLargeError(f"has more than {_MANY_ENTRIES:,} entries that are almost empty; {_FIX}")
 
 
-class FileFormat(StrEnum):
-    """How the content of a file is packed."""
+class _LimitedReader(io.BufferedIOBase):
+    """A file with limited reads. It is in one of two modes, and starts in the first.
 
-    PLAIN = "plain"
-    GZIP = "gzip"
-    ZIP = "zip"
-    TAR = "tar"
-    BZIP2 = "bzip2"
-    XZ = "xz"
-    ZSTD = "zstd"
+    While headers are read, `header_bytes` counts them, and more than `header_limit` raises TooLargeError. While content
+    is read, nothing is counted, but one read returns at most `max_read` bytes, if that is set.
+    """
+
+    def __init__(self, file: IO[bytes], header_limit: int) -> None:
+        self._file = file
+        self._header_limit = header_limit
+        self._is_reading_headers = True
+        self.header_bytes = 0
+        self.max_read: int | None = None
+
+    def start_headers(self) -> None:
+        """Count the following reads as the headers of a new entry."""
+        self._is_reading_headers = True
+        self.header_bytes = 0
+
+    def start_content(self) -> None:
+        """Stop counting the reads as headers."""
+        self._is_reading_headers = False
+
+    def read(self, size: int | None = -1, /) -> bytes:
+        if size is None or size < 0:
+            size = _MAX_UNSIZED_READ
+        if self._is_reading_headers:
+            return self._read_headers(size)
+        return self._file.read(min(size, self.max_read) if self.max_read else size)
+
+    def _read_headers(self, size: int) -> bytes:
+        allowed_bytes = self._header_limit - self.header_bytes
+        # Reading one byte more than is allowed shows that the limit is exceeded.
+        data = self._file.read(min(size, allowed_bytes + 1))
+        self.header_bytes += len(data)
+        if self.header_bytes > self._header_limit:
+            limit_in_mib = self._header_limit // 2**20
+            raise TooLargeError(f"has headers or padding larger than the limit of {limit_in_mib} MiB; {_FIX}")
+        return data
+
+    def seek(self, offset: int, whence: int = io.SEEK_SET, /) -> int:
+        return self._file.seek(offset, whence)
+
+    def tell(self) -> int:
+        return self._file.tell()
+
+    def seekable(self) -> bool:
+        return True
 
 
-UNSUPPORTED_FORMATS: Final = (FileFormat.BZIP2, FileFormat.XZ, FileFormat.ZSTD)
-"""These formats are recognized only to give a clear error."""
-_FORMAT_BY_FIRST_BYTES: Final = {
-    b"\x1f\x8b": FileFormat.GZIP,
-    b"PK\x03\x04": FileFormat.ZIP,
-    b"BZh9": FileFormat.BZIP2,
-    b"\xfd7zXZ": FileFormat.XZ,
-    b"\x28\xb5\x2f\xfd": FileFormat.ZSTD,
-}
+class _GzipInput(_LimitedReader):
+    """Counts only the reads of one byte as headers.
 
+    gzip reads file names and padding byte by byte, and gives no output for them that a Budget could count.
+    """
 
-def format_of_file(file: IO[bytes]) -> FileFormat:
-    """Return the format of a seekable file that is at its start, and rewind the file."""
-    head = file.read(_HEAD_SIZE)
-    file.seek(0)
-    return format_of_bytes(head)
-
-
-def format_of_bytes(head: bytes) -> FileFormat:
-    """Return the format of a file that starts with `head`."""
-    for first_bytes, file_format in _FORMAT_BY_FIRST_BYTES.items():
-        if head.startswith(first_bytes):
-            return file_format
-    return FileFormat.TAR if _is_tar_header(head) else FileFormat.PLAIN
-
-
-def _is_tar_header(head: bytes) -> bool:
-    if head[_TAR_MAGIC] not in (b"ustar\0", b"ustar "):
-        return False
-    # Text may have that word there by chance, but only a real header has NUL bytes before it.
-    return b"\0" in head[: _TAR_MAGIC.start]
+    def read(self, size: int | None = -1, /) -> bytes:
+        if size == 1:
+            return super().read(size)
+        return self._file.read(-1 if size is None else size)

@@ -1,6 +1,6 @@
 """A fast reader of the block-style YAML that kubectl prints, for large files.
 
-`block_lines` parses each line, and this module nests the lines by their indentation. Whatever is not one plain
+`parse_line` parses each line, and `block_value` nests the lines by their indentation. Whatever is not one plain
 `key: value` or `- value` on one line goes to the full parser, `yaml_value`, so both readers give equal results. If the
 layout is unusual in any way, this reader gives up, and the caller uses `yaml_value` for the whole text.
 
@@ -13,11 +13,6 @@ column of its keys, and a sequence's depth is twice the column of its dashes plu
       - name: web      an entry of the sequence at depth 5, which opens a mapping at depth 8
         image: nginx   a key of the mapping at depth 8
       nodeName: a      a key at depth 4 again, which closes the depths 8 and 5
-
-JOINED block_lines (UnusualError, parse_line):
-Splits one line of block-style YAML, such as `  - name: web`, into its parts, for the fast reader `block_yaml`.
-
-Most lines of a dump repeat, so the results are cached, and each distinct line is parsed once.
 """
 
 import re
@@ -33,41 +28,9 @@ _END: Final = "end"
 _ABOVE_ALL_DEPTHS: Final = -1
 """The depth around the whole document. Even a line in the first column is deeper."""
 
-NO_VALUE_ON_LINE: Final = object()
-"""Stands for a value that is on the following lines, or is null."""
-NEEDS_FULL_PARSER: Final = object()
-"""Stands for a value that needs the full parser, such as a block scalar or a string with escapes."""
-ParsedLine = tuple[int, bool, str | None, Any]
-"""The column of the key or value, whether a dash precedes it, the key, and the value. A plain tuple unpacks fastest.
 
-For example, `  - name: web` is `(4, True, "name", "web")`, and `- 5` is `(2, True, None, 5)`. In place of a scalar, the
-value may be one of the two markers above, or the class `dict` for `{}` or `list` for `[]`. A result is cached and
-shared, so it cannot hold a container that the reader's caller may change.
-"""
-
-# An unquoted word in which no character has a special meaning in YAML, such as `nginx:1.27`.
-_WORD: Final = (
-    r"[\w/.]"
-    r"(?:[\w/.@=+,()-]"
-    r"|:(?=[\w/{])"  # a colon inside the word
-    r"|(?<=:)\{[!-~]*\}(?=:)"  # braces between two colons, as in the key `k:{"name":"web"}:` of managedFields
-    r")*"
-)
-_LINE: Final = re.compile(
-    r"(?P<indentation> *)"
-    r"(?P<dash>- )?"
-    rf"(?:(?P<key>{_WORD}):(?: |\Z))?"
-    # The value has one of these forms:
-    rf"(?:(?P<plain>{_WORD}(?: {_WORD})*)"
-    r'|"(?P<double_quoted>[ !#-\[\]-~]*)"'  # printable ASCII without a double quote or a backslash
-    r"|'(?P<single_quoted>[ -&(-~]*)'"  # printable ASCII without a single quote
-    r"|(?P<empty_container>\{\}|\[\])"
-    r"|(?P<other>[ -~]*))",
-    re.ASCII,
-)
-# A line with a longer key, or with a deeper indentation, is left to the full parser.
-_LONGEST_KEY: Final = 1000
-_MOST_INDENT: Final = 200
+class UnusualError(Exception):
+    """The text needs the full parser. It may be valid."""
 
 
 def block_value(text: str, aliases: AliasBudget | None = None) -> Any:
@@ -187,13 +150,51 @@ def _parse_with_full_parser(
     raise UnusualError
 
 
-class UnusualError(Exception):
-    """The text needs the full parser. It may be valid."""
+# --- one line ---------------------------------------------------------------------------------------------------------
+
+NO_VALUE_ON_LINE: Final = object()
+"""Stands for a value that is on the following lines, or is null."""
+NEEDS_FULL_PARSER: Final = object()
+"""Stands for a value that needs the full parser, such as a block scalar or a string with escapes."""
+ParsedLine = tuple[int, bool, str | None, Any]
+"""The column of the key or value, whether a dash precedes it, the key, and the value. A plain tuple unpacks fastest.
+
+For example, `  - name: web` is `(4, True, "name", "web")`, and `- 5` is `(2, True, None, 5)`. In place of a scalar, the
+value may be one of the two markers above, or the class `dict` for `{}` or `list` for `[]`. A result is cached and
+shared, so it cannot hold a container that the reader's caller may change.
+"""
+
+# An unquoted word in which no character has a special meaning in YAML, such as `nginx:1.27`.
+_WORD: Final = (
+    r"[\w/.]"
+    r"(?:[\w/.@=+,()-]"
+    r"|:(?=[\w/{])"  # a colon inside the word
+    r"|(?<=:)\{[!-~]*\}(?=:)"  # braces between two colons, as in the key `k:{"name":"web"}:` of managedFields
+    r")*"
+)
+_LINE: Final = re.compile(
+    r"(?P<indentation> *)"
+    r"(?P<dash>- )?"
+    rf"(?:(?P<key>{_WORD}):(?: |\Z))?"
+    # The value has one of these forms:
+    rf"(?:(?P<plain>{_WORD}(?: {_WORD})*)"
+    r'|"(?P<double_quoted>[ !#-\[\]-~]*)"'  # printable ASCII without a double quote or a backslash
+    r"|'(?P<single_quoted>[ -&(-~]*)'"  # printable ASCII without a single quote
+    r"|(?P<empty_container>\{\}|\[\])"
+    r"|(?P<other>[ -~]*))",
+    re.ASCII,
+)
+# A line with a longer key, or with a deeper indentation, is left to the full parser.
+_LONGEST_KEY: Final = 1000
+_MOST_INDENT: Final = 200
 
 
 @lru_cache(maxsize=2**14)
 def parse_line(line: str) -> ParsedLine:
-    """Split one line into its parts. Raises UnusualError, also for a key that is not a string, such as `1` or `on`."""
+    """Split one line into its parts. Raises UnusualError, also for a key that is not a string, such as `1` or `on`.
+
+    Most lines of a dump repeat, so the results are cached, and each distinct line is parsed once.
+    """
     full_match = _LINE.fullmatch(line)
     # If only the start of the line matches, the dash and the key are still known, and the value is not.
     match = full_match or _LINE.match(line)

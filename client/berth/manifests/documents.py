@@ -1,9 +1,6 @@
-"""Decodes a source, splits it into documents as kubectl does, and parses each one separately.
+"""Parses a source into documents, which it splits as kubectl does. `sources` supplies the bytes.
 
-An unreadable document becomes a Fault, and the documents after it are still read.
-
-JOINED files (read):
-Reads the documents of a source that is named on a command line. `sources` has the bytes, and `documents` parses.
+Each document is parsed separately. An unreadable one becomes a Fault, and the documents after it are still read.
 """
 
 import codecs
@@ -51,6 +48,18 @@ class Document:
         if not self._lines:
             self._lines.update(lines_of(self.text))
         return self.line + line_at(self._lines, path)
+
+
+def read(
+    source: str, stdin: BinaryIO | None, *, recursive: bool = True, limit: int | None = None, stdin_name: str = "stdin"
+) -> Iterator[Document | Fault]:
+    """Yield the documents of a source, and a Fault for each unreadable file or document. See `sources.files`."""
+    aliases = AliasBudget()
+    for file in files(source, stdin, recursive=recursive, limit=limit, stdin_name=stdin_name):
+        if isinstance(file, Fault):
+            yield file
+        else:
+            yield from documents(file.name, file.data, json_only=file.is_json, aliases=aliases)
 
 
 def documents(
@@ -212,15 +221,3 @@ def _locate_json_values(values_by_offset: list[tuple[int, Any]], text: str) -> I
         lines_above += text.count("\n", previous_start, start)
         previous_start = start
         yield _ChunkValue(lines_above, value, text[start:end])
-
-
-def read(
-    source: str, stdin: BinaryIO | None, *, recursive: bool = True, limit: int | None = None, stdin_name: str = "stdin"
-) -> Iterator[Document | Fault]:
-    """Yield the documents of a source, and a Fault for each unreadable file or document. See `sources.files`."""
-    aliases = AliasBudget()
-    for file in files(source, stdin, recursive=recursive, limit=limit, stdin_name=stdin_name):
-        if isinstance(file, Fault):
-            yield file
-        else:
-            yield from documents(file.name, file.data, json_only=file.is_json, aliases=aliases)

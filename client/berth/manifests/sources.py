@@ -7,13 +7,6 @@ unpacked there.
 Each content is read twice: first to measure it, and then to load it. So refusing endless input or a zip bomb takes no
 memory. What cannot be rewound cheaply, such as a pipe or a member of a tar archive, is first copied to a temporary
 file. An unreadable file yields a Fault, and the other files are still read.
-
-JOINED bounded_reads (load_content, seekable_copy):
-Loads or copies a stream, and refuses endless input or a zip bomb without holding it in memory.
-
-Each function reads against a `Budget`, the size limit that all files of a source share. The parameter `packed` is the
-file from which the stream is being decompressed. Its position shows how many compressed bytes were read, and so how far
-the content has expanded. For a plain file, `packed` is that file itself.
 """
 
 import gzip
@@ -282,7 +275,12 @@ def _fault_for(name: str, error: BaseException) -> Fault:
 
 
 def load_content(file: IO[bytes], budget: Budget, packed: IO[bytes]) -> bytes:
-    """Return a file's content. A first pass only measures it, so that too large a file is never held in memory."""
+    """Return a file's content. A first pass only measures it, so that too large a file is never held in memory.
+
+    `budget` is the size limit that all files of a source share. `packed` is the file from which `file` is being
+    decompressed. Its position shows how many compressed bytes were read, and so how far the content has expanded. For a
+    plain file, `packed` is that file itself.
+    """
     size = sum(len(piece) for piece in _checked_pieces(file, budget, packed))
     budget.spend(size)
 
@@ -291,7 +289,10 @@ def load_content(file: IO[bytes], budget: Budget, packed: IO[bytes]) -> bytes:
 
 
 def seekable_copy(stream: IO[bytes], budget: Budget, packed: IO[bytes] | None = None) -> IO[bytes]:
-    """Return a copy of a stream that can be read only once. Large input waits on disk. The caller closes the copy."""
+    """Return a copy of a stream that can be read only once. Large input waits on disk. The caller closes the copy.
+
+    `budget` and `packed` are those of `load_content`.
+    """
     with ExitStack() as close_on_error:
         copy = close_on_error.enter_context(SpooledTemporaryFile(max_size=8 * PIECE))
         for piece in _checked_pieces(stream, budget, packed):

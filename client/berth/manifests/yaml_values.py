@@ -5,12 +5,6 @@ ends". This module joins the events to dicts and lists.
 
 It refuses a document that nests too deeply, or whose aliases (`*name`) would expand to too many values. Aliases have
 two limits: a fixed one for each document, and an `AliasBudget` that all documents of a source share.
-
-JOINED yaml_collections (line_of_event, OpenList, OpenMapping):
-Fills the lists and mappings of a YAML document while the document is parsed.
-
-The parser reports the contents of a mapping as a flat sequence: a key, its value, the next key, and so on. This module
-pairs them up with kubectl's rules for keys. An `event` is the parser's event that ended a value; errors show its line.
 """
 
 import re
@@ -42,26 +36,8 @@ _MAX_VALUES_FROM_ALIASES: Final = 400_000
 _CHARACTERS_PER_SHORT_VALUE: Final = 4
 """About how much text a short value takes, such as the line `- a` with its line break."""
 
-_NO_KEY_YET: Final = object()
-_MERGE_KEY: Final = object()
-"""Stands for the key `<<`, whose value is merged into the mapping, as in `<<: *defaults`."""
 
-
-class AliasBudget:
-    """The number of values that aliases may still add to all documents of a source, such as a file or a folder.
-
-    A limit for each document alone would let many small documents expand without bound.
-    """
-
-    def __init__(self) -> None:
-        self.values_left = _MAX_VALUES_FROM_ALIASES
-
-    def grow_with(self, text: str) -> None:
-        """Allow as many more values as the text could have without aliases, so that a large source gets more."""
-        self.values_left += len(text) // _CHARACTERS_PER_SHORT_VALUE
-
-
-def yaml_value(text: str, aliases: AliasBudget | None = None, *, unique_keys: bool = True) -> Any:
+def yaml_value(text: str, aliases: "AliasBudget | None" = None, *, unique_keys: bool = True) -> Any:
     """Return the document in `text`, or None if there is none. Raises UnreadableError with the line.
 
     The budget `aliases` first grows with the text, and then shrinks by what the document's aliases add.
@@ -78,7 +54,7 @@ def yaml_value(text: str, aliases: AliasBudget | None = None, *, unique_keys: bo
         raise
 
 
-def _read_document(text: str, budget: AliasBudget, *, unique_keys: bool) -> Any:
+def _read_document(text: str, budget: "AliasBudget", *, unique_keys: bool) -> Any:
     try:
         return _YamlDocumentReader(text, budget, unique_keys=unique_keys).read_document()
     except yaml.MarkedYAMLError as error:
@@ -94,6 +70,20 @@ def _read_document(text: str, budget: AliasBudget, *, unique_keys: bool) -> Any:
 def too_deep(line: int) -> UnreadableError:
     """Return the error for a value that nests deeper than MAX_DEPTH."""
     return UnreadableError(line, f"nests deeper than {MAX_DEPTH} levels")
+
+
+class AliasBudget:
+    """The number of values that aliases may still add to all documents of a source, such as a file or a folder.
+
+    A limit for each document alone would let many small documents expand without bound.
+    """
+
+    def __init__(self) -> None:
+        self.values_left = _MAX_VALUES_FROM_ALIASES
+
+    def grow_with(self, text: str) -> None:
+        """Allow as many more values as the text could have without aliases, so that a large source gets more."""
+        self.values_left += len(text) // _CHARACTERS_PER_SHORT_VALUE
 
 
 class _AnchoredValue(NamedTuple):
@@ -247,8 +237,17 @@ class OpenList:
         self.value.append(value)
 
 
+_NO_KEY_YET: Final = object()
+_MERGE_KEY: Final = object()
+"""Stands for the key `<<`, whose value is merged into the mapping, as in `<<: *defaults`."""
+
+
 class OpenMapping:
-    """A mapping whose end has not been read yet. With `unique_keys`, a duplicate key is an error."""
+    """A mapping whose end has not been read yet. With `unique_keys`, a duplicate key is an error.
+
+    The parser reports a key, its value, the next key, and so on. This class pairs them up with kubectl's rules for
+    keys. An `event` is the parser's event that ended a value; errors show its line.
+    """
 
     __slots__ = ("_current_key", "_key_marks", "_unique_keys", "anchor", "value")
 

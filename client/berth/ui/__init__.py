@@ -13,7 +13,7 @@ Serving:
 
 Showing:
 
-- `cluster_map`: lays out Nodes or Runtime Pods as a map. `short_names` fits their names on its tiles.
+- `cluster_map`: lays out Nodes or Runtime Pods as a map.
 - `outline`: turns the CLI's lines into headings and lists.
 - `item_answer`: the explanation of one Pod or Run, for its page and for the report.
 - `rendering`: renders the Jinja files in `templates/`. `static/` has the style sheet, the script and the icon.

@@ -6,11 +6,6 @@ module calls no server.
 
 A `Map` has `Domain`s, and a Domain has `Tile`s. `map_of` fills them with the cluster as it is. A page that shows a plan
 or a simulation then changes the tiles: it marks where items would go, and which Nodes would be added or drained.
-
-JOINED short_names (shorten_names):
-Shortens the names of Nodes or Runtime Pods to fit the tiles of a map, so that they can still be told apart.
-
-Generated names differ at their end, or just before their DNS domain, as `ip-10-0-12-34.ec2.internal` does.
 """
 
 from collections import Counter, defaultdict
@@ -42,6 +37,84 @@ _HOSTNAME: Final = "kubernetes.io/hostname"
 
 _NAME_WIDTH: Final = 16
 """About how many characters of a name fit on a tile."""
+
+
+def map_of(inventory: "Inventory", resource: str = "", by: str = "", *, search: str = "") -> "Map":
+    """Build the map. An empty `resource` or `by` selects the default. `search` is a part of the candidates' names."""
+    shown_resource = resource or _default_resource(inventory)
+    grouping = by or inventory.groupings()[0]
+    reserved = _sum_reservations(inventory.reservations, shown_resource)
+
+    tiles_by_domain: defaultdict[str | None, list[Tile]] = defaultdict(list)
+    for candidate in inventory.candidates:
+        if search in candidate.candidate.name:
+            tile = _build_tile(candidate, shown_resource, reserved)
+            tiles_by_domain[inventory.domain_of(candidate, grouping)].append(tile)
+
+    domains = [Domain(value, tiles) for value, tiles in tiles_by_domain.items()]
+    # The candidates without the label come last.
+    domains.sort(key=lambda domain: (domain.value is None, domain.value))
+    return Map(inventory.kind, shown_resource, grouping, domains)
+
+
+@dataclass(frozen=True, slots=True)
+class Inventory:
+    """The candidates of one kind of item (`Pod` or `Run`), their reservations, and the labels of Nodes by name."""
+
+    kind: str
+    candidates: Sequence[CandidateSummary]
+    reservations: Sequence[pb.Reservation] = ()
+    labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    notes: Sequence[str] = ()
+    """Sentences for the page about what could not be read, or was read only in part."""
+
+    def resources(self) -> list[str]:
+        """Return the resources that some candidate has, in the order in which the page offers them.
+
+        `runs`, GPUs and cpu come first. A resource that at least half of the candidates lack comes last, because its
+        map would be nearly empty.
+        """
+        candidates_having = Counter[str]()
+        for candidate in self.candidates:
+            candidates_having.update(name for name, use in candidate.resources.items() if use.capacity)
+
+        def sort_key(resource: str) -> tuple[bool, int, str]:
+            is_rare = 2 * candidates_having[resource] <= len(self.candidates)
+            return is_rare, _rank_of_resource(resource), resource
+
+        return sorted(candidates_having, key=sort_key)
+
+    def groupings(self) -> list[str]:
+        """Return what the map can be grouped by, the default first. Rack and zone labels precede the other labels."""
+        label_keys: set[str] = set()
+        for candidate in self.candidates:
+            label_keys.update(self.labels.get(candidate.node, ()))
+        label_keys.discard(_HOSTNAME)
+
+        rack_keys = sorted(key for key in label_keys if key.endswith("rack"))
+        zone_keys = sorted(key for key in label_keys if key.endswith("zone"))
+        other_keys = sorted(label_keys.difference(rack_keys, zone_keys))
+        run_groupings = [POOL, NODE] if self.kind == "Run" else []
+        return [*run_groupings, *rack_keys, *zone_keys, NOTHING, *other_keys]
+
+    def domain_of(self, candidate: CandidateSummary, by: str) -> str | None:
+        """Return the candidate's domain under the grouping `by`, or None if the candidate's Node lacks that label."""
+        if by == POOL:
+            return f"{candidate.namespace}/{candidate.runtime}"
+        if by == NODE:
+            return candidate.node or None
+        # No Node has the label NOTHING, so that grouping puts all candidates into the domain None.
+        return self.labels.get(candidate.node, {}).get(by)
+
+
+def _rank_of_resource(resource: str) -> int:
+    if resource == "runs":
+        return 0
+    if resource.endswith("gpu"):
+        return 1
+    if resource == "cpu":
+        return 2
+    return 3
 
 
 @dataclass(slots=True)
@@ -114,66 +187,6 @@ class Domain:
         return is_one_candidate_free and self.most_free_on_one * 2 <= size
 
 
-@dataclass(frozen=True, slots=True)
-class Inventory:
-    """The candidates of one kind of item (`Pod` or `Run`), their reservations, and the labels of Nodes by name."""
-
-    kind: str
-    candidates: Sequence[CandidateSummary]
-    reservations: Sequence[pb.Reservation] = ()
-    labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    notes: Sequence[str] = ()
-    """Sentences for the page about what could not be read, or was read only in part."""
-
-    def resources(self) -> list[str]:
-        """Return the resources that some candidate has, in the order in which the page offers them.
-
-        `runs`, GPUs and cpu come first. A resource that at least half of the candidates lack comes last, because its
-        map would be nearly empty.
-        """
-        candidates_having = Counter[str]()
-        for candidate in self.candidates:
-            candidates_having.update(name for name, use in candidate.resources.items() if use.capacity)
-
-        def sort_key(resource: str) -> tuple[bool, int, str]:
-            is_rare = 2 * candidates_having[resource] <= len(self.candidates)
-            return is_rare, _rank_of_resource(resource), resource
-
-        return sorted(candidates_having, key=sort_key)
-
-    def groupings(self) -> list[str]:
-        """Return what the map can be grouped by, the default first. Rack and zone labels precede the other labels."""
-        label_keys: set[str] = set()
-        for candidate in self.candidates:
-            label_keys.update(self.labels.get(candidate.node, ()))
-        label_keys.discard(_HOSTNAME)
-
-        rack_keys = sorted(key for key in label_keys if key.endswith("rack"))
-        zone_keys = sorted(key for key in label_keys if key.endswith("zone"))
-        other_keys = sorted(label_keys.difference(rack_keys, zone_keys))
-        run_groupings = [POOL, NODE] if self.kind == "Run" else []
-        return [*run_groupings, *rack_keys, *zone_keys, NOTHING, *other_keys]
-
-    def domain_of(self, candidate: CandidateSummary, by: str) -> str | None:
-        """Return the candidate's domain under the grouping `by`, or None if the candidate's Node lacks that label."""
-        if by == POOL:
-            return f"{candidate.namespace}/{candidate.runtime}"
-        if by == NODE:
-            return candidate.node or None
-        # No Node has the label NOTHING, so that grouping puts all candidates into the domain None.
-        return self.labels.get(candidate.node, {}).get(by)
-
-
-def _rank_of_resource(resource: str) -> int:
-    if resource == "runs":
-        return 0
-    if resource.endswith("gpu"):
-        return 1
-    if resource == "cpu":
-        return 2
-    return 3
-
-
 @dataclass(slots=True)
 class Map:
     """The domains of one grouping, with the use of one resource."""
@@ -223,24 +236,6 @@ class Map:
             page.append(domain)
             tiles_on_page += len(domain.tiles)
         return [*full_pages, page]
-
-
-def map_of(inventory: Inventory, resource: str = "", by: str = "", *, search: str = "") -> Map:
-    """Build the map. An empty `resource` or `by` selects the default. `search` is a part of the candidates' names."""
-    shown_resource = resource or _default_resource(inventory)
-    grouping = by or inventory.groupings()[0]
-    reserved = _sum_reservations(inventory.reservations, shown_resource)
-
-    tiles_by_domain: defaultdict[str | None, list[Tile]] = defaultdict(list)
-    for candidate in inventory.candidates:
-        if search in candidate.candidate.name:
-            tile = _build_tile(candidate, shown_resource, reserved)
-            tiles_by_domain[inventory.domain_of(candidate, grouping)].append(tile)
-
-    domains = [Domain(value, tiles) for value, tiles in tiles_by_domain.items()]
-    # The candidates without the label come last.
-    domains.sort(key=lambda domain: (domain.value is None, domain.value))
-    return Map(inventory.kind, shown_resource, grouping, domains)
 
 
 def _default_resource(inventory: Inventory) -> str:
@@ -295,7 +290,10 @@ def _why_unavailable(candidate: CandidateSummary) -> str:
 
 
 def shorten_names(names: set[str]) -> dict[str, str]:
-    """Return a label for each name. The first way of shortening that keeps all labels distinct is used."""
+    """Return a label for each name. The first way of shortening that keeps all labels distinct is used.
+
+    Generated names differ at their end, or just before their DNS domain, as `ip-10-0-12-34.ec2.internal` does.
+    """
     for shorten in (_keep_end_of_host, _keep_end, _keep_start_and_end):
         labels = _shorten_long_names(names, shorten)
         are_distinct = len(set(labels.values())) == len(names)

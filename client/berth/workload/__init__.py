@@ -26,20 +26,18 @@ v1.37 serves it.
 The models and their JSON:
 
 - `models`: the structs, which all versions share.
-- `codec`, `times`: convert JSON to models and back.
+- `codec`: converts JSON to models and back.
 - `type_checks`: finds values that have the wrong type for their field.
 - `versions`, `v1alpha2`: read and write each version of the API.
 
 What differs between clusters:
 
 - `gates`: the feature gates.
-- `rules`: the validation rules that only some releases enforce.
 - `releases`: what each Kubernetes release serves, defaults and validates.
 
 Predicting an API server's answer:
 
-- `review`: runs the steps below in order.
-- `request`: decodes the new and the stored object.
+- `review`: decodes the request, and runs the steps below in order.
 - `defaulting`: fills in unset fields.
 - `admission`: resolves the PriorityClass, and adds the finalizer.
 - `gating`: drops the fields of disabled feature gates.

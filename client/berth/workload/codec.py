@@ -6,9 +6,6 @@ linear time and bounded stack.
 
 A field's type annotation, such as `tuple[str, ...]`, decides how the field is converted. To keep that fast, each
 annotation is turned once into two functions: a reader for decoding, and a writer for encoding.
-
-JOINED times (parse_time, format_time):
-Parses and formats metav1.Time: RFC 3339, in UTC, with whole seconds.
 """
 
 import re
@@ -37,8 +34,6 @@ ModelT = TypeVar("ModelT", bound=Model)
 MAX_NESTING = 64
 # Takes the model's value and the `served` flag of `encode`. Returns the JSON value.
 _Writer = Callable[[Any, bool], Any]
-
-_RFC3339 = re.compile(r"\d{4}-\d\d-\d\dT(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:[.,]\d+)?(?:Z|[+-]\d\d:\d\d)", re.ASCII)
 
 
 class DecodeState:
@@ -279,6 +274,8 @@ def _read_any(value: Any, _path: str, _: DecodeState) -> Any:
 
 
 _SCALAR_READERS: dict[Any, _Reader] = {str: _read_string, bool: _read_bool, datetime: _read_time, Any: _read_any}
+
+_RFC3339 = re.compile(r"\d{4}-\d\d-\d\dT(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:[.,]\d+)?(?:Z|[+-]\d\d:\d\d)", re.ASCII)
 
 
 def parse_time(text: str) -> datetime | None:

@@ -2,12 +2,6 @@
 
 No other module compares release numbers. To add a release, add an entry here, a corpus of its API server's answers, and
 code for any new behaviour.
-
-JOINED rules (Rules, rules_of):
-Validation rules that only some releases enforce, each with its own switch.
-
-The rules that the selected Kubernetes release enforces are always on. `rules="documented"` adds warnings and the rules
-of the next release. To turn off one of these, use `dataclasses.replace(DOCUMENTED, all_needs_gang=False)`.
 """
 
 from collections.abc import Collection, Mapping
@@ -23,6 +17,9 @@ _BOTH_VERSIONS = ("v1beta1", "v1alpha3")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rules:
     """A set of rules beyond those that every release enforces.
+
+    The rules that the selected Kubernetes release enforces are always on. `rules="documented"` adds warnings and the
+    rules of the next release. To turn off one of these, use `dataclasses.replace(DOCUMENTED, all_needs_gang=False)`.
 
     Attributes:
         all_needs_gang: the disruption mode `all` requires the policy `gang`, in templates and groups. Checked on
@@ -45,6 +42,12 @@ class Rules:
     def __or__(self, other: "Rules") -> "Rules":
         """Return the union of two rule sets."""
         return Rules(**{rule.name: getattr(self, rule.name) or getattr(other, rule.name) for rule in fields(self)})
+
+
+SERVER = Rules()
+DOCUMENTED = Rules(
+    all_needs_gang=True, gang_needs_gang=True, all_needs_all=True, one_preemption_policy=True, warn_unknown_class=True
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
@@ -152,12 +155,6 @@ def open_gates(names: Collection[str] | None, release: Release = NEWEST) -> froz
 
 
 @lru_cache(maxsize=64)
-def rules_in(rules: Rules, release: Release) -> Rules:
-    """Return the requested rules plus those that the release's API server enforces."""
-    return rules | release.rules
-
-
-@lru_cache(maxsize=64)
 def _enabled_gates(names: frozenset[str] | None, release: Release) -> frozenset[Gate]:
     """Do the work of `open_gates`, with arguments that a cache can hash. None stands for every group gate."""
     gates = release.all_gates if names is None else _gates_named(names, release)
@@ -182,12 +179,6 @@ def _gate_named(name: str, release: Release) -> Gate:
     return Gate(name)
 
 
-SERVER = Rules()
-DOCUMENTED = Rules(
-    all_needs_gang=True, gang_needs_gang=True, all_needs_all=True, one_preemption_policy=True, warn_unknown_class=True
-)
-
-
 def rules_of(rules: str | Rules) -> Rules:
     """Return the rule set named "server" or "documented". A Rules object is returned unchanged.
 
@@ -199,3 +190,9 @@ def rules_of(rules: str | Rules) -> Rules:
     if rules not in ("server", "documented"):
         raise ValueError(f"no rule set {rules!r}; there are server and documented")
     return SERVER if rules == "server" else DOCUMENTED
+
+
+@lru_cache(maxsize=64)
+def rules_in(rules: Rules, release: Release) -> Rules:
+    """Return the requested rules plus those that the release's API server enforces."""
+    return rules | release.rules

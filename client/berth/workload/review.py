@@ -3,15 +3,6 @@
 It runs Kubernetes' steps in order: decode (400), default, admit (403), drop the fields of disabled gates, on update
 restore the stored status or spec, validate (422, with all errors at once), and store (409). It does not cover what
 needs a running server: other objects, quotas, webhooks and authorization.
-
-JOINED request (Request, StoredUnder, SentObject, read_new, unknown_field, read_stored, read_class):
-Decodes the two objects of a request to `review`, and fills in their defaults.
-
-- `read_new` takes the new object, which was sent. It finds the object's kind, and checks that the kind is served.
-- The API server may have stored an old version of the object. A caller may have only the manifest from which it was
-  created, so `read_stored` adds what the create would have added, such as a group's priority.
-
-A malformed request raises `Refusal`. Values are not validated here.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -122,139 +113,6 @@ def review(
     return _answer_request(object, old, request, stored_under, field_validation)
 
 
-def _answer_request(
-    sent: object, stored: object, request: "Request", stored_under: "StoredUnder", field_validation: FieldValidation
-) -> Answer:
-    """Run all steps. If a step raises Refusal, the answer still has the warnings of the steps before it."""
-    warnings: list[str] = []
-    unknown_paths: list[str] = []
-    try:
-        resource, new, unknown_paths = read_new(sent, request, field_validation)
-        warnings.extend(unknown_field(path) for path in unknown_paths)
-        old = read_stored(stored, resource, request, stored_under)
-
-        if isinstance(new, Workload) and request.rules.warn_unknown_class:
-            warnings.extend(unknown_classes(new.spec, request.classes))
-        answer = _accept(resource, new, old, request, tuple(warnings))
-    except Refusal as refusal:
-        answer = refusal.answer(tuple(warnings))
-
-    if unknown_paths:
-        return replace(answer, unknown_fields=tuple(unknown_paths))
-    return answer
-
-
-def _accept(
-    resource: Resource, new: AnyObject, old: AnyObject | None, request: "Request", earlier_warnings: tuple[str, ...]
-) -> Answer:
-    """Return the answer to an accepted request, or raise Refusal."""
-    if request.is_update:
-        code = 200
-        accepted = _update(new, old, resource, request)
-    else:
-        code = 201
-        accepted = _create(new, old, resource.kind, request)
-
-    warnings = (*earlier_warnings, *_upgrade_warnings(accepted, request.release))
-    head = {"apiVersion": resource.api_version_in(request.version), "kind": resource.kind}
-    return Answer(code=code, warnings=warnings, stored=Stored(head, accepted))
-
-
-def _upgrade_warnings(new: AnyObject, release: Release) -> Iterator[str]:
-    """Yield a warning if the next release would reject every update of this Workload, even of its labels."""
-    next_release = successor(release)
-    if not isinstance(new, Workload) or next_release is None:
-        return
-
-    case = Case(update=True, gates=next_release.all_gates, rules=next_release.rules, release=next_release)
-    error = error_blocking_updates(new.spec, case)
-    if error:
-        yield f"Kubernetes {next_release.name} will refuse every update of this Workload, even of its labels: {error}"
-
-
-def _create(new: AnyObject, old: AnyObject | None, kind: str, request: "Request") -> AnyObject:
-    """Return the object as a create would store it, or raise Refusal."""
-    try:
-        admitted = admit(new, request.classes, request.release, request.gates)
-    except Forbidden as refused:
-        raise Refusal(403, f"{kind} is forbidden: {refused}") from None
-
-    created = without_status(without_system_fields(admitted))
-    created = drop_hidden(created, old=None, gates=request.gates)
-    _validate(created, None, kind, request)
-
-    name = created.metadata.name
-    if created.metadata.resource_version not in ("", "0"):
-        raise Refusal(500, "resourceVersion should not be set on objects to be created")
-    if old is not None and name and name == old.metadata.name:
-        raise Refusal(409, f'{kind} "{name}" already exists', reason="AlreadyExists")
-    return created
-
-
-def _update(new: AnyObject, old: AnyObject | None, resource: Resource, request: "Request") -> AnyObject:
-    """Return the object as an update would store it, or raise Refusal."""
-    if old is None:
-        raise Refusal(404, f'{resource.kind} "{new.metadata.name[:MAX_LONG_NAME]}" not found')
-    _check_same_object(new, old)
-    _check_resource_version(new, old, resource)
-
-    updated = _merge_with_stored(new, old, request)
-    _validate(updated, old, resource.kind, request)
-    return updated
-
-
-def _merge_with_stored(new: AnyObject, old: AnyObject, request: "Request") -> AnyObject:
-    """Take from the stored object what the update cannot change, and drop the fields of disabled gates."""
-    if request.is_for_status:
-        return with_stored_spec_and_metadata(new, old, request.gates)
-
-    merged = admit_update(new, old)
-    merged = with_stored_status(merged, old)
-    merged = drop_hidden(merged, old, request.gates)
-    return with_stored_metadata(merged, old)
-
-
-def _check_same_object(new: AnyObject, old: AnyObject) -> None:
-    if new.metadata.name != old.metadata.name:
-        raise Refusal(400, "the name of the object does not match the name of the stored object")
-    # The namespace and the UID are compared only if both objects have them. `old` may be a manifest without either.
-    if _both_set_and_different(new.metadata.namespace, old.metadata.namespace):
-        raise Refusal(400, "the namespace of the object does not match the namespace of the stored object")
-    if _both_set_and_different(new.metadata.uid, old.metadata.uid):
-        raise Refusal(409, "the object has another uid than the stored object")
-
-
-def _both_set_and_different(sent: str, stored: str) -> bool:
-    return bool(sent and stored) and sent != stored
-
-
-def _check_resource_version(new: AnyObject, old: AnyObject, resource: Resource) -> None:
-    """Raise Refusal if an update's resourceVersion is missing or stale. Groups allow no unconditional updates."""
-    sent = new.metadata.resource_version
-    stored = old.metadata.resource_version
-    if not stored:  # `old` is a manifest, so there is no version to compare with
-        return
-    if resource.allows_update_without_version and not sent:  # a Pod or a PriorityClass
-        return
-    if sent in ("", "0"):
-        missing = invalid("metadata.resourceVersion", 0, "must be specified for an update")
-        raise invalid_object(resource.kind, new.metadata.name, (missing,))
-    if sent != stored:
-        raise Refusal(409, "the object has been modified; please apply your changes to the latest version")
-
-
-def _validate(new: AnyObject, old: AnyObject | None, kind: str, request: "Request") -> None:
-    case = Case(update=old is not None, gates=request.gates, rules=request.rules, release=request.release)
-    causes = tuple(validation_errors(new, old, case, status=request.is_for_status))
-    if causes:
-        raise invalid_object(kind, new.metadata.name, causes)
-    if isinstance(new, PriorityClass):  # the API server refuses a second default class only after validation
-        try:
-            admit_class(new, request.classes)
-        except Forbidden as refused:
-            raise Refusal(403, f"{kind} is forbidden: {refused}") from None
-
-
 class Request(Struct, frozen=True):
     """The parameters of a request, without the object, and the API server that answers it."""
 
@@ -283,6 +141,31 @@ class StoredUnder(Struct, frozen=True):
     drops_gated_fields: bool
 
 
+def _answer_request(
+    sent: object, stored: object, request: Request, stored_under: StoredUnder, field_validation: FieldValidation
+) -> Answer:
+    """Run all steps. If a step raises Refusal, the answer still has the warnings of the steps before it."""
+    warnings: list[str] = []
+    unknown_paths: list[str] = []
+    try:
+        resource, new, unknown_paths = read_new(sent, request, field_validation)
+        warnings.extend(unknown_field(path) for path in unknown_paths)
+        old = read_stored(stored, resource, request, stored_under)
+
+        if isinstance(new, Workload) and request.rules.warn_unknown_class:
+            warnings.extend(unknown_classes(new.spec, request.classes))
+        answer = _accept(resource, new, old, request, tuple(warnings))
+    except Refusal as refusal:
+        answer = refusal.answer(tuple(warnings))
+
+    if unknown_paths:
+        return replace(answer, unknown_fields=tuple(unknown_paths))
+    return answer
+
+
+# --- decoding and defaulting ------------------------------------------------------------------------------------------
+
+
 class SentObject(NamedTuple):
     """The new object of a request, decoded and defaulted."""
 
@@ -294,6 +177,8 @@ class SentObject(NamedTuple):
 
 def read_new(sent: object, request: Request, field_validation: FieldValidation) -> SentObject:
     """Find the kind, then decode and default the object.
+
+    Its values are not validated here.
 
     Raises:
         Refusal: 400 if the object cannot be decoded or has unknown fields under "Strict"; 404 if it is not served.
@@ -416,3 +301,117 @@ def _describe_missing_resource(kind: str, resource: Resource | None, request: Re
     if not served_in:
         return asked
     return f"{asked}; Kubernetes {request.release.name} serves it in {' and '.join(served_in)}"
+
+
+# --- admitting, validating and storing --------------------------------------------------------------------------------
+
+
+def _accept(
+    resource: Resource, new: AnyObject, old: AnyObject | None, request: Request, earlier_warnings: tuple[str, ...]
+) -> Answer:
+    """Return the answer to an accepted request, or raise Refusal."""
+    if request.is_update:
+        code = 200
+        accepted = _update(new, old, resource, request)
+    else:
+        code = 201
+        accepted = _create(new, old, resource.kind, request)
+
+    warnings = (*earlier_warnings, *_upgrade_warnings(accepted, request.release))
+    head = {"apiVersion": resource.api_version_in(request.version), "kind": resource.kind}
+    return Answer(code=code, warnings=warnings, stored=Stored(head, accepted))
+
+
+def _upgrade_warnings(new: AnyObject, release: Release) -> Iterator[str]:
+    """Yield a warning if the next release would reject every update of this Workload, even of its labels."""
+    next_release = successor(release)
+    if not isinstance(new, Workload) or next_release is None:
+        return
+
+    case = Case(update=True, gates=next_release.all_gates, rules=next_release.rules, release=next_release)
+    error = error_blocking_updates(new.spec, case)
+    if error:
+        yield f"Kubernetes {next_release.name} will refuse every update of this Workload, even of its labels: {error}"
+
+
+def _create(new: AnyObject, old: AnyObject | None, kind: str, request: Request) -> AnyObject:
+    """Return the object as a create would store it, or raise Refusal."""
+    try:
+        admitted = admit(new, request.classes, request.release, request.gates)
+    except Forbidden as refused:
+        raise Refusal(403, f"{kind} is forbidden: {refused}") from None
+
+    created = without_status(without_system_fields(admitted))
+    created = drop_hidden(created, old=None, gates=request.gates)
+    _validate(created, None, kind, request)
+
+    name = created.metadata.name
+    if created.metadata.resource_version not in ("", "0"):
+        raise Refusal(500, "resourceVersion should not be set on objects to be created")
+    if old is not None and name and name == old.metadata.name:
+        raise Refusal(409, f'{kind} "{name}" already exists', reason="AlreadyExists")
+    return created
+
+
+def _update(new: AnyObject, old: AnyObject | None, resource: Resource, request: Request) -> AnyObject:
+    """Return the object as an update would store it, or raise Refusal."""
+    if old is None:
+        raise Refusal(404, f'{resource.kind} "{new.metadata.name[:MAX_LONG_NAME]}" not found')
+    _check_same_object(new, old)
+    _check_resource_version(new, old, resource)
+
+    updated = _merge_with_stored(new, old, request)
+    _validate(updated, old, resource.kind, request)
+    return updated
+
+
+def _merge_with_stored(new: AnyObject, old: AnyObject, request: Request) -> AnyObject:
+    """Take from the stored object what the update cannot change, and drop the fields of disabled gates."""
+    if request.is_for_status:
+        return with_stored_spec_and_metadata(new, old, request.gates)
+
+    merged = admit_update(new, old)
+    merged = with_stored_status(merged, old)
+    merged = drop_hidden(merged, old, request.gates)
+    return with_stored_metadata(merged, old)
+
+
+def _check_same_object(new: AnyObject, old: AnyObject) -> None:
+    if new.metadata.name != old.metadata.name:
+        raise Refusal(400, "the name of the object does not match the name of the stored object")
+    # The namespace and the UID are compared only if both objects have them. `old` may be a manifest without either.
+    if _both_set_and_different(new.metadata.namespace, old.metadata.namespace):
+        raise Refusal(400, "the namespace of the object does not match the namespace of the stored object")
+    if _both_set_and_different(new.metadata.uid, old.metadata.uid):
+        raise Refusal(409, "the object has another uid than the stored object")
+
+
+def _both_set_and_different(sent: str, stored: str) -> bool:
+    return bool(sent and stored) and sent != stored
+
+
+def _check_resource_version(new: AnyObject, old: AnyObject, resource: Resource) -> None:
+    """Raise Refusal if an update's resourceVersion is missing or stale. Groups allow no unconditional updates."""
+    sent = new.metadata.resource_version
+    stored = old.metadata.resource_version
+    if not stored:  # `old` is a manifest, so there is no version to compare with
+        return
+    if resource.allows_update_without_version and not sent:  # a Pod or a PriorityClass
+        return
+    if sent in ("", "0"):
+        missing = invalid("metadata.resourceVersion", 0, "must be specified for an update")
+        raise invalid_object(resource.kind, new.metadata.name, (missing,))
+    if sent != stored:
+        raise Refusal(409, "the object has been modified; please apply your changes to the latest version")
+
+
+def _validate(new: AnyObject, old: AnyObject | None, kind: str, request: Request) -> None:
+    case = Case(update=old is not None, gates=request.gates, rules=request.rules, release=request.release)
+    causes = tuple(validation_errors(new, old, case, status=request.is_for_status))
+    if causes:
+        raise invalid_object(kind, new.metadata.name, causes)
+    if isinstance(new, PriorityClass):  # the API server refuses a second default class only after validation
+        try:
+            admit_class(new, request.classes)
+        except Forbidden as refused:
+            raise Refusal(403, f"{kind} is forbidden: {refused}") from None

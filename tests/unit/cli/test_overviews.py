@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from berth.cli.doctor.health_checks import check_health
+from berth.cli.doctor.checks import check_health
 from berth.cli.get import columns
-from berth.cli.get.changes import Changes
+from berth.cli.get.command import Changes
 from berth.cli.top.dashboard import Frame, lines_of
 from berth.v1 import inspection_service_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from berth.lint.report import line_for_github, line_of_text
+from berth.lint.findings import line_for_github, line_of_text
 from testkit.workload.linting import findings
 
 FIELDS = [

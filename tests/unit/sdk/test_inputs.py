@@ -13,7 +13,7 @@ from kubernetes_asyncio import client as k8s
 import berth
 from berth.embedded import EmbeddedError
 from berth.items import to_item
-from berth.manifests.exact import as_json, field_name
+from berth.manifests.models import as_json, field_name
 from testkit.pods import node_json, pod_json
 
 LABELS = {"my_app": "x"}

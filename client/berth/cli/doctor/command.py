@@ -12,9 +12,8 @@ import click
 
 from berth.cli.arguments import options
 from berth.cli.connection.session import Session
-from berth.cli.doctor.access_checks import check_access
+from berth.cli.doctor.checks import check_access, check_health, check_trouble_counts
 from berth.cli.doctor.findings import Finding, State, print_findings
-from berth.cli.doctor.health_checks import check_health, check_trouble_counts
 from berth.cli.failures import failure_of
 from berth.cli.output.table import printable
 

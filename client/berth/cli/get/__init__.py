@@ -1,6 +1,5 @@
 """`berth get`: lists objects.
 
-- `command`: parses the command line, and makes the calls.
+- `command`: parses the command line, makes the calls, and prints the rows.
 - `columns`: the columns of each table.
-- `changes`: the rows of `get --watch`.
 """

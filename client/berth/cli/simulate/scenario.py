@@ -1,4 +1,4 @@
-"""Builds the requests of a simulation from parsed arguments, and makes the Simulate calls.
+"""Runs a simulation from parsed arguments, with as many Simulate calls as it takes.
 
 `berth simulate` uses a `Scenario`, as do the other verbs for larger manifests, and the what-if page. The server places
 the steps of a request in order: first one for each existing object that the user has named, then those of the
@@ -15,12 +15,6 @@ Usually a scenario takes one Simulate call. There are further calls in these cas
 Each manifest that is sent is an *entry* of the `Application`, and has an *origin*: the object in the user's files that
 it was made from. The origin keeps the caveats about what the simulation has not evaluated. A report reads the caveats
 from its application only when it is formatted.
-
-JOINED fewest_added (find_fewest_added):
-Searches for the fewest Nodes or Runtime Pods to add so that everything fits, for `--add nodes=auto`.
-
-Each try is a Simulate call. The search doubles the number until everything fits, and then bisects. If 5 are needed, it
-tries 0, 1, 2, 4, 8, 6 and 5.
 """
 
 import math
@@ -50,9 +44,6 @@ _MAX_ADDED: Final = 5000
 """The most candidates that a search for `auto` adds, counting those of the other --add options."""
 TAINT_CAVEAT: Final = f"ExtendedResourceToleration, with which it fits; if the cluster has this plugin, add {TOLERATE}"
 """Follows "Not evaluated: ". It names the admission plugin that lets Pods with GPUs tolerate the taint of GPU Nodes."""
-
-SimulateAdding = Callable[[int], Awaitable[SimulationReport]]
-"""Simulates with the given number of added candidates."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -344,10 +335,19 @@ def _entries_of(workload: Workload) -> list[Entry]:
     return [entry for step_entries in workload.parts for entry in step_entries]
 
 
+# --- the search for `--add nodes=auto` --------------------------------------------------------------------------------
+
+SimulateAdding = Callable[[int], Awaitable[SimulationReport]]
+"""Simulates with the given number of added candidates."""
+
+
 async def find_fewest_added(simulate_adding: SimulateAdding, max_added: int, copies: int) -> SimulationReport:
     """Return the report for the fewest added candidates. Its conclusion gives the number, or says why there is none.
 
     `copies` is the value of --copies: how often the whole input must fit. The results of a report are about one copy.
+
+    Each try is a Simulate call. The search doubles the number until everything fits, and then bisects. If 5 are needed,
+    it tries 0, 1, 2, 4, 8, 6 and 5.
     """
     report = await simulate_adding(0)
     if report.answer.fits:

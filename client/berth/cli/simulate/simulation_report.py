@@ -16,12 +16,6 @@ The text has these parts:
    by one more line, which names the deciding object.
 
 The text for `--count max` ends after the third part.
-
-JOINED simulation_summary (format_fitting_copies, format_fitting_workloads, format_placed_items, format_stuck_changes, count_with_caveats, format_running_pods_note, format_new_workloads_note):
-Words the parts of a simulation's last line, which `simulation_report` joins.
-
-An example of that line is `2 of 3 workloads fit (7 of 9 Pods), but 1 rollout may get stuck, 1 with caveats`.
-The `results` that these functions take have one entry for each workload.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -373,6 +367,9 @@ def _section_as_json(section: _ReportSection) -> dict[str, Any]:
             for pod_set in section.failing_pod_sets
         ]
     return data
+
+
+# --- the parts of the last line; `results` has one entry for each workload --------------------------------------------
 
 
 def format_fitting_copies(copies: int, results: Sequence[pb.SimulationResult]) -> str:

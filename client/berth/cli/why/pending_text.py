@@ -6,17 +6,6 @@ waits for a resize. `overview` is the output of `berth why` without a name, and 
 
 The parameter `preemptions` has the lines about preemption for each of `answer.causes`. The parameter `title` is the
 kind and name of a workload, such as "Deployment/web".
-
-JOINED cause_text (cause_heading, workloads_with_cause, example_advice):
-Formats one cause in the overview of `berth why`. It must not call a server or print.
-
-The paragraph of a cause has a heading, the workloads, and advice about its oldest item, as an example.
-
-JOINED all_clear (all_clear):
-Words an overview in which nothing is Pending, so that it claims no more than the server has looked at.
-
-For example, a server that watches only Runs says "No Run is Pending", and not "Nothing is Pending". `berth why` and the
-waiting page of `berth ui` share this line.
 """
 
 from collections import Counter, defaultdict
@@ -44,72 +33,6 @@ _MAX_NAMESPACES: Final = 3
 class _PreviewedCause(NamedTuple):
     cause: "pb.PendingCause"
     preemption: Sequence[str]
-
-
-def of_workload(
-    answer: "pb.ExplainPendingResponse", preemptions: Sequence[Sequence[str]], title: str, *, all_namespaces: bool
-) -> Iterator[str]:
-    """Yield the counts and the state of a workload, and then for each cause the answer about one Pod."""
-    # With nothing to count, the line of a stalled entry says it all.
-    has_pods = answer.selected > 0
-    has_counts = has_pods or answer.workload.summary or answer.workload.facts
-    if has_counts or not answer.stalled:
-        yield Line(f"{title.lower()}: {_workload_counts(answer)}")
-    yield from indented(answer.workload.facts)
-    yield from stalled(answer, namespaces=all_namespaces)
-
-    for cause, preemption in _pair_with_preemptions(_all_causes(answer), preemptions):
-        example = cause.items[0]
-        yield ""
-        if all_namespaces:
-            yield f"In namespace {example.namespace}:"
-        yield from map(as_line, paragraph(cause.example, preemption, example.name, example.namespace))
-        if cause.count > 1:
-            yield f"{counted(cause.count, cause.kind)} have this cause."
-    yield from _footnotes(answer)
-
-
-def _pair_with_preemptions(
-    causes: Sequence["pb.PendingCause"], preemptions: Sequence[Sequence[str]]
-) -> list[_PreviewedCause]:
-    """Give each cause its lines about preemption. The causes of unready and restarted Pods come last, and have none."""
-    return [_PreviewedCause(cause, lines or ()) for cause, lines in zip_longest(causes, preemptions)]
-
-
-def _all_causes(answer: "pb.ExplainPendingResponse") -> list["pb.PendingCause"]:
-    return [*answer.causes, *answer.unready_causes, *answer.restarted_causes]
-
-
-def _workload_counts(answer: "pb.ExplainPendingResponse") -> str:
-    """Format the workload's own summary, and how many of its Pods are Pending, unready or restarted."""
-    counts = []
-    if answer.HasField("workload") and not answer.workload.exists:
-        counts.append("not found")
-    elif answer.workload.summary:
-        counts.append(answer.workload.summary)
-
-    if answer.pending or not answer.workload.summary:
-        pod_count = answer.selected
-        counts.append(f"{answer.pending} of {counted(pod_count, 'Pod')} Pending" if pod_count else "no Pods")
-    if answer.unready:  # the workload's own counts do not show a surge Pod that crashes
-        counts.append(f"{counted(answer.unready, 'Pod')} not ready")
-    if answer.restarted:
-        counts.append(f"{counted(answer.restarted, 'Pod')} ready after a restart")
-    return "; ".join(counts)
-
-
-def not_found(answer: "pb.ExplainPendingResponse", title: str, namespace: str) -> str:
-    """Word the error for a workload of which nothing was found.
-
-    The error says that the workload does not exist only if the server has looked it up. Otherwise it says that the
-    workload has no Pods.
-    """
-    where = f" in namespace {namespace}" if namespace else ""
-    notes = map(printable, answer.notes)
-    if answer.HasField("workload"):
-        return " ".join([f"there is no {title.replace('/', ' ')}{where}.", *notes])
-    hint = f"If it exists, `kubectl describe {title.lower()}` shows why."
-    return " ".join([f"there are no Pods of {title}{where}.", *notes, hint])
 
 
 def overview(
@@ -159,6 +82,7 @@ def _cause_paragraphs(causes: Sequence[_PreviewedCause], *, all_namespaces: bool
 
 
 def _paragraphs_with_advice(causes: Sequence[_PreviewedCause], *, all_namespaces: bool) -> Iterator[str]:
+    """Yield for each cause a heading, the workloads, and advice about its oldest item, as an example."""
     for cause, preemption in causes:
         yield ""
         yield cause_heading(cause)
@@ -174,16 +98,95 @@ def _runs_without_advice(causes: Sequence[_PreviewedCause]) -> Iterator[str]:
     yield "For the remedies of Runs, see `berth why -n NAMESPACE`."
 
 
-def _footnotes(answer: "pb.ExplainPendingResponse") -> Iterator[str]:
-    item_count = answer.pending + answer.unready + answer.restarted
-    shown_count = sum(cause.count for cause in _all_causes(answer))
-    left_out = item_count - shown_count
-    if left_out:
+def all_clear(answer: "ExplainPendingResponse", namespace: str, selector: str) -> str:
+    """Return the first line of an answer without Pending items. The answer's notes say what it leaves out.
+
+    It claims no more than the server has looked at: a server that watches only Runs says "No Run is Pending", and not
+    "Nothing is Pending". `berth why` and the waiting page of `berth ui` share this line.
+    """
+    labels = " with these labels" if selector else ""
+    where = f" in namespace {namespace}" if namespace else ""
+    kinds = answer.kinds or ("Pod", "Run")  # an older server does not say
+    if answer.selected == 0:  # the namespace and the labels match no item, in any phase
+        plurals = " or ".join(f"{kind}s" for kind in kinds)
+        return f"There are no {plurals}{labels}{where}."
+    subject = "Nothing" if "Pod" in kinds else "No Run"
+    return f"{subject}{labels} is Pending{where}."
+
+
+def total(answer: "pb.ExplainPendingResponse") -> str:
+    """Count the Pending items: `2 Pods and 12 Runs`."""
+    count_by_kind = Counter[str]()
+    for cause in answer.causes:
+        count_by_kind[cause.kind] += cause.count
+    kinds = sorted(count_by_kind)
+
+    if count_by_kind.total() < answer.pending:
+        # The response leaves out some causes, so only the sum is known: `14 Pods and Runs`.
+        plurals = " and ".join(f"{kind}s" for kind in kinds)
+        return f"{answer.pending} {plurals}"
+    return " and ".join(counted(count_by_kind[kind], kind) for kind in kinds)
+
+
+# --- one workload -----------------------------------------------------------------------------------------------------
+
+
+def of_workload(
+    answer: "pb.ExplainPendingResponse", preemptions: Sequence[Sequence[str]], title: str, *, all_namespaces: bool
+) -> Iterator[str]:
+    """Yield the counts and the state of a workload, and then for each cause the answer about one Pod."""
+    # With nothing to count, the line of a stalled entry says it all.
+    has_pods = answer.selected > 0
+    has_counts = has_pods or answer.workload.summary or answer.workload.facts
+    if has_counts or not answer.stalled:
+        yield Line(f"{title.lower()}: {_workload_counts(answer)}")
+    yield from indented(answer.workload.facts)
+    yield from stalled(answer, namespaces=all_namespaces)
+
+    for cause, preemption in _pair_with_preemptions(_all_causes(answer), preemptions):
+        example = cause.items[0]
         yield ""
-        yield f"{left_out} more have other causes. Select fewer with -n or -l."
-    if answer.notes:
-        yield ""
-        yield from map(printable, answer.notes)
+        if all_namespaces:
+            yield f"In namespace {example.namespace}:"
+        yield from map(as_line, paragraph(cause.example, preemption, example.name, example.namespace))
+        if cause.count > 1:
+            yield f"{counted(cause.count, cause.kind)} have this cause."
+    yield from _footnotes(answer)
+
+
+def _workload_counts(answer: "pb.ExplainPendingResponse") -> str:
+    """Format the workload's own summary, and how many of its Pods are Pending, unready or restarted."""
+    counts = []
+    if answer.HasField("workload") and not answer.workload.exists:
+        counts.append("not found")
+    elif answer.workload.summary:
+        counts.append(answer.workload.summary)
+
+    if answer.pending or not answer.workload.summary:
+        pod_count = answer.selected
+        counts.append(f"{answer.pending} of {counted(pod_count, 'Pod')} Pending" if pod_count else "no Pods")
+    if answer.unready:  # the workload's own counts do not show a surge Pod that crashes
+        counts.append(f"{counted(answer.unready, 'Pod')} not ready")
+    if answer.restarted:
+        counts.append(f"{counted(answer.restarted, 'Pod')} ready after a restart")
+    return "; ".join(counts)
+
+
+def not_found(answer: "pb.ExplainPendingResponse", title: str, namespace: str) -> str:
+    """Word the error for a workload of which nothing was found.
+
+    The error says that the workload does not exist only if the server has looked it up. Otherwise it says that the
+    workload has no Pods.
+    """
+    where = f" in namespace {namespace}" if namespace else ""
+    notes = map(printable, answer.notes)
+    if answer.HasField("workload"):
+        return " ".join([f"there is no {title.replace('/', ' ')}{where}.", *notes])
+    hint = f"If it exists, `kubectl describe {title.lower()}` shows why."
+    return " ".join([f"there are no Pods of {title}{where}.", *notes, hint])
+
+
+# --- what both outputs share ------------------------------------------------------------------------------------------
 
 
 def stalled(answer: "pb.ExplainPendingResponse", *, namespaces: bool) -> Iterator[str]:
@@ -208,31 +211,30 @@ def stalled(answer: "pb.ExplainPendingResponse", *, namespaces: bool) -> Iterato
         yield f"{left_out} more lack Pods or wait for a resize. Select fewer with -n or -l."
 
 
-def total(answer: "pb.ExplainPendingResponse") -> str:
-    """Count the Pending items: `2 Pods and 12 Runs`."""
-    count_by_kind = Counter[str]()
-    for cause in answer.causes:
-        count_by_kind[cause.kind] += cause.count
-    kinds = sorted(count_by_kind)
-
-    if count_by_kind.total() < answer.pending:
-        # The response leaves out some causes, so only the sum is known: `14 Pods and Runs`.
-        plurals = " and ".join(f"{kind}s" for kind in kinds)
-        return f"{answer.pending} {plurals}"
-    return " and ".join(counted(count_by_kind[kind], kind) for kind in kinds)
+def _footnotes(answer: "pb.ExplainPendingResponse") -> Iterator[str]:
+    item_count = answer.pending + answer.unready + answer.restarted
+    shown_count = sum(cause.count for cause in _all_causes(answer))
+    left_out = item_count - shown_count
+    if left_out:
+        yield ""
+        yield f"{left_out} more have other causes. Select fewer with -n or -l."
+    if answer.notes:
+        yield ""
+        yield from map(printable, answer.notes)
 
 
-def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
-    """Return the facts and the remedies of the cause's example, with the lines of `preemption`."""
-    lines = list(example_advice(cause, preemption))
-    # A single item without a controller is listed as its own workload, so its name needs no repeating.
-    is_named_above = cause.count == 1 and all(workload.kind == cause.kind for workload in cause.workloads)
-    if not lines or is_named_above:
-        return lines
+def _pair_with_preemptions(
+    causes: Sequence["pb.PendingCause"], preemptions: Sequence[Sequence[str]]
+) -> list[_PreviewedCause]:
+    """Give each cause its lines about preemption. The causes of unready and restarted Pods come last, and have none."""
+    return [_PreviewedCause(cause, lines or ()) for cause, lines in zip_longest(causes, preemptions)]
 
-    name = f"{cause.kind.lower()}/{cause.items[0].name}"
-    heading = f"For example, {name}:" if cause.count > 1 else f"{name}:"
-    return [heading, *indented(lines)]
+
+def _all_causes(answer: "pb.ExplainPendingResponse") -> list["pb.PendingCause"]:
+    return [*answer.causes, *answer.unready_causes, *answer.restarted_causes]
+
+
+# --- one cause of the overview ----------------------------------------------------------------------------------------
 
 
 def cause_heading(cause: "pb.PendingCause") -> str:
@@ -270,6 +272,19 @@ def workloads_with_cause(cause: "pb.PendingCause", *, all_namespaces: bool) -> I
         yield f"{namespace}: {names}" if all_namespaces else names
     if len(namespaces) > _MAX_NAMESPACES:
         yield f"and in {counted(len(namespaces) - _MAX_NAMESPACES, 'more namespace')}"
+
+
+def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
+    """Return the facts and the remedies of the cause's example, with the lines of `preemption`."""
+    lines = list(example_advice(cause, preemption))
+    # A single item without a controller is listed as its own workload, so its name needs no repeating.
+    is_named_above = cause.count == 1 and all(workload.kind == cause.kind for workload in cause.workloads)
+    if not lines or is_named_above:
+        return lines
+
+    name = f"{cause.kind.lower()}/{cause.items[0].name}"
+    heading = f"For example, {name}:" if cause.count > 1 else f"{name}:"
+    return [heading, *indented(lines)]
 
 
 def example_advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> Iterator[str]:
@@ -345,15 +360,3 @@ def _advice_from_rejections(cause: "pb.PendingCause") -> Iterator[str]:
         yield f"It is placed with its group: see `berth why group/{group} -n {cause.items[0].namespace}`."
     else:
         yield from remedies(example.would_fit_if)
-
-
-def all_clear(answer: "ExplainPendingResponse", namespace: str, selector: str) -> str:
-    """Return the first line of an answer without Pending items. The answer's notes say what it leaves out."""
-    labels = " with these labels" if selector else ""
-    where = f" in namespace {namespace}" if namespace else ""
-    kinds = answer.kinds or ("Pod", "Run")  # an older server does not say
-    if answer.selected == 0:  # the namespace and the labels match no item, in any phase
-        plurals = " or ".join(f"{kind}s" for kind in kinds)
-        return f"There are no {plurals}{labels}{where}."
-    subject = "Nothing" if "Pod" in kinds else "No Run"
-    return f"{subject}{labels} is Pending{where}."

@@ -6,6 +6,6 @@
 - `item`: the explanation of one Pod or Run.
 - `reservations`: what is reserved, and until when.
 - `groups`: the list of groups, and one tree of groups.
-- `what_if`: a simulation of pasted manifests. `what_if_maps` draws its result.
+- `what_if`: a simulation of pasted manifests.
 - `decisions`: the latest placement decisions.
 """

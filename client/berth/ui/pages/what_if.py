@@ -2,12 +2,6 @@
 
 The page stores nothing. A submitted form is redirected to a link that contains the whole form, with the manifest
 compressed in the parameter `m`, so that the result can be shared.
-
-JOINED what_if_maps (maps_of_simulation):
-Draws the result of a simulation on maps of the cluster, for the what-if page.
-
-Each pool that the simulation concerns gets a map. The map shows the use before the simulation, and marks where the new
-items would go, and which Nodes would be drained or added.
 """
 
 import asyncio
@@ -63,17 +57,6 @@ spec:
 """
 
 
-def link(form: Query) -> str:
-    """Return a link that contains the whole form, or an empty string if it would be too long."""
-    manifest = form.get("manifest", "").replace("\r\n", "\n").encode(errors="replace")
-    packed = urlsafe_b64encode(zlib.compress(manifest)).decode()
-    parameters = {name: form.get(name, "").strip() or None for name in _FIELDS}  # `url` leaves out None
-    address = url("/what-if", **parameters, m=packed)
-    if len(address) > MAX_LINK_BYTES or len(manifest) > MAX_MANIFEST_BYTES:
-        return ""
-    return address
-
-
 async def show(source: Source, query: Query) -> Page:
     """Show the form, and its result if it was filled in. The manifest is `manifest`, or compressed in `m`."""
     form = {name: query.get(name, "").strip() for name in _FIELDS}
@@ -89,6 +72,17 @@ async def show(source: Source, query: Query) -> Page:
     except (CliError, click.BadParameter, InvalidArgumentError, NotFoundError, PermissionDeniedError) as error:
         values["problem"] = error.message
     return Page("what_if.html", "What if", values)
+
+
+def link(form: Query) -> str:
+    """Return a link that contains the whole form, or an empty string if it would be too long."""
+    manifest = form.get("manifest", "").replace("\r\n", "\n").encode(errors="replace")
+    packed = urlsafe_b64encode(zlib.compress(manifest)).decode()
+    parameters = {name: form.get(name, "").strip() or None for name in _FIELDS}  # `url` leaves out None
+    address = url("/what-if", **parameters, m=packed)
+    if len(address) > MAX_LINK_BYTES or len(manifest) > MAX_MANIFEST_BYTES:
+        return ""
+    return address
 
 
 def _decompress_manifest(packed: str) -> str:
@@ -161,6 +155,9 @@ def _nodes_to_add(form: Query) -> list[CandidateSpec]:
     return [CandidateSpec(is_node=True, name=form["like"], count=count, capacity={})]
 
 
+# --- the result on maps -----------------------------------------------------------------------------------------------
+
+
 class _MappedPool(NamedTuple):
     """The candidates on one map: those for items of a `kind`, in a `namespace`."""
 
@@ -172,7 +169,11 @@ _NODES: Final = _MappedPool("Pod", namespace="")
 
 
 async def maps_of_simulation(source: Source, report: SimulationReport, drained_nodes: set[str]) -> list[Map]:
-    """Return a map of the Nodes, and one of the Runtime Pods of each namespace that gets Runs."""
+    """Return a map of the Nodes, and one of the Runtime Pods of each namespace that gets Runs.
+
+    A map shows the use before the simulation, and marks where the new items would go, and which Nodes would be drained
+    or added.
+    """
     maps = []
     for pool, results in _results_by_pool(report, drained_nodes).items():
         reading = await inventory_of(source, pool.kind, pool.namespace)

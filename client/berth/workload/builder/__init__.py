@@ -42,12 +42,8 @@ Building:
 
 Validating:
 
-- `validate`: runs the checks below in order.
+- `validate`: checks the user's object, and reports each error at the field that the user wrote.
 - `tree`: the structure of the tree, and the API server's limits.
-- `freeze`: changes to immutable settings.
-- `structure`: the structure of each block.
-- `relations`: rules between an item and its ancestors.
-- `verdict`: what an API server would say about the compiled Workload.
 """
 
 from berth.workload.builder.build import Builder

@@ -12,31 +12,6 @@ Checks 3 to 5 use the config after defaults and callbacks. An error in a value t
 the block's path.
 
 The rules that span the tree come next. If a new tree passes everything, its Workload is checked with `review`.
-
-JOINED structure (structure_errors):
-Validates the structure of the blocks that the user wrote on one item, such as "exactly one of basic and gang".
-
-A block is one scheduling setting. As in the API server, an update is not rejected for a value that it leaves unchanged,
-even if the stored value is invalid.
-
-JOINED freeze (changed):
-Detects an update that changes an immutable scheduling setting. Each controller chooses which are immutable.
-
-Only the user's old and new input is compared, because the old item's defaults and callbacks are unknown.
-
-JOINED relations (ConstrainingAncestors, nearest_ancestors, ancestor_errors, mixed_priority_errors):
-The rules that relate a WorkloadItem to its ancestors and to the other items of its tree.
-
-Two rules come from KEP-6012: the children of a gang must be gangs, and the children of an item with the disruption mode
-`all` must have that mode. The API server checks only direct children. This module checks all descendants, which rejects
-the same trees but reports every needed change at once. The third rule is that all templates share one PriorityClass and
-one preemption policy.
-
-JOINED verdict (server_errors):
-Runs `review` on a tree's Workload, and maps the errors back to the fields that the user wrote.
-
-This is the last step of `Builder.validate`. It finds what the earlier checks miss, such as an invalid constraint that
-comes from a default. It covers only the templates, because the controller chooses names and owners.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -69,9 +44,6 @@ from berth.workload.validation.case import CREATION
 from berth.workload.validation.claims import resource_claim
 
 Errors = Iterator[FieldError]
-
-# Any valid name serves, because only the templates are checked.
-_ANY_METADATA = ObjectMeta(name="workload")
 
 
 def tree_errors(root: WorkloadItem, old_root: WorkloadItem | None, options: BuildOptions) -> Errors:
@@ -131,6 +103,37 @@ def _immutability_errors(item: WorkloadItem, forbidden_changes: frozenset[Frozen
             yield frozen(path)
 
 
+def changed(new: WorkloadItem, old: WorkloadItem) -> frozenset[Frozen]:
+    """Return the parts that differ between two versions of an item. An empty block equals an omitted one.
+
+    Only the user's old and new input is compared, because the old item's defaults and callbacks are unknown. Each
+    controller chooses which parts are immutable.
+    """
+    new_config = user_config(new.input)
+    old_config = user_config(old.input)
+    return frozenset(_changed_parts(new_config, old_config, composite=new.is_composite))
+
+
+def _changed_parts(new: SchedulingConfig, old: SchedulingConfig, *, composite: bool) -> Iterator[Frozen]:
+    if _policy_variant(new.policy) != _policy_variant(old.policy):
+        yield Frozen.POLICY_VARIANT
+    elif composite and new.policy != old.policy:  # only the count differs; a leaf's count may always change
+        yield Frozen.MIN_GROUP_COUNT
+    if new.constraints != old.constraints:
+        yield Frozen.CONSTRAINTS
+    if new.disruption_mode != old.disruption_mode:
+        yield Frozen.DISRUPTION_MODE
+    if new.resource_claims != old.resource_claims:
+        yield Frozen.RESOURCE_CLAIMS
+
+
+def _policy_variant(policy: PodGroupSchedulingPolicy | None) -> str | None:
+    """Return "basic" or "gang", or None for an omitted policy. A change of the count keeps the variant."""
+    if policy is None:
+        return None
+    return "basic" if policy.gang is None else "gang"
+
+
 def _unsupported_choice_errors(item: WorkloadItem, config: SchedulingConfig, options: BuildOptions) -> Errors:
     for policy in _selected_policies(config.policy):
         if policy not in options.allowed_policies:
@@ -174,10 +177,16 @@ def _selected_modes(mode: DisruptionMode | None) -> list[ModeOption]:
     return [ModeOption.SINGLE, ModeOption.ALL]
 
 
+# --- the structure of each block --------------------------------------------------------------------------------------
+
+
 def structure_errors(item: WorkloadItem, stored: WorkloadInput, forbidden_changes: frozenset[Frozen]) -> Errors:
     """Validate each block. `stored` has the blocks before the update, and is empty for a new item.
 
     A block in `forbidden_changes` is skipped, because it has the error "field is immutable" already.
+
+    An example of a rule is "exactly one of basic and gang". As in the API server, an update is not rejected for a value
+    that it leaves unchanged, even if the stored value is invalid.
     """
     if forbidden_changes.isdisjoint({Frozen.POLICY_VARIANT, Frozen.MIN_GROUP_COUNT}):
         yield from _policy_errors(item, stored.policy.data)
@@ -228,31 +237,7 @@ def _only_new_errors(errors: Iterable[FieldError], stored_errors: Iterable[Field
     return (error for error in errors if error not in known_errors)
 
 
-def changed(new: WorkloadItem, old: WorkloadItem) -> frozenset[Frozen]:
-    """Return the parts that differ between two versions of an item. An empty block equals an omitted one."""
-    new_config = user_config(new.input)
-    old_config = user_config(old.input)
-    return frozenset(_changed_parts(new_config, old_config, composite=new.is_composite))
-
-
-def _changed_parts(new: SchedulingConfig, old: SchedulingConfig, *, composite: bool) -> Iterator[Frozen]:
-    if _policy_variant(new.policy) != _policy_variant(old.policy):
-        yield Frozen.POLICY_VARIANT
-    elif composite and new.policy != old.policy:  # only the count differs; a leaf's count may always change
-        yield Frozen.MIN_GROUP_COUNT
-    if new.constraints != old.constraints:
-        yield Frozen.CONSTRAINTS
-    if new.disruption_mode != old.disruption_mode:
-        yield Frozen.DISRUPTION_MODE
-    if new.resource_claims != old.resource_claims:
-        yield Frozen.RESOURCE_CLAIMS
-
-
-def _policy_variant(policy: PodGroupSchedulingPolicy | None) -> str | None:
-    """Return "basic" or "gang", or None for an omitted policy. A change of the count keeps the variant."""
-    if policy is None:
-        return None
-    return "basic" if policy.gang is None else "gang"
+# --- rules that span the tree -----------------------------------------------------------------------------------------
 
 
 class ConstrainingAncestors(NamedTuple):
@@ -293,7 +278,12 @@ def nearest_ancestors(
 
 
 def ancestor_errors(item: WorkloadItem, config: SchedulingConfig, above: ConstrainingAncestors) -> Iterator[FieldError]:
-    """Yield an error for a policy or mode that an ancestor forbids. This applies on both create and update."""
+    """Yield an error for a policy or mode that an ancestor forbids. This applies on both create and update.
+
+    By KEP-6012, the children of a gang must be gangs, and the children of an item with the disruption mode `all` must
+    have that mode. The API server checks only direct children. Checking all descendants rejects the same trees, but
+    reports every needed change at once.
+    """
     if above.with_gang and not _is_gang(config):
         policy_path = item.at(item.input.policy)
         detail = f"must be `gang`, because its ancestor {above.with_gang!r} is a gang"
@@ -334,8 +324,18 @@ def _priority_of(item: WorkloadItem, options: BuildOptions) -> _ItemPriority:
     return _ItemPriority(config.priority_class_name, policy)
 
 
+# --- what an API server would report ----------------------------------------------------------------------------------
+
+# Any valid name serves, because only the templates are checked.
+_ANY_METADATA = ObjectMeta(name="workload")
+
+
 def server_errors(root: WorkloadItem, classes: PriorityClasses | None) -> Iterator[FieldError]:
-    """Yield the errors that the newest release's API server would report, or the error that prevents compiling."""
+    """Yield the errors that the newest release's API server would report, or the error that prevents compiling.
+
+    This is the last step of `Builder.validate`. It finds what the earlier checks miss, such as an invalid constraint
+    that comes from a default. It covers only the templates, because the controller chooses names and owners.
+    """
     try:
         spec = compile_tree(root, classes)
     except BuilderError as error:  # the earlier checks have passed, so this is a gang that lacks its count

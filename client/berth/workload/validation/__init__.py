@@ -10,25 +10,20 @@ What the rules share:
 
 Entry points:
 
-- `objects`: whole Workloads and groups.
+- `objects`: whole Workloads and groups, with their references and conditions.
 - `neighbours`: PriorityClasses, and a Pod's reference to its group.
 - `blocks`: single scheduling settings that another API embeds.
 
 Single fields:
 
 - `metadata`: names, labels, annotations, owners and finalizers.
-- `policy`: `schedulingPolicy`.
-- `placement`: `schedulingConstraints` and `disruptionMode`.
-- `priority`: the PriorityClass, the priority and the preemption policy.
+- `scheduling`: the policy, the constraints, the disruption mode and the priority.
 - `claims`: resource claims and their statuses.
-- `references`: `controllerRef`, `workloadRef` and the parent.
-- `status`: conditions.
 
 Several fields together:
 
 - `templates`: each template, and the lists of templates.
-- `tree`: the names and the depth of a whole tree of templates.
-- `consistency`: a policy against its disruption mode, and a template against its parent.
+- `tree`: a whole tree of templates: its names, its depth, and each template against its parent.
 """
 
 from berth.workload.validation.blocks import (

@@ -1,19 +1,10 @@
-"""Validates whole Workloads, PodGroups and CompositePodGroups on create, update and status update.
+"""Validates a whole Workload or group, for a create or an update.
 
 `old` is the stored object, or None on create. Most rules for single fields take a stored value in both cases, so on
 create `stored` is an empty spec.
 
-JOINED references (controller_ref, workload_ref, required_workload_ref, parent):
-Validates references: `controllerRef`, `workloadRef` and the parent. The referenced objects are not looked up.
-
-`old` is the stored value. `case.same` is true for an update that leaves the value unchanged, and `frozen` is the error
-"field is immutable".
-
-JOINED status (conditions):
-Validates the conditions of PodGroups and CompositePodGroups, as apimachinery's ValidateConditions does.
-
-Every status update validates all conditions, even unchanged ones. Any type and any transition, such as True to False,
-is allowed.
+`case.same` is true for an update that leaves a value unchanged, and `frozen` is the error "field is immutable".
+Referenced objects are not looked up.
 """
 
 import re
@@ -52,12 +43,6 @@ from berth.workload.validation.tree import all_needs_gang, consistent_templates,
 
 _Object = Workload | PodGroup | CompositePodGroup
 _GroupSpec = PodGroupSpec | CompositePodGroupSpec
-
-MAX_REASON_BYTES = 1024
-MAX_MESSAGE_BYTES = 32768
-STATUSES = ("False", "True", "Unknown")
-
-_REASON = re.compile("[A-Za-z](?:[A-Za-z0-9_,:]*[A-Za-z0-9_])?")
 
 
 def workload(new: Workload, old: Workload | None, case: Case) -> Errors:
@@ -197,6 +182,9 @@ def _check_shared_fields(new: _GroupSpec, old: _GroupSpec, case: Case) -> Errors
     yield from all_needs_gang(new.scheduling_policy, new.disruption_mode, "spec", case)
 
 
+# --- references to other objects --------------------------------------------------------------------------------------
+
+
 def controller_ref(
     new: TypedLocalObjectReference | None, old: TypedLocalObjectReference | None, path: str, case: Case
 ) -> Errors:
@@ -251,8 +239,21 @@ def parent(new: str | None, old: str | None, path: str, case: Case, *, gated: bo
         yield from formatted(new, path, long_name)
 
 
+# --- conditions -------------------------------------------------------------------------------------------------------
+
+MAX_REASON_BYTES = 1024
+MAX_MESSAGE_BYTES = 32768
+STATUSES = ("False", "True", "Unknown")
+
+_REASON = re.compile("[A-Za-z](?:[A-Za-z0-9_,:]*[A-Za-z0-9_])?")
+
+
 def conditions(new: Sequence[Condition], path: str) -> Errors:
-    """Require unique condition types, and validate each condition."""
+    """Require unique condition types, and validate each condition, as apimachinery's ValidateConditions does.
+
+    Every status update validates all conditions, even unchanged ones. Any type and any transition, such as True to
+    False, is allowed.
+    """
     yield from unique((item.type for item in new), path)
     for index, item in enumerate(new):
         yield from _condition(item, f"{path}[{index}]")

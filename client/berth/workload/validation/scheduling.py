@@ -1,24 +1,10 @@
-"""Validates the `schedulingPolicy` of leaves and composites.
+"""Validates the scheduling settings that templates and groups share. Each function yields the errors of one field.
 
-The choice between `basic` and `gang` is immutable; only the count inside `gang` may change.
+The settings are immutable: only the count inside `gang` may change. Templates and groups have separate rules for their
+constraints, because the API server treats a disabled feature gate differently for each.
 
-`old` is the stored policy, or None on create. `case.same` is true for an update that leaves a value unchanged, and
-`frozen` is the error "field is immutable".
-
-JOINED placement (leaf_template_constraints, pod_group_constraints, composite_constraints, topology, disruption_mode):
-Validates `schedulingConstraints` and `disruptionMode`.
-
-Each function yields the errors for one field. `old` is the stored value, and `case` says whether the request is an
-update. Templates and groups have separate rules, because the API server treats a disabled feature gate differently for
-each. `case.same` is true for an update that leaves the value unchanged, and `frozen` is the error "field is immutable".
-
-JOINED priority (priority_class_name, priority, preemption_policy):
-Validates `priorityClassName`, `priority` and `preemptionPolicy`, which are immutable in templates and groups.
-
-Admission checks that the class exists and matches the priority, and does so only for groups.
-
-`old` is the stored value. `case.same` is true for an update that leaves the value unchanged, and `frozen` is the error
-"field is immutable".
+`old` is the stored value, and `case` says whether the request is an update. `case.same` is true for an update that
+leaves the value unchanged, and `frozen` is the error "field is immutable".
 """
 
 from berth.workload.errors import FieldError, forbidden, frozen, invalid, not_supported, required, too_many
@@ -111,6 +97,9 @@ def _which_choices_are_set(policy: Policy) -> dict[str, bool]:
     return {"basic": policy.basic is not None, "gang": policy.gang is not None}
 
 
+# --- constraints and the disruption mode ------------------------------------------------------------------------------
+
+
 def leaf_template_constraints(new: Constraints, old: Constraints, path: str, case: Case) -> Errors:
     """Validate a leaf template's constraints: immutable, and forbidden while their gate is disabled (KEP-5732)."""
     if case.same(new, old):
@@ -170,8 +159,14 @@ def _forbidden_without_gate(new: object, path: str, case: Case) -> list[FieldErr
     return [forbidden(path, f"may not be set while the feature gate {Gate.TOPOLOGY} is disabled")]
 
 
+# --- priority and preemption ------------------------------------------------------------------------------------------
+
+
 def priority_class_name(new: str, old: str, path: str, case: Case) -> Errors:
-    """Validate `priorityClassName`: a DNS subdomain, or empty."""
+    """Validate `priorityClassName`: a DNS subdomain, or empty.
+
+    Admission checks that the class exists and matches the priority, and does so only for groups.
+    """
     if case.same(new, old):
         return
     if case.update:

@@ -1,15 +1,11 @@
-"""Rules for a Workload's whole tree of templates, checked on create and on every update.
+"""Validates a Workload's tree of templates as a whole.
 
-Unlike the rules for single fields, these also run on lists that exceed the length limit and on unchanged values.
+Unlike the rules for single fields, these also run on unchanged values, and on input that has other errors: on a list of
+templates that is too long, and on a policy with both `basic` and `gang`. They only test whether `gang` or `all` is set.
 
-JOINED consistency (all_needs_gang, consistent_templates, error_blocking_updates, one_priority, unknown_classes, is_all):
-Rules that compare fields: a policy with a disruption mode, a template with its parent, and templates' priorities.
-
-Kubernetes v1.38 added most of these rules (KEP-6012), so each of those has a switch in `case.rules`. A switch is on if
-the selected release enforces the rule, or if the caller asks for the rule early, as with `rules="documented"` on v1.37.
-
-The rules also run on input that has other errors: on a list of templates that is too long, and on a policy with both
-`basic` and `gang`. They only test whether `gang` or `all` is set.
+Kubernetes v1.38 added most of the rules that compare fields (KEP-6012), so each of those has a switch in `case.rules`.
+A switch is on if the selected release enforces the rule, or if the caller asks for the rule early, as with
+`rules="documented"` on v1.37.
 """
 
 from collections.abc import Container, Iterator, Sequence
@@ -25,14 +21,6 @@ from berth.workload.validation.scheduling import Policy
 Composites = Sequence[CompositePodGroupTemplate]
 _Template = PodGroupTemplate | CompositePodGroupTemplate
 _TemplateHolder = WorkloadSpec | CompositePodGroupTemplate
-
-
-class TemplatePriority(NamedTuple):
-    """The three fields of a template that concern its priority. An unset priority is None, not 0."""
-
-    class_name: str
-    priority: int | None
-    preemption_policy: str | None
 
 
 def template_tree(spec: WorkloadSpec, path: str, max_depth: int) -> Errors:
@@ -97,20 +85,14 @@ def _check_each_has_children(composites: Composites, path: str) -> Errors:
         yield from _check_each_has_children(nested, f"{composite_path}.compositePodGroupTemplates")
 
 
-def priorities(spec: WorkloadSpec) -> Iterator[TemplatePriority]:
-    """Yield the class name, priority and preemption policy of every template."""
-    for template in _all_templates(spec):
-        yield TemplatePriority(template.priority_class_name, template.priority, template.preemption_policy)
+def consistent_templates(spec: WorkloadSpec, path: str, case: Case) -> Errors:
+    """Check each template's mode against its policy on create, and against its parent template on every request.
 
-
-def _all_templates(spec: WorkloadSpec) -> Iterator[_Template]:
-    yield from spec.pod_group_templates
-    unvisited = list(spec.composite_pod_group_templates)
-    while unvisited:
-        composite = unvisited.pop()
-        yield composite
-        yield from composite.pod_group_templates
-        unvisited.extend(composite.composite_pod_group_templates)
+    The comparison with the parent covers both the disruption mode and the policy.
+    """
+    for template, template_path in _descendants(spec, path):
+        yield from all_needs_gang(template.scheduling_policy, template.disruption_mode, template_path, case)
+    yield from _check_all_against_parents(spec, path, case)
 
 
 def all_needs_gang(policy: Policy, mode: DisruptionMode | None, path: str, case: Case) -> Errors:
@@ -123,16 +105,6 @@ def all_needs_gang(policy: Policy, mode: DisruptionMode | None, path: str, case:
     if is_all(mode) and policy.gang is None:
         note = _note_on_later_release("all_needs_gang", case.release)
         yield invalid(f"{path}.disruptionMode", "all", f"needs the policy `gang`{note}")
-
-
-def consistent_templates(spec: WorkloadSpec, path: str, case: Case) -> Errors:
-    """Check each template's mode against its policy on create, and against its parent template on every request.
-
-    The comparison with the parent covers both the disruption mode and the policy.
-    """
-    for template, template_path in _descendants(spec, path):
-        yield from all_needs_gang(template.scheduling_policy, template.disruption_mode, template_path, case)
-    yield from _check_all_against_parents(spec, path, case)
 
 
 def error_blocking_updates(spec: WorkloadSpec, case: Case) -> FieldError | None:
@@ -168,6 +140,14 @@ def _check_against_parent(parent: CompositePodGroupTemplate, child: _Template, p
         yield invalid(f"{path}.disruptionMode", value_to_quote, problem + note)
 
 
+class TemplatePriority(NamedTuple):
+    """The three fields of a template that concern its priority. An unset priority is None, not 0."""
+
+    class_name: str
+    priority: int | None
+    preemption_policy: str | None
+
+
 def one_priority(spec: WorkloadSpec, path: str, case: Case) -> Errors:
     """Require the same PriorityClass and priority in all templates and, on create, the same preemption policy.
 
@@ -195,6 +175,22 @@ def unknown_classes(spec: WorkloadSpec, known: Container[str]) -> Iterator[str]:
     for name in distinct_names:
         if name and name not in known:
             yield f'spec: a template names the PriorityClass "{name[:MAX_LONG_NAME]}", which does not exist'
+
+
+def priorities(spec: WorkloadSpec) -> Iterator[TemplatePriority]:
+    """Yield the class name, priority and preemption policy of every template."""
+    for template in _all_templates(spec):
+        yield TemplatePriority(template.priority_class_name, template.priority, template.preemption_policy)
+
+
+def _all_templates(spec: WorkloadSpec) -> Iterator[_Template]:
+    yield from spec.pod_group_templates
+    unvisited = list(spec.composite_pod_group_templates)
+    while unvisited:
+        composite = unvisited.pop()
+        yield composite
+        yield from composite.pod_group_templates
+        unvisited.extend(composite.composite_pod_group_templates)
 
 
 def is_all(mode: DisruptionMode | None) -> bool:
