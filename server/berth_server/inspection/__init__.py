@@ -6,15 +6,16 @@ In reading order:
 
 - `inspector`: implements the read-only API. It passes each call to the modules and packages below.
 - `lists`: the pages of the List calls.
-- `server_info`: the views, profiles and counts of GetServerInfo.
-- `group_list`: the state of each group, for ListGroups.
+- `server_info`: describes the server, and what it has looked at.
 - `standing`: standing reservations in lists and explanations.
-- `scope`: what the server has looked at, so that an empty answer does not mislead.
 - `watch`: the stream of scheduling decisions.
 - `gauges`: updates the gauges among the metrics.
 - `explain/`: why an item waits.
+- `advice/`: puts the cause of a waiting Pod into words, and proposes changes that may help.
 - `reports/`: adds to an explanation what Events, workloads and Kueue say.
 - `simulate/`: whether something would fit, on a copy of the state. It also forecasts drains and upgrades.
+- `controllers/`: the models of workload controllers, with which forecasts and remedies play a rollout.
+- `gate/`: tries a Helm upgrade with dry runs on the API server, before it is simulated.
 - `remedies/`: changes that are proven to make something fit.
 - `hints`: cheap suggestions without a proof, where there are no remedies.
 - `replay/`: writes and reads dumps, and repeats their decisions.

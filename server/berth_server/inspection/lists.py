@@ -1,13 +1,7 @@
-"""Builds the pages of the List calls: items, groups, candidates, reservations and the queue.
+"""Builds the pages of the List calls.
 
 A list scans the state in short steps, so that a large cluster does not block the scheduler. Its rows may therefore be a
 moment apart.
-
-JOINED group_list (summarize_groups):
-ListGroups: derives each group's state from its members and conditions.
-
-It must not evaluate a tree or read the queue. That keeps the list cheap, lets every replica serve it, and makes it work
-for the groups of other schedulers.
 """
 
 from collections.abc import AsyncIterator, Iterable, Sequence
@@ -260,13 +254,20 @@ def _summarize_candidate(
     )
 
 
+# --- the row of a group -----------------------------------------------------------------------------------------------
+
+
 class _StateWithMessage(NamedTuple):
     state: GroupState
     message: str = ""
 
 
 async def summarize_groups(reader: Reader, groups: Sequence[Group]) -> list[GroupSummary]:
-    """Describe the groups, yielding to the event loop at intervals. A group that is deleted meanwhile is left out."""
+    """Describe the groups, yielding to the event loop at intervals. A group that is deleted meanwhile is left out.
+
+    A group's state follows from its members and conditions. This function must not evaluate a tree or read the queue.
+    That keeps the list cheap, lets every replica serve it, and makes it work for the groups of other schedulers.
+    """
     pause = ShortSteps(reader.clock)
     summaries = []
     fault_by_root: dict[str, str] = {}

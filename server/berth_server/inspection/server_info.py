@@ -1,10 +1,7 @@
-"""Builds the larger parts of the answer of GetServerInfo: the watched kinds, the profiles and the counts.
+"""Describes the server to its callers, mostly for GetServerInfo.
 
-JOINED scope (cluster_uid, listed_kinds, blind_spots):
-Says what the server has looked at: which cluster, which kinds of items, and whether a namespace exists.
-
-`inspector` adds this to its answers. "Nothing is Pending" would mislead a user who has misspelt the namespace, or who
-asks a server that watches only Runs.
+`inspector` also adds to other answers what the server has looked at. "Nothing is Pending" would mislead a user who has
+misspelt the namespace, or who asks a server that watches only Runs.
 """
 
 from collections import Counter
@@ -14,7 +11,7 @@ from typing import Final
 from berth_server.api.server_info import PluginInfo, ProfileInfo, ViewInfo
 from berth_server.framework.profile import Profile
 from berth_server.groups.model.headcount import rank_of
-from berth_server.kinds.pod.devices.conflicts import conflicts
+from berth_server.kinds.pod.devices.index import conflicts
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.cycle.sharing import Sharing
 from berth_server.placement.service import PlacementService

@@ -7,17 +7,14 @@ Why a Pod fits on no Node, in reading order:
 - `rejections`: the results of all filters, as sets of Nodes.
 - `obstacles`: picks one cause, and one Node as its example.
 - `wording`: the sentence templates for each reason.
-- `cause_text`: puts the cause into words, with `rejection_details` and `example_facts`.
-- `evidence`: adds what is costly to find, such as the Pod that has the host port. It uses `pods_in_the_way`
-  and `request_origins`.
+- `cause_text`: puts the cause into words.
+- `evidence`: adds what is costly to find, such as the Pod that has the host port.
 - `volumes`: the sentences about claims and PersistentVolumes.
 
 What may help:
 
-- `proposals`: collects all changes, and proposes to uncordon or repair Nodes.
-- `claim_fixes`, `more_nodes`: the other changes to the cluster.
-- `selector_fixes`, `new_tolerations`, `lower_requests`: changes to the Pod.
-- `node_groups`: what a new Node would be like.
+- `proposals`: proposes the changes, such as a toleration or a Node to uncordon.
+- `more_nodes`, `lower_requests`: propose to add Nodes, and to request less.
 - `autoscaling`: warns that an autoscaler may not help a group.
 
 Other reasons to wait:

@@ -8,18 +8,6 @@ the Pod:
 - the summary, which has no amounts: "insufficient cpu";
 - the facts, mostly about the example: "gpu-1 comes nearest, with 2 cpu free.";
 - a sentence for each earlier reason: "97 other Nodes have no GPUs."
-
-JOINED example_facts (facts_of_cause, describe_conditions):
-Writes the sentences that follow the message of a cause, such as "gpu-1 comes nearest, with 2 cpu free.".
-
-Many Nodes may be ruled out for the same reason, so the sentences describe one of them as an example. The functions here
-get that Node as its `row`.
-
-JOINED rejection_details (describe_fault, miss_of_node, find_nearest_miss):
-Finds what exactly keeps a Pod from one Node: the label, the taint, the amount or the claim.
-
-A filter's reason, such as `UntoleratedTaint`, does not say which taint is meant. `describe_fault` does, and its text
-fills the `{what}` of the templates in `wording`. The Node is given as its `row`.
 """
 
 from collections.abc import Iterator, Sequence
@@ -178,6 +166,9 @@ def _describe_earlier_nodes(rejections: NodeRejections, ruled: RuledOut) -> str:
         return f"{nodes} {values['are']} rejected by plugin {plugin} ({ruled.reason})."
     predicate = templates_for(ruled.reason).ruled_out.format_map(values)
     return f"{nodes} {predicate}."
+
+
+# --- the facts about the example --------------------------------------------------------------------------------------
 
 
 def facts_of_cause(rejections: NodeRejections, cause: RuledOut, row: int) -> Iterator[str]:
@@ -339,8 +330,15 @@ def _summarize_rejection(rejections: NodeRejections, reason: str, row: int) -> s
     return templates_for(reason).summary.format(what=fault)
 
 
+# --- what exactly keeps the Pod from one Node -------------------------------------------------------------------------
+
+
 def describe_fault(rejections: NodeRejections, ruled: RuledOut, row: int) -> str:
-    """Name the label, taint, amount or claim for which a Node is ruled out."""
+    """Name the label, taint, amount or claim for which a Node is ruled out.
+
+    A filter's reason, such as `UntoleratedTaint`, does not say which taint is meant. This text does, and fills the
+    `{what}` of the templates in `wording`.
+    """
     needs = rejections.needs
     view = rejections.view
     reason = ruled.reason
@@ -373,8 +371,8 @@ def _format_request(resource: str, units: int) -> str:
 def _note_of_filter(rejections: NodeRejections, row: int, reason: str) -> str:
     """Return the filter's own note on why it rejects the Node, or else kube-scheduler's phrase for the reason."""
     miss = miss_of_node(rejections, row, reason)
-    # The message is about all Nodes, so it cannot use a note on the labels that only this Node lacks. The module
-    # `example_facts` quotes such a note instead. A miss has the row NO_ROW if its note is about no particular Node.
+    # The message is about all Nodes, so it cannot use a note on the labels that only this Node lacks.
+    # `facts_of_cause` quotes such a note instead. A miss has the row NO_ROW if its note is about no particular Node.
     applies_to_all_nodes = miss is not None and miss.row == NO_ROW
     if reason == "NodeAffinity" and not applies_to_all_nodes:
         return "no Node meets all conditions of the node selector and affinity"

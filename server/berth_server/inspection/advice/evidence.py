@@ -3,18 +3,6 @@
 `obstacles` has picked the cause and an example Node. For "its host port is in use", this file finds the Pod that has
 the port on that Node. It also names a limit of the Node, a PersistentVolume that nearly matches, or the origin of a
 large request. These facts are costly to find, or differ between Pods that have the same cause.
-
-JOINED pods_in_the_way (PodInTheWay, find_pod_in_the_way):
-Finds the placed Pod that keeps a pending Pod from a Node, for example by using its host port.
-
-A filter reports only that there is a conflict. To name the other Pod, this file searches the Pods of a few Nodes. The
-Node that rejects the pending Pod is given as its `row`.
-
-JOINED request_origins (describe_request_origins):
-Says where a Pod's request for a resource comes from, if the Pod does not fit because of that request.
-
-Users are often surprised by a request that they never wrote. It may come from an init container, from a limit without
-a request, from the default of a LimitRange, or from the overhead of a RuntimeClass.
 """
 
 from collections.abc import Iterable, Iterator
@@ -166,6 +154,9 @@ def _describe_taint(rejections: NodeRejections, row: int) -> Iterator[str]:
         yield f"Karpenter is still starting {node.name}."
 
 
+# --- the placed Pod that is in the way --------------------------------------------------------------------------------
+
+
 class PodInTheWay(NamedTuple):
     """A placed Pod, and what it does to the pending one."""
 
@@ -175,7 +166,10 @@ class PodInTheWay(NamedTuple):
 
 
 def find_pod_in_the_way(rejections: NodeRejections, state: ClusterState, row: int, reason: str) -> PodInTheWay | None:
-    """Return a Pod that causes this rejection of the Node. None if other Pods do not cause it, or none is found."""
+    """Return a Pod that causes this rejection of the Node. None if other Pods do not cause it, or none is found.
+
+    A filter reports only that there is a conflict. To name the other Pod, this searches the Pods of a few Nodes.
+    """
     if reason == "PortsTaken":
         return _find_user_of_port(rejections, state, row)
     if reason == "DiskConflict":
@@ -267,8 +261,15 @@ def _pods_on(rejections: NodeRejections, state: ClusterState, row: int) -> list[
     return sorted(pods, key=lambda pod: pod.title)
 
 
+# --- where a request comes from ---------------------------------------------------------------------------------------
+
+
 def describe_request_origins(rejections: NodeRejections, lack: Lack) -> Iterator[str]:
-    """Yield sentences on the request for a short resource. Yields none for the plain request of a single container."""
+    """Yield sentences on the request for a short resource. Yields none for the plain request of a single container.
+
+    Users are often surprised by a request that they never wrote. It may come from an init container, from a limit
+    without a request, from the default of a LimitRange, or from the overhead of a RuntimeClass.
+    """
     resource = lack.resource
     overhead = dict(rejections.needs.asked.overhead).get(resource, 0)
     default_requests = _default_requests(rejections, resource)

@@ -6,11 +6,7 @@ Each new Node is modelled on an existing one. A cluster has many equal Nodes, so
 2. Sort the others: first those in the group's domain, and then those that only capacity keeps the Pod from.
 3. Propose copies of the first Node, drop all Nodes that are like it, and repeat.
 
-JOINED node_groups (nodes_with_shared_defect, describe_copies):
-Helps to propose more Nodes: says which Nodes are no use as a model, and describes the copies of a Node.
-
-A node group is a set of Nodes that a cloud or an autoscaler creates from one template. Some taints say that a Node does
-not work, such as `node.kubernetes.io/not-ready`. A whole node group can have such a defect.
+A *node group* is a set of Nodes that a cloud or an autoscaler creates from one template.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -38,7 +34,8 @@ from berth_server.kinds.pod.model.taints import LASTING, TaintRole
 from berth_server.objects.advice import Remedy, RemedyKind
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.plural import counted
-from berth_server.state.pool import Domains, Int64s, domains_by
+from berth_server.state.domains import Domains, domains_by
+from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 _MAX_ADDED: Final = 5000
@@ -156,6 +153,8 @@ def nodes_with_shared_defect(rejections: NodeRejections) -> Mask:
     """Return the Nodes with a defect that keeps the Pod away, and that every worker of their node group has.
 
     A new Node of that group would probably have the defect too. The Nodes without a node group count as one group.
+
+    A defect is a taint which says that a Node does not work, such as `node.kubernetes.io/not-ready`.
     """
     group_of_node = _number_node_groups(rejections.view)
     shared = rejections.no_nodes

@@ -1,27 +1,7 @@
-"""Collects the changes with which a waiting Pod may fit, and itself proposes to put Nodes back in service.
+"""Proposes the changes with which a waiting Pod may fit.
 
 A `Ladder` is a series of ever larger proposals, such as to uncordon one, two and three Nodes. `inspection.remedies`
 simulates them, and reports the first that helps.
-
-JOINED claim_fixes (propose_claim_fixes):
-Proposes a fix for each PersistentVolumeClaim of a Pod that cannot get a volume as it is.
-
-- A claim that is tied to a selected Node loses that annotation, so that another Node can be chosen.
-- A claim that does not exist, or whose StorageClass does not, is created with a class that exists.
-
-A proposal carries the claim as it would be after the fix, so that `inspection.remedies` can simulate it.
-
-JOINED new_tolerations (propose_tolerations):
-Proposes tolerations for a Pod that only the taints of dedicated Nodes keep away, such as those of a GPU pool.
-
-Any other taint, such as that of an unhealthy Node, says that the Node must be left alone. `inspection.remedies`
-simulates the proposals, and reports the fewest tolerations that help.
-
-JOINED selector_fixes (propose_selector_fixes):
-Proposes corrections for a label that a Pod selects and no Node has, such as `disk=ssd` for `disk=sdd`.
-
-The corrections are the most similar labels of the Nodes that would otherwise take the Pod. `inspection.remedies`
-simulates each proposal before a user sees it.
 """
 
 import json
@@ -55,31 +35,6 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.state.view import Rows, View
 
-_MAX_CLASSES: Final = 4
-"""How many StorageClasses are proposed for one claim."""
-
-_FARGATE: Final = "eks.amazonaws.com/compute-type"
-"""The taint of a Node that runs only the Pod for which it was started."""
-_PLAIN_YAML_STRING: Final = re.compile(r"(?!(true|false|yes|no|on|off|null|y|n)$)[a-z][\w./-]*", re.IGNORECASE)
-"""Matches the text that YAML reads as a string without quotes."""
-
-_MAX_CHECKED_LABELS: Final = 4
-"""The most labels of a Pod that are checked for a mistake."""
-_MAX_CORRECTIONS: Final = 4
-"""The most corrections that are proposed for one label."""
-_MAX_COMPARED: Final = 200
-"""The most labels whose spelling is compared. A key such as the host name has thousands of values."""
-_MIN_KEY_SIMILARITY: Final = 0.6
-"""The similarity, from 0 to 1, at which one label key may be a misspelling of another."""
-_PLATFORMS: Final = {
-    OS: ("linux", "windows"),
-    ARCHITECTURE: ("amd64", "arm64", "arm", "ppc64le", "s390x", "riscv64"),
-}
-"""Values that are never taken for typing errors.
-
-With `amd64` in place of `arm64` the Pod would be bound, but its images might not run.
-"""
-
 
 def ladders(shortage: Shortage) -> Iterator[Ladder]:
     """Yield the changes that may help."""
@@ -92,72 +47,19 @@ def ladders(shortage: Shortage) -> Iterator[Ladder]:
     yield from propose_lower_requests(rejections, shortage)
 
 
-def _propose_nodes_back_in_service(rejections: NodeRejections) -> Iterator[Ladder]:
-    """Propose to uncordon, and to repair, the Nodes that nothing else keeps the Pod from."""
-    cordoned_nodes = nodes_to_uncordon(rejections)
-    if cordoned_nodes:
-        yield Ladder(cordoned_nodes, _propose_uncordon, is_set=True)  # any subset of the Nodes may do
+# --- fix a claim ------------------------------------------------------------------------------------------------------
 
-    nodes_to_repair = _nodes_in(rejections, rejections.unhealthy & _usable_once_in_service(rejections))
-    if nodes_to_repair:
-        yield Ladder(nodes_to_repair, _propose_repair, is_set=True)
-
-
-def nodes_to_uncordon(rejections: NodeRejections) -> list[Candidate]:
-    """Return the healthy Nodes that only a cordon keeps the Pod from."""
-    return _nodes_in(rejections, rejections.cordoned() & ~rejections.unhealthy & _usable_once_in_service(rejections))
-
-
-def _usable_once_in_service(rejections: NodeRejections) -> Mask:
-    # Spreading may reject a Node only for now, until other Pods of the request are placed.
-    is_usable = ~rejections.rejected_for_other_than([CORDON, TAINT, "TopologySpread"])
-    # No repair removes a LASTING taint, which a whole node group has, or the temporary taint of a transition.
-    is_usable &= ~rejections.tainted(*LASTING, TaintRole.TRANSITION)
-    is_usable &= ~rejections.starting  # a new Node gets ready by itself
-    return is_usable
-
-
-def _nodes_in(rejections: NodeRejections, mask: Mask) -> list[Candidate]:
-    """Return the Nodes for which the mask, which has one boolean for each Node, is True."""
-    nodes = rejections.view.pool.candidates()
-    return [nodes[row] for row in np.flatnonzero(mask).tolist()]
-
-
-def _propose_uncordon(nodes: Sequence[Candidate]) -> Proposal:
-    remedy = _build_remedy(RemedyKind.UNCORDON, nodes, "uncordoned")
-    return Proposal(remedy, candidates=[_as_uncordoned(node) for node in nodes])
-
-
-def _propose_repair(nodes: Sequence[Candidate]) -> Proposal:
-    """Propose to repair the Nodes. A repair also uncordons."""
-    is_any_cordoned = any(facts_of(node).unschedulable for node in nodes)
-    verb = "repaired and uncordoned" if is_any_cordoned else "repaired"
-    remedy = _build_remedy(RemedyKind.REPAIR, nodes, verb)
-    return Proposal(remedy, candidates=[_as_repaired(node) for node in nodes])
-
-
-def _build_remedy(kind: RemedyKind, nodes: Sequence[Candidate], verb: str) -> Remedy:
-    names = [node.name for node in nodes]
-    subject = f"Node {names[0]}" if len(names) == 1 else f"{len(names)} Nodes ({join_first_few(names)})"
-    return Remedy(kind, f"{subject} {verb}", nodes=names)
-
-
-def _as_uncordoned(node: Candidate) -> Candidate:
-    facts = facts_of(node)
-    taints = tuple(taint for taint in facts.taints if taint.role is not TaintRole.CORDON)
-    return replace(node, status=replace(facts, taints=taints, unschedulable=False))
-
-
-def _as_repaired(node: Candidate) -> Candidate:
-    facts = facts_of(node)
-    taints = tuple(taint for taint in facts.taints if taint.role not in (TaintRole.CORDON, TaintRole.CONDITION))
-    return replace(node, status=replace(facts, taints=taints, unschedulable=False, conditions=()))
+_MAX_CLASSES: Final = 4
+"""How many StorageClasses are proposed for one claim."""
 
 
 def propose_claim_fixes(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladder]:
-    """Yield the fixes for each claim of the Pod that has no volume.
+    """Yield the fixes for each claim of the Pod that has no volume, each as a ladder with a single proposal.
 
-    A `Ladder` is a series of ever larger proposals. A claim's fix has no degrees, so each ladder has a single one.
+    - A claim that is tied to a selected Node loses that annotation, so that another Node can be chosen.
+    - A claim that does not exist, or whose StorageClass does not, is created with a class that exists.
+
+    A proposal carries the claim as it would be after the fix, so that `inspection.remedies` can simulate it.
     """
     view = rejections.view
     for use in rejections.needs.claims:
@@ -209,70 +111,24 @@ def _propose_claim(use: ClaimUse, fixed_claim: ClaimFacts, message: str, storage
     return Ladder([proposal], lambda _parts: proposal)
 
 
-def propose_tolerations(rejections: NodeRejections) -> Iterator[Ladder]:
-    """Propose to tolerate the taints of dedicated Nodes that nothing else keeps the Pod from."""
-    is_tainted = rejections.rejected_for([TAINT])
-    is_off_limits = _nodes_to_leave_alone(rejections)
-    has_other_obstacle = rejections.rejected_for_other_than([TAINT, SPREAD])
-    rows = np.flatnonzero(is_tainted & ~is_off_limits & ~has_other_obstacle)
+# --- correct a selected label -----------------------------------------------------------------------------------------
 
-    smallest_first = sorted(_distinct_taint_sets(rejections, rows), key=len)
-    if smallest_first:
-        yield Ladder(smallest_first, _toleration_proposal, is_set=True)  # any subset of the taint sets may do
+_MAX_CHECKED_LABELS: Final = 4
+"""The most labels of a Pod that are checked for a mistake."""
+_MAX_CORRECTIONS: Final = 4
+"""The most corrections that are proposed for one label."""
+_MAX_COMPARED: Final = 200
+"""The most labels whose spelling is compared. A key such as the host name has thousands of values."""
+_MIN_KEY_SIMILARITY: Final = 0.6
+"""The similarity, from 0 to 1, at which one label key may be a misspelling of another."""
+_PLATFORMS: Final = {
+    OS: ("linux", "windows"),
+    ARCHITECTURE: ("amd64", "arm64", "arm", "ppc64le", "s390x", "riscv64"),
+}
+"""Values that are never taken for typing errors.
 
-
-def _nodes_to_leave_alone(rejections: NodeRejections) -> Mask:
-    """Return the Nodes whose taints no Pod should be told to tolerate."""
-    other_roles = [role for role in TaintRole if role is not TaintRole.DEDICATED]
-    has_other_taint = rejections.tainted(*other_roles)
-    # The startup taints of Karpenter can have any key, so they may look like those of a dedicated Node.
-    is_starting = rejections.view.facet("being set up", _mask_being_set_up)
-    is_fargate = rejections.tainted_by(lambda taint: taint.key == _FARGATE)
-    return has_other_taint | is_starting | is_fargate
-
-
-def _mask_being_set_up(nodes: Sequence[Candidate]) -> Mask:
-    return np.array([is_being_set_up(node) for node in nodes], np.bool_)
-
-
-def _distinct_taint_sets(rejections: NodeRejections, rows: Rows) -> list[tuple[Taint, ...]]:
-    """Return the untolerated taints of each Node in `rows`, without repeating a set."""
-    # Nodes with equal taints have the same set index, so one Node for each index is enough.
-    set_indexes = taint_sets(rejections.view).codes[rows]
-    _, first_positions = np.unique(set_indexes, return_index=True)
-    example_rows = rows[first_positions].tolist()
-    return list(dict.fromkeys(rejections.taints(row) for row in example_rows))
-
-
-def _toleration_proposal(taints_of_nodes: Sequence[tuple[Taint, ...]]) -> Proposal:
-    """Propose a toleration for each taint of some Nodes."""
-    distinct_taints = dict.fromkeys(chain.from_iterable(taints_of_nodes))
-    new_tolerations = [_toleration_for(taint) for taint in distinct_taints]
-    added = tuple(Toleration(*toleration) for toleration in new_tolerations)
-
-    def add_tolerations(item: Item) -> Item:
-        needs = needs_of(item)
-        new_needs = replace(needs, tolerations=(*needs.tolerations, *added))
-        return replace(item, spec=new_needs)
-
-    message = "this toleration" if len(new_tolerations) == 1 else "these tolerations"
-    snippet = ", ".join(_format_as_yaml(toleration) for toleration in new_tolerations)
-    return Proposal(Remedy(RemedyKind.TOLERATION, message, snippet, tolerations=new_tolerations), add_tolerations)
-
-
-def _toleration_for(taint: Taint) -> NewToleration:
-    operator = "Equal" if taint.value else "Exists"
-    return NewToleration(taint.key, operator, taint.value, taint.effect)
-
-
-def _format_as_yaml(toleration: NewToleration) -> str:
-    """Write a toleration on one line and without its empty fields, such as `{key: gpu, operator: Exists}`."""
-    pairs = []
-    for field, value in toleration._asdict().items():
-        if value:
-            scalar = value if _PLAIN_YAML_STRING.fullmatch(value) else json.dumps(value)
-            pairs.append(f"{field}: {scalar}")
-    return "{" + ", ".join(pairs) + "}"
+With `amd64` in place of `arm64` the Pod would be bound, but its images might not run.
+"""
 
 
 class _NodeLabel(NamedTuple):
@@ -281,7 +137,11 @@ class _NodeLabel(NamedTuple):
 
 
 def propose_selector_fixes(rejections: NodeRejections) -> Iterator[Ladder]:
-    """Yield one proposal for each likely correction of the Pod's node selector or required node affinity."""
+    """Yield one proposal for each likely correction of the Pod's node selector or required node affinity.
+
+    If the Pod selects a label that no Node has, such as `disk=sdd`, the corrections are the most similar labels of the
+    Nodes that would otherwise take the Pod, such as `disk=ssd`.
+    """
     view = rejections.view
     is_unselected = rejections.rejected_for(["NodeAffinity"])
     has_other_obstacle = rejections.rejected_for_other_than(["NodeAffinity", SPREAD])
@@ -390,3 +250,146 @@ def _correct_requirement(fix: SelectorFix, requirement: NodeRequirement) -> Node
         return requirement
     values = tuple(fix.new_value if value == fix.value else value for value in requirement.values)
     return NodeRequirement(fix.new_key, NodeOperator.IN, values)
+
+
+# --- uncordon or repair Nodes -----------------------------------------------------------------------------------------
+
+
+def _propose_nodes_back_in_service(rejections: NodeRejections) -> Iterator[Ladder]:
+    """Propose to uncordon, and to repair, the Nodes that nothing else keeps the Pod from."""
+    cordoned_nodes = nodes_to_uncordon(rejections)
+    if cordoned_nodes:
+        yield Ladder(cordoned_nodes, _propose_uncordon, is_set=True)  # any subset of the Nodes may do
+
+    nodes_to_repair = _nodes_in(rejections, rejections.unhealthy & _usable_once_in_service(rejections))
+    if nodes_to_repair:
+        yield Ladder(nodes_to_repair, _propose_repair, is_set=True)
+
+
+def nodes_to_uncordon(rejections: NodeRejections) -> list[Candidate]:
+    """Return the healthy Nodes that only a cordon keeps the Pod from."""
+    return _nodes_in(rejections, rejections.cordoned() & ~rejections.unhealthy & _usable_once_in_service(rejections))
+
+
+def _usable_once_in_service(rejections: NodeRejections) -> Mask:
+    # Spreading may reject a Node only for now, until other Pods of the request are placed.
+    is_usable = ~rejections.rejected_for_other_than([CORDON, TAINT, "TopologySpread"])
+    # No repair removes a LASTING taint, which a whole node group has, or the temporary taint of a transition.
+    is_usable &= ~rejections.tainted(*LASTING, TaintRole.TRANSITION)
+    is_usable &= ~rejections.starting  # a new Node gets ready by itself
+    return is_usable
+
+
+def _nodes_in(rejections: NodeRejections, mask: Mask) -> list[Candidate]:
+    """Return the Nodes for which the mask, which has one boolean for each Node, is True."""
+    nodes = rejections.view.pool.candidates()
+    return [nodes[row] for row in np.flatnonzero(mask).tolist()]
+
+
+def _propose_uncordon(nodes: Sequence[Candidate]) -> Proposal:
+    remedy = _build_remedy(RemedyKind.UNCORDON, nodes, "uncordoned")
+    return Proposal(remedy, candidates=[_as_uncordoned(node) for node in nodes])
+
+
+def _propose_repair(nodes: Sequence[Candidate]) -> Proposal:
+    """Propose to repair the Nodes. A repair also uncordons."""
+    is_any_cordoned = any(facts_of(node).unschedulable for node in nodes)
+    verb = "repaired and uncordoned" if is_any_cordoned else "repaired"
+    remedy = _build_remedy(RemedyKind.REPAIR, nodes, verb)
+    return Proposal(remedy, candidates=[_as_repaired(node) for node in nodes])
+
+
+def _build_remedy(kind: RemedyKind, nodes: Sequence[Candidate], verb: str) -> Remedy:
+    names = [node.name for node in nodes]
+    subject = f"Node {names[0]}" if len(names) == 1 else f"{len(names)} Nodes ({join_first_few(names)})"
+    return Remedy(kind, f"{subject} {verb}", nodes=names)
+
+
+def _as_uncordoned(node: Candidate) -> Candidate:
+    facts = facts_of(node)
+    taints = tuple(taint for taint in facts.taints if taint.role is not TaintRole.CORDON)
+    return replace(node, status=replace(facts, taints=taints, unschedulable=False))
+
+
+def _as_repaired(node: Candidate) -> Candidate:
+    facts = facts_of(node)
+    taints = tuple(taint for taint in facts.taints if taint.role not in (TaintRole.CORDON, TaintRole.CONDITION))
+    return replace(node, status=replace(facts, taints=taints, unschedulable=False, conditions=()))
+
+
+# --- tolerate a taint -------------------------------------------------------------------------------------------------
+
+_FARGATE: Final = "eks.amazonaws.com/compute-type"
+"""The taint of a Node that runs only the Pod for which it was started."""
+_PLAIN_YAML_STRING: Final = re.compile(r"(?!(true|false|yes|no|on|off|null|y|n)$)[a-z][\w./-]*", re.IGNORECASE)
+"""Matches the text that YAML reads as a string without quotes."""
+
+
+def propose_tolerations(rejections: NodeRejections) -> Iterator[Ladder]:
+    """Propose to tolerate the taints of dedicated Nodes that nothing else keeps the Pod from.
+
+    A GPU pool has such taints. Any other taint, such as that of an unhealthy Node, says that the Node must be left
+    alone.
+    """
+    is_tainted = rejections.rejected_for([TAINT])
+    is_off_limits = _nodes_to_leave_alone(rejections)
+    has_other_obstacle = rejections.rejected_for_other_than([TAINT, SPREAD])
+    rows = np.flatnonzero(is_tainted & ~is_off_limits & ~has_other_obstacle)
+
+    smallest_first = sorted(_distinct_taint_sets(rejections, rows), key=len)
+    if smallest_first:
+        yield Ladder(smallest_first, _toleration_proposal, is_set=True)  # any subset of the taint sets may do
+
+
+def _nodes_to_leave_alone(rejections: NodeRejections) -> Mask:
+    """Return the Nodes whose taints no Pod should be told to tolerate."""
+    other_roles = [role for role in TaintRole if role is not TaintRole.DEDICATED]
+    has_other_taint = rejections.tainted(*other_roles)
+    # The startup taints of Karpenter can have any key, so they may look like those of a dedicated Node.
+    is_starting = rejections.view.facet("being set up", _mask_being_set_up)
+    is_fargate = rejections.tainted_by(lambda taint: taint.key == _FARGATE)
+    return has_other_taint | is_starting | is_fargate
+
+
+def _mask_being_set_up(nodes: Sequence[Candidate]) -> Mask:
+    return np.array([is_being_set_up(node) for node in nodes], np.bool_)
+
+
+def _distinct_taint_sets(rejections: NodeRejections, rows: Rows) -> list[tuple[Taint, ...]]:
+    """Return the untolerated taints of each Node in `rows`, without repeating a set."""
+    # Nodes with equal taints have the same set index, so one Node for each index is enough.
+    set_indexes = taint_sets(rejections.view).codes[rows]
+    _, first_positions = np.unique(set_indexes, return_index=True)
+    example_rows = rows[first_positions].tolist()
+    return list(dict.fromkeys(rejections.taints(row) for row in example_rows))
+
+
+def _toleration_proposal(taints_of_nodes: Sequence[tuple[Taint, ...]]) -> Proposal:
+    """Propose a toleration for each taint of some Nodes."""
+    distinct_taints = dict.fromkeys(chain.from_iterable(taints_of_nodes))
+    new_tolerations = [_toleration_for(taint) for taint in distinct_taints]
+    added = tuple(Toleration(*toleration) for toleration in new_tolerations)
+
+    def add_tolerations(item: Item) -> Item:
+        needs = needs_of(item)
+        new_needs = replace(needs, tolerations=(*needs.tolerations, *added))
+        return replace(item, spec=new_needs)
+
+    message = "this toleration" if len(new_tolerations) == 1 else "these tolerations"
+    snippet = ", ".join(_format_as_yaml(toleration) for toleration in new_tolerations)
+    return Proposal(Remedy(RemedyKind.TOLERATION, message, snippet, tolerations=new_tolerations), add_tolerations)
+
+
+def _toleration_for(taint: Taint) -> NewToleration:
+    operator = "Equal" if taint.value else "Exists"
+    return NewToleration(taint.key, operator, taint.value, taint.effect)
+
+
+def _format_as_yaml(toleration: NewToleration) -> str:
+    """Write a toleration on one line and without its empty fields, such as `{key: gpu, operator: Exists}`."""
+    pairs = []
+    for field, value in toleration._asdict().items():
+        if value:
+            scalar = value if _PLAIN_YAML_STRING.fullmatch(value) else json.dumps(value)
+            pairs.append(f"{field}: {scalar}")
+    return "{" + ", ".join(pairs) + "}"

@@ -6,11 +6,10 @@ changes no state. docs/design/forecasts.md has the design.
 "Follows `name`" in a docstring names the function of kubernetes/kubernetes that a rule follows. Most of these functions
 are below `pkg/controller`. In reading order:
 
-- `base`: the interface of a model, and the Pods that it sees.
-- `indexed`: what the models of StatefulSets and DaemonSets share.
+- `base`: the base classes of the models, and the Pods that a model sees.
 - `chance`: decides ties, races and unknown facts, repeatably.
 - `plain`, `deployment`, `stateful_set`, `daemon_set`: the models.
-- `census`: the Pods and controllers of one running workload. `census_taker` finds the workloads in the state.
+- `census`: the Pods and controllers of each running workload.
 - `initial_models`: builds the model of such a workload as it stands now.
 - `eviction`: PodDisruptionBudgets and the Eviction API.
 - `kubelet`: whether a bound Pod starts, and whether a deleted one goes away.

@@ -9,20 +9,6 @@ or stops those Pods, and reports each change with `observe`. When nothing more h
     sync: nothing             `is_complete` holds
 
 "Follows" names the function of Kubernetes that a rule follows.
-
-JOINED indexed (IndexedModel):
-The base class for the models of StatefulSets and DaemonSets, which want one Pod for each index.
-
-An index is an ordinal of a StatefulSet, or the row of a DaemonSet's Node. Such a controller may replace thousands of
-Pods one at a time, so a sync must not look at every index. It looks only at the *unsettled* and the outdated ones.
-For example, a StatefulSet with 4 replicas has a new template:
-
-    index  its Pod                      the index is
-    0      available, old template      outdated: the Pod is to be replaced
-    1      none                         unsettled
-    2      not ready                    unsettled
-    3      available, new template      neither: it needs nothing
-    4      left over from a scale-down  unsettled
 """
 
 from abc import ABC, abstractmethod
@@ -194,7 +180,19 @@ def _deletion_cost(pod: OwnedPod) -> int:
 
 
 class IndexedModel(ControllerModel):
-    """A controller that wants one Pod for each index. `observe` keeps the two sets of indexes up to date."""
+    """A controller that wants one Pod for each index. `observe` keeps the two sets of indexes up to date.
+
+    An index is an ordinal of a StatefulSet, or the row of a DaemonSet's Node. Such a controller may replace thousands
+    of Pods one at a time, so a sync must not look at every index. It looks only at the *unsettled* and the outdated
+    ones. For example, a StatefulSet with 4 replicas has a new template:
+
+        index  its Pod                      the index is
+        0      available, old template      outdated: the Pod is to be replaced
+        1      none                         unsettled
+        2      not ready                    unsettled
+        3      available, new template      neither: it needs nothing
+        4      left over from a scale-down  unsettled
+    """
 
     def __init__(self, policy: UpdatePolicy, wanted: int, target_revision: str) -> None:
         super().__init__(policy, wanted, target_revision)

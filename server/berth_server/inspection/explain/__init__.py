@@ -5,15 +5,12 @@ is free") and remedies (changes that `inspection/remedies/` has proven). It work
 
 In reading order:
 
-- `pending`: the entry point. It explains one item, or all pending items.
-- `grouping`: groups items by cause.
+- `pending`: the entry point. It explains one item, or all pending items by cause.
 - `explainer`: evaluates one item, and builds its answer from the dry run.
 - `queue_view`: an item's entry, wait and position in the queue.
-- `matrix`: the table of each plugin's result for each candidate.
 - `reason`: chooses the answer's reason and its sentence.
 - `wait_cause`: the cause of an item, in a form that items with the same problem share.
-- `causes`: finds that cause, with a module for each sort: `own_cause` (the item's own state), `rejection_cause` (it
-  fits nowhere), `group_cause` (its group does not fit) and `fitting_cause` (it fits, and waits for something else).
+- `causes`: finds that cause.
 - `reserved`: the causes that kubectl cannot show, which are reservations and nominations.
 - `advisor`: looks for a deeper cause, and adds the remedies.
 - `expected_start`: estimates from declared run times when an item will start.

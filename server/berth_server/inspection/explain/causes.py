@@ -13,26 +13,6 @@ The search starts from an evaluation, so it works for the items of every schedul
 A member's cause depends on its whole tree, and evaluating a tree takes awaits. But an item's `Evaluation` is valid only
 until the next await. So the tree is evaluated first, by `cache_tree_of`, and the synchronous steps read it from the
 cache. `shared_cause` does both. Before `full_cause`, the caller must await `cache_tree_of` for an item of the cluster.
-
-JOINED own_cause (cause_in_own_state, trouble_with_runtime_pod, cause_of_postponement):
-The causes that lie in the item itself, whatever the candidates are.
-
-The item may be assigned, reserved or invalid, or it may not be tried yet because of a scheduling gate or a retry delay.
-
-JOINED rejection_cause (cause_of_rejection):
-The cause of an item that fits nowhere by itself, because some filter rejects each candidate.
-
-`verdicts` is a table with a code for each filter and candidate. Code 0 is no rejection, and code n stands for
-`profile.reasons[n - 1]`.
-
-JOINED group_cause (EvaluatedTree, evaluate_tree_of, cause_of_surplus_member, gang_run_key):
-Finds out why a tree of groups is not placed, with a dry run of PlanGroup. All its members share the result.
-
-JOINED fitting_cause (FittingCauseFinder):
-The cause of an item that fits, and is pending all the same.
-
-It may wait for a volume, for another scheduler or for Berth's queue. Or it has a constraint that Berth cannot evaluate,
-so Berth leaves it unjudged and will not place it.
 """
 
 from collections.abc import Hashable, Mapping
@@ -221,8 +201,14 @@ def _with_nearest_row(wait: WaitCause, rejection: WaitCause | None) -> WaitCause
     return replace(wait, nearest_row=rejection.nearest_row if rejection else None)
 
 
+# --- 1 and 2: the item's own state, a delay or a gate -----------------------------------------------------------------
+
+
 def cause_in_own_state(evaluation: Evaluation) -> WaitCause | None:
-    """Return the cause if the item's verdict does not depend on the candidates, or else None."""
+    """Return the cause if the item's verdict does not depend on the candidates, or else None.
+
+    Such an item is assigned, reserved or invalid, for example.
+    """
     verdict = evaluation.obstacle()
     if verdict is None:
         return None
@@ -302,6 +288,9 @@ def _cause_of_gates(item: Item, afterwards: WaitCause) -> WaitCause:
     return wait.with_clause(clause, *facts, public=clause)
 
 
+# --- 3: the filters reject every candidate ----------------------------------------------------------------------------
+
+
 def cause_of_rejection(
     reader: Reader, reservations: Reservations, evaluation: Evaluation, *, with_evidence: bool
 ) -> WaitCause | None:
@@ -352,7 +341,11 @@ def _cause_of_empty_pool(evaluation: Evaluation, verdict: Verdict) -> WaitCause:
 
 
 def _reasons_against_row(cycle: Cycle, verdicts: Codes, row: int) -> tuple[str, ...]:
-    """Return the reasons of all filters that reject one candidate."""
+    """Return the reasons of all filters that reject one candidate.
+
+    `verdicts` is a table with a code for each filter and candidate. Code 0 is no rejection, and code n stands for
+    `profile.reasons[n - 1]`.
+    """
     reasons = []
     for code in verdicts[:, row].tolist():
         if code != FEASIBLE:
@@ -372,6 +365,9 @@ def _fits_no_empty_cluster(cycle: Cycle, verdicts: Codes) -> bool:
     return not is_candidate_usable.any()
 
 
+# --- 3: the group does not fit ----------------------------------------------------------------------------------------
+
+
 class EvaluatedTree(Frozen):
     """The evaluation of one tree."""
 
@@ -385,7 +381,7 @@ class EvaluatedTree(Frozen):
 async def evaluate_tree_of(
     member: Item, reader: Reader, service: PlacementService, read: ReadOptions
 ) -> EvaluatedTree | None:
-    """Evaluate the member's tree. Return None if that is not possible."""
+    """Evaluate the member's tree with a dry run of PlanGroup, for all its members. None if that is not possible."""
     request = PlanGroupRequest(ExistingItem(member.kind, member.namespace, member.name), read)
     try:
         plan = await service.plan_group(request)
@@ -439,8 +435,15 @@ def gang_run_key(member: Item) -> Hashable:
     return member.namespace, member.group, run
 
 
+# --- 4: the item fits -------------------------------------------------------------------------------------------------
+
+
 class FittingCauseFinder:
-    """Finds what holds back an item that fits."""
+    """Finds what holds back an item that fits.
+
+    It may wait for a volume, for another scheduler or for Berth's queue. Or it has a constraint that Berth cannot
+    evaluate, so Berth leaves it unjudged and will not place it.
+    """
 
     def __init__(self, reader: Reader, queue: QueueView) -> None:
         self._reader = reader

@@ -1,4 +1,4 @@
-"""Builds the answer of Explain for one item: its verdict, its reason and its queue position. It changes nothing.
+"""Builds the answer of Explain for one item. It changes nothing.
 
 The placement in the answer is a dry run of Plan, so Explain and Plan always agree. The item is either stored in the
 cluster, or a manifest in the request.
@@ -6,9 +6,6 @@ cluster, or a manifest in the request.
 The *reason* is the answer's headline: a word and a sentence, such as "fits on 0 of 3 Nodes: ...". The *cause* goes
 deeper, with a clause such as "it needs 3 cpu, more than is free". It is returned beside the answer, because an
 `Advisor` may find a root cause behind it. The `Advisor` then adds the cause and the remedies to the answer.
-
-JOINED matrix (build_matrix):
-Builds the matrix of Explain: a table with each plugin's result for each of the most relevant candidates.
 """
 
 from collections.abc import Callable, Sequence

@@ -1,4 +1,4 @@
-"""Implements Explain and ExplainPending, and lists the pending items that are not in the queue.
+"""Explains pending items: the entry point of Explain and ExplainPending.
 
 ExplainPending is what `berth why` shows for a workload, a namespace or the cluster:
 
@@ -12,8 +12,7 @@ stalled: workloads whose Pods were never created, and running Pods with a pendin
 Explain is step 3 alone, for one item. In both calls the `Explainer` builds an item's answer, and an `Advisor`, which
 lives for one call, adds the root cause and the remedies.
 
-JOINED grouping (WaitingItem, group_by_cause, summary_of_group):
-Groups items by cause, so that ExplainPending shows one entry for 200 Pods with "insufficient cpu".
+ListPending takes step 1 alone, for the pending items that are not in the queue.
 """
 
 from collections import Counter, defaultdict
@@ -60,6 +59,17 @@ _RECENT_RESTART: Final = 3600 * SECOND
 _BEGINNING_OF_TIME: Final = 0
 
 MAX_CAUSES: Final = 50
+
+
+class WaitingItem(NamedTuple):
+    """An item with its cause."""
+
+    item: Item
+    wait: WaitCause
+
+
+CauseGroup = list[WaitingItem]
+"""Items with the same cause, oldest first. It is never empty."""
 
 
 class PendingExplainer:
@@ -148,7 +158,7 @@ class PendingExplainer:
 
     async def _find_causes(
         self, items: Sequence[Item], is_wanted: Callable[[Item], bool], cause_of: Callable[[Item], Awaitable[WaitCause]]
-    ) -> "list[WaitingItem]":
+    ) -> list[WaitingItem]:
         """Return the wanted items with their causes, oldest first."""
         pause = ShortSteps(self._reader.clock)
         wanted = await pause.filtered(items, is_wanted)
@@ -162,7 +172,7 @@ class PendingExplainer:
         return waiting_items
 
     async def _describe_causes(
-        self, waiting_items: "Sequence[WaitingItem]", request: ExplainPendingRequest, advisor: Advisor
+        self, waiting_items: Sequence[WaitingItem], request: ExplainPendingRequest, advisor: Advisor
     ) -> list[PendingCause]:
         causes = []
         for group in group_by_cause(waiting_items):
@@ -172,7 +182,7 @@ class PendingExplainer:
         return causes
 
     async def _describe_cause(
-        self, group: "CauseGroup", request: ExplainPendingRequest, advisor: Advisor
+        self, group: CauseGroup, request: ExplainPendingRequest, advisor: Advisor
     ) -> PendingCause | None:
         """Describe one cause, with its oldest item as the example. Return None if all items were deleted meanwhile."""
         for index, example in enumerate(group):
@@ -194,7 +204,7 @@ class PendingExplainer:
         return None
 
     async def _explain_example(
-        self, example: "WaitingItem", read: ReadOptions, causes: CauseFinder
+        self, example: WaitingItem, read: ReadOptions, causes: CauseFinder
     ) -> ExplainedItem | None:
         """Explain one item in full. Return None if it was deleted meanwhile."""
         item = example.item
@@ -286,17 +296,6 @@ def _largest_workloads(items: Sequence[Item], limit: int) -> list[PendingWorkloa
         kind, _, name = title.partition("/")
         workloads.append(PendingWorkload(namespace, kind, name, count))
     return workloads
-
-
-class WaitingItem(NamedTuple):
-    """An item with its cause."""
-
-    item: Item
-    wait: WaitCause
-
-
-CauseGroup = list[WaitingItem]
-"""Items with the same cause, oldest first. It is never empty."""
 
 
 def group_by_cause(waiting_items: Sequence[WaitingItem]) -> Iterator[CauseGroup]:

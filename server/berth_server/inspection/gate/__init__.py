@@ -4,16 +4,13 @@ Helm's own dry run renders the chart, but sends none of its objects. Only the AP
 the gate sends each object as a dry run, and then one Pod of each workload that gets new Pods. It stores nothing.
 
 - `history`: reads the revision from which Helm upgrades, and checks that the next one can be stored.
-- `upgrade`: sends each object of the release.
-- `responses`: interprets the response for such an object.
+- `upgrade`: sends each object of the release, and interprets the response.
 - `quotas`: counts the new objects against the quotas on objects.
 - `pods`: checks one Pod of each workload.
 - `pod_requests`: builds and sends that Pod.
-- `owners`: chooses the Pod's owner.
 - `pod_refusal`: decides whether a refused Pod makes the upgrade fail.
 - `messages`: tells from a message which check has refused a Pod.
 - `changes`: finds the objects of the release that change which Pods are admitted.
-- `daemons`: finds a Node for the Pod of a DaemonSet.
 - `defaults`: removes outdated defaults from a Pod that the API server has returned.
 - `unchecked`: reports what the dry runs could not check.
 - `rules`: finds the webhooks and policies that apply to an object.

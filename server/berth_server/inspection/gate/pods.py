@@ -21,26 +21,31 @@ from urllib.parse import quote
 from berth.application.helm_needs import required_configuration
 from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, sequence, text
-from berth_server.inspection.gate import messages, owners
-from berth_server.inspection.gate.pod_refusal import RefusedPod, changes_among, may_refuse_more_pods
+from berth_server.inspection.gate import messages
+from berth_server.inspection.gate.changes import changes_among, may_refuse_more_pods
+from berth_server.inspection.gate.defaults import without_old_defaults
+from berth_server.inspection.gate.pod_refusal import RefusedPod
 from berth_server.inspection.gate.pod_requests import (
     build_first_pod,
     build_substitute,
     daemon_selects_node,
     dry_run_pod,
+    find_other_owner,
+    find_present_owner,
+    future_owner,
     is_refusal,
     tied_to_node,
     titles_of_new_objects,
     untied,
+    with_owner,
     with_unused_name,
-    without_old_defaults,
 )
 from berth_server.inspection.gate.rules import AdmissionStage
 from berth_server.inspection.gate.unchecked import GapReporter
 from berth_server.kube.client.discovery import decode_json_response
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.dry_run import DryRunClient
-from berth_server.objects import template
+from berth_server.objects import admitted_pods
 
 _IN_EVERY_NAMESPACE: Final = "ConfigMap kube-root-ca.crt"
 """Kubernetes creates it, also in a namespace that does not exist yet."""
@@ -170,7 +175,7 @@ class PodChecks:
     async def _send_with_owner(self, workload: TriedObject, pod: JSON) -> tuple[JSON, Response]:
         """Send the Pod with the workload's present controller, or else without an owner. Return the Pod as sent too."""
         namespace = self._namespace_of(workload)
-        present_owner = await owners.find_present_owner(self._client, workload, namespace)
+        present_owner = await find_present_owner(self._client, workload, namespace)
         sent_pod, response = await self._send(pod, present_owner)
         if present_owner or workload.body["kind"] == "Pod":
             return sent_pod, response
@@ -179,13 +184,13 @@ class PodChecks:
             return sent_pod, response
 
         # The result may be due to the missing owner, as under a policy against bare Pods.
-        sent_pod, response = await self._send(pod, owners.future_owner(workload, pod))
+        sent_pod, response = await self._send(pod, future_owner(workload, pod))
         if is_refusal(response) and messages.is_from_webhook(messages.message_of(response)):
-            return await self._send(pod, await owners.find_other_owner(self._client, workload, namespace))
+            return await self._send(pod, await find_other_owner(self._client, workload, namespace))
         return sent_pod, response
 
     async def _send(self, pod: JSON, owner: JSON | None) -> tuple[JSON, Response]:
-        sent_pod = owners.with_owner(pod, owner) if owner else pod
+        sent_pod = with_owner(pod, owner) if owner else pod
         return sent_pod, await dry_run_pod(self._client, sent_pod)
 
     async def _attach_admitted_pod(
@@ -207,7 +212,7 @@ class PodChecks:
             return await self._gap_reporter.report_gap(workload, pod, changes, gap, [AdmissionStage.MUTATION])
 
         return replace(
-            workload, body=template.annotate_with_admitted_pod(workload.body, sent=pod, returned=admitted_pod)
+            workload, body=admitted_pods.annotate_with_admitted_pod(workload.body, sent=pod, returned=admitted_pod)
         )
 
     async def _nodes_of_daemon_set(self, workload: TriedObject, pod: JSON) -> list[str] | None:

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from berth.application.helm_objects import TriedObject, comparable_template
 from berth.application.values import JSON, api_group, get, mapping, sequence, text
 from berth_server.inspection.gate import messages
-from berth_server.inspection.gate.owners import owned_by
+from berth_server.inspection.gate.pod_requests import owned_by
 from berth_server.kinds.pod.model.revisions import RESTARTED
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects.quantity import whole_units

@@ -1,4 +1,4 @@
-"""Sends each object of a Helm release as a dry run, with the request that Helm would send: create, patch or apply.
+"""Tries each object of a Helm release as a dry run, with the request that Helm would send.
 
 The result for each object may have a refusal (the upgrade will fail there), a doubt (it may fail), or a note (a dry run
 could not validate the object, which also happens in harmless upgrades).
@@ -7,12 +7,6 @@ A dry run stores nothing, so a later object does not see an earlier one. For exa
 because the release's new Role does not exist yet. Much of this file tells such refusals from real ones.
 
 A `manifest` is an object as the chart renders it, and `live` is that object as the cluster has it now.
-
-JOINED responses (interpret_response, interpret_validation, describe_refusal, describe_temporary_refusal, add_warnings, doubt_unusual_node_ports):
-Turns the API server's response to the dry run of one object into a result, for `berth simulate --helm`.
-
-The result is a `TriedObject`. It has either a refusal, or the object as the API server would store it. `manifest` is
-the object as the chart renders it, and `live` is the object in the cluster now.
 """
 
 from dataclasses import replace
@@ -51,34 +45,6 @@ class _ManifestKey(NamedTuple):
     kind: str
     namespace: str
     name: str
-
-
-class _EarlierChanges:
-    """The manifests that Helm would have written by now, but that the API server has not stored."""
-
-    def __init__(self) -> None:
-        self._manifests_by_kind: dict[str, list[JSON]] = {}
-
-    def add(self, manifest: JSON) -> None:
-        self._manifests_by_kind.setdefault(manifest["kind"], []).append(manifest)
-
-    def may_lift(self, refusal: Response, manifest: JSON) -> bool:
-        """Whether one of the manifests can explain the refusal."""
-        message = messages.message_of(refusal)
-        if messages.is_from_rule(message) or "cannot create resource" in message or "cannot patch resource" in message:
-            return False
-        if manifest["kind"] in ("RoleBinding", "ClusterRoleBinding"):
-            return self.include(text(manifest, "roleRef", "kind"), text(manifest, "roleRef", "name"))
-        deciding_kinds = _ADMISSION_DEPENDS_ON.get(manifest["kind"], ())
-        return any(kind in self._manifests_by_kind for kind in deciding_kinds)
-
-    def include_crd_of(self, manifest: JSON) -> bool:
-        crds = self._manifests_by_kind.get("CustomResourceDefinition", ())
-        return any(_is_crd_of(crd, manifest) for crd in crds)
-
-    def include(self, kind: str, name: str) -> bool:
-        manifests = self._manifests_by_kind.get(kind, ())
-        return any(text(manifest, "metadata", "name") == name for manifest in manifests)
 
 
 class HelmUpgrade:
@@ -258,6 +224,34 @@ class HelmUpgrade:
         return _ManifestKey(api_group(manifest), manifest["kind"], self._namespace_of(manifest), name)
 
 
+class _EarlierChanges:
+    """The manifests that Helm would have written by now, but that the API server has not stored."""
+
+    def __init__(self) -> None:
+        self._manifests_by_kind: dict[str, list[JSON]] = {}
+
+    def add(self, manifest: JSON) -> None:
+        self._manifests_by_kind.setdefault(manifest["kind"], []).append(manifest)
+
+    def may_lift(self, refusal: Response, manifest: JSON) -> bool:
+        """Whether one of the manifests can explain the refusal."""
+        message = messages.message_of(refusal)
+        if messages.is_from_rule(message) or "cannot create resource" in message or "cannot patch resource" in message:
+            return False
+        if manifest["kind"] in ("RoleBinding", "ClusterRoleBinding"):
+            return self.include(text(manifest, "roleRef", "kind"), text(manifest, "roleRef", "name"))
+        deciding_kinds = _ADMISSION_DEPENDS_ON.get(manifest["kind"], ())
+        return any(kind in self._manifests_by_kind for kind in deciding_kinds)
+
+    def include_crd_of(self, manifest: JSON) -> bool:
+        crds = self._manifests_by_kind.get("CustomResourceDefinition", ())
+        return any(_is_crd_of(crd, manifest) for crd in crds)
+
+    def include(self, kind: str, name: str) -> bool:
+        manifests = self._manifests_by_kind.get(kind, ())
+        return any(text(manifest, "metadata", "name") == name for manifest in manifests)
+
+
 def _allow_for_new_crd(tried: TriedObject, manifest: JSON, live: JSON) -> TriedObject:
     """Soften the result of a dry run that used the present CRD, which Helm will have replaced by then."""
     if tried.refusal:
@@ -299,6 +293,9 @@ def _without_metadata(manifest: JSON) -> JSON:
 
 def _annotation(manifest: JSON, key: str) -> str:
     return text(manifest, "metadata", "annotations", key)
+
+
+# --- from the API server's response to a result -----------------------------------------------------------------------
 
 
 def interpret_response(response: Response, manifest: JSON, live: JSON) -> TriedObject:

@@ -9,10 +9,8 @@ In reading order:
 - `simulated`: proves a proposal for Simulate, by running the whole request again.
 - `pending`: the entry point for Explain, which uses the modules below.
 - `pending_set`: collects the Pending items that a remedy must place together.
-- `proposing`: collects the proposals for these items.
 - `proof`: proves a proposal on these items.
 - `rollouts`: the state of a Deployment or a StatefulSet, and what its controller would do after a change.
 - `rollout_finder`: finds that state for a Pod.
-- `rehearsals`: plays a proposal under that controller.
-- `user_steps`: words the steps without which a remedy would not take effect, such as "Then delete pod/web-0".
+- `rehearsals`: plays a proposal under that controller, to find the steps that it needs, such as "delete pod/web-0".
 """

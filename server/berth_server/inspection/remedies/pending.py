@@ -10,12 +10,6 @@ There are three searches: for terminating items to wait for (`find_waiting`), fo
 
 The finder also words two kinds of facts that go with the remedies: what the item's controller has to do with its wait,
 and what an autoscaler will do for a group with a topology key.
-
-JOINED proposing (ProposedLadders, Proposer):
-Collects the changes that might let a set of pending items fit. Nothing is proven here.
-
-There are three sources: waiting for terminating items, the rollout of the items' controller, and the items' kind, which
-proposes changes such as another Node. Proposals come in *ladders* of growing harm: one more Node, two more Nodes.
 """
 
 from collections import Counter
@@ -265,7 +259,12 @@ class ProposedLadders(NamedTuple):
 
 
 class Proposer:
-    """Makes proposals from the live state, with the plugins of one profile."""
+    """Makes proposals from the live state, with the plugins of one profile.
+
+    Nothing is proven here. There are three sources: waiting for terminating items, the rollout of the items'
+    controller, and the items' kind, which proposes changes such as another Node. Proposals come in *ladders* of growing
+    harm: one more Node, two more Nodes.
+    """
 
     def __init__(self, reader: Reader, profile: str) -> None:
         self._reader = reader

@@ -1,4 +1,4 @@
-"""Plays a proposed change under the Pods' controller, to find the steps without which it would not take effect.
+"""Finds the steps without which a remedy would not take effect under the Pods' controller.
 
 - A Deployment wants 2 Pods of 1 cpu on a Node with 1.5 cpu, so one is Pending. With requests of 500m it would fit. But
   that edit starts a rollout. The first new Pod takes the free 500m, and with maxUnavailable 0 the old Pod stays until
@@ -8,12 +8,6 @@
 
 A *rehearsal* applies the change on a copy of the cluster, and then does what a user would do while the rollout is
 stuck. What that took becomes the remedy's steps.
-
-JOINED user_steps (UserSteps, add_steps_without_rehearsal, add_rehearsed_steps):
-Adds to a remedy the steps without which it would not take effect, in words for the user.
-
-For example, lower requests do not help a started Job, which keeps its template. So the remedy gets the step "Create the
-Job again with this change". For most changes under a Deployment or a StatefulSet, a rehearsal has found the steps.
 """
 
 from collections.abc import Sequence
@@ -240,8 +234,16 @@ def _helps_although_unfinished(rehearsal: Rehearsal, proposal: Proposal, outcome
     return are_all_placed and can_all_start
 
 
+# --- the steps in words -----------------------------------------------------------------------------------------------
+
+
 def add_steps_without_rehearsal(proposal: Proposal, pending_set: PendingSet) -> Remedy:
-    """Return the proposal's remedy, with the steps that follow from the kind of the Pod's controller."""
+    """Return the proposal's remedy, with the steps that follow from the kind of the Pod's controller.
+
+    For example, lower requests do not help a started Job, which keeps its template. So the remedy gets the step "Create
+    the Job again with this change". For most changes under a Deployment or a StatefulSet, a rehearsal has found the
+    steps.
+    """
     remedy = proposal.remedy
     item = pending_set.item
     if _changes_class_of_templated_claim(remedy, pending_set):

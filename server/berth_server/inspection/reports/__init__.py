@@ -8,14 +8,11 @@ In reading order:
 
 - `step`: the entry point, which `inspector` calls after Explain and ExplainPending, and before Simulate.
 - `reading`: lists objects on the API server, within limits and the caller's rights.
-- `namespace_reading`: finds the Events and Kueue's Workloads of particular objects.
 - `subjects`: the objects whose reports belong in an answer.
 - `answers`: puts the reports into the answer for one Pod or workload.
-- `causes`: the reports that replace Berth's own cause.
 - `events`: which Events are still current.
 - `autoscalers`: what Karpenter and Cluster Autoscaler have decided.
 - `kueue`: why Kueue has not admitted a workload.
 - `workloads`: what a workload's own spec and status say.
 - `owners`: the workloads below a custom resource, for ExplainPending.
-- `operators`: the Deployments of a custom resource, for Simulate.
 """

@@ -1,20 +1,14 @@
 """Adds reports (what other programs have said) to the answer for a Pod, or for a workload that lacks Pods.
 
 `step` makes one `NamespaceReports` for each namespace of an answer. Most reports are only quoted beside Berth's own
-cause, such as a FailedMount Event for a Pod in ContainerCreating. A few replace the cause, which `causes` does.
+cause, such as a FailedMount Event for a Pod in ContainerCreating. A few replace the cause, where another program knows
+better: Berth sees only that a Pod has a scheduling gate, while Kueue says that its queue lacks quota.
 
 Who else is asked depends on what the answer is about:
 
 - A Pod with Kueue's scheduling gate: Kueue's Workload says why it is not admitted.
 - Any other waiting Pod: another scheduler may have refused it in an Event, or an autoscaler may be adding a Node.
 - A workload that lacks Pods: Kueue may hold it, or its controller's Events say why it cannot create them.
-
-JOINED causes (of_kueue_gate, with_coming_node, of_failed_create, with_scheduler_refusal, scheduler_writes_only_events):
-Replaces the cause of an answer where another program knows better than Berth. `answers` calls it.
-
-For example, Berth sees only that a Pod has a scheduling gate, while Kueue says that its queue lacks quota. The other
-cases are a Node that an autoscaler is adding, a controller's latest refusal, and the message of a scheduler that writes
-only Events.
 """
 
 import re
@@ -233,6 +227,9 @@ def _repeats_cause(event: Event, cause: Cause) -> bool:
     if text in _PULL_FAILURES and cause.reason in _PULL_FAILURES:
         return True
     return any(text in sentence for sentence in (cause.message, *cause.facts))
+
+
+# --- reports that replace the cause -----------------------------------------------------------------------------------
 
 
 def of_kueue_gate(unadmitted: kueue.Unadmitted, cause: Cause, pod: Item) -> Cause:

@@ -10,15 +10,6 @@ One `Reading` serves the whole call, and collects the notes, at most one for eac
 3. At the end, the caller adds `notes` to its answer.
 
 So an empty page does not show that nothing exists. Only `ListedPage.is_whole` does.
-
-JOINED namespace_reading (NamespaceReading):
-Finds the Events and Kueue's Workloads of particular objects in one namespace, with few requests.
-
-One list of the namespace usually answers every question about it, so its first page is kept. Only if that list has
-several pages is each object looked up, as `kubectl describe` does.
-
-A `ReportSubject` is an object whose Events belong in the answer. A page's `truncated_api` is None if no further page
-follows, and otherwise the resource that was listed.
 """
 
 import asyncio
@@ -187,7 +178,16 @@ def field_selector(path: str, value: str) -> dict[str, str]:
 
 
 class NamespaceReading:
-    """Reads from one namespace for one call. Its methods must not run concurrently."""
+    """Finds the Events and Kueue's Workloads of particular objects in one namespace, with few requests.
+
+    One list of the namespace usually answers every question about it, so its first page is kept. Only if that list has
+    several pages is each object looked up, as `kubectl describe` does.
+
+    A `ReportSubject` is an object whose Events belong in the answer. A page's `truncated_api` is None if no further
+    page follows, and otherwise the resource that was listed.
+
+    It serves one call. Its methods must not run concurrently.
+    """
 
     def __init__(self, reading: Reading, namespace: str) -> None:
         self.shared = reading

@@ -3,12 +3,6 @@
 An answer is first computed from the state alone. This step then adds reports, which quote other programs: Events, the
 status of a workload, and Kueue's conditions. If the API server is slow or refuses, the answer stays as it is, with a
 note. Other modules that must list something get their `Reading` from here.
-
-JOINED operators (with_deployments):
-Finds the Deployments that operators have created for the custom resources of a simulation.
-
-To simulate the update of a custom resource, Berth must find the Pods that it has now. The state shows who owns a
-StatefulSet, a DaemonSet or a ReplicaSet. But Berth does not watch Deployments, so it lists them to read their owners.
 """
 
 import asyncio
@@ -258,7 +252,12 @@ class _ListedDeployments(NamedTuple):
 
 
 async def with_deployments(reading: Reading, steps: Sequence[Step]) -> list[Step]:
-    """Give each step that stands in for a custom resource the Deployments which that resource controls."""
+    """Give each step that stands in for a custom resource the Deployments which that resource controls.
+
+    To simulate the update of a custom resource, Berth must find the Pods that it has now. The state shows who owns a
+    StatefulSet, a DaemonSet or a ReplicaSet. But Berth does not watch Deployments, so it lists them to read their
+    owners.
+    """
     # A step's `owner` is the `Kind/name` of the custom resource that the step stands in for, or "".
     namespaces = sorted({step.what.namespace for step in steps if step.owner})
     by_namespace = {namespace: await _list_deployments(reading, namespace) for namespace in namespaces}

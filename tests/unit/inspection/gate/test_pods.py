@@ -6,7 +6,7 @@ import pytest
 from berth.application.helm import of_upgrade
 from berth.application.values import put
 from berth_server.kube.client.exchange import Response
-from berth_server.objects.template import admitted_spec
+from berth_server.objects.admitted_pods import admitted_spec
 from testkit.fakes.helm import HelmCluster, app, failure, history, refusing, revision, thing
 
 SECURITY = 'pods "web-x" is forbidden: violates PodSecurity "baseline:latest": hostPort'

@@ -6,7 +6,7 @@ import pytest
 from berth.application.values import put
 from berth_server.inspection.gate.rules import RESOURCES
 from berth_server.kube.client.exchange import Response
-from berth_server.objects.template import admitted_spec
+from berth_server.objects.admitted_pods import admitted_spec
 from testkit.fakes.helm import HelmCluster, app, failure, refusing, revision, thing
 
 ENFORCE = "pod-security.kubernetes.io/enforce"

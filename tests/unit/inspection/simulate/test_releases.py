@@ -9,7 +9,7 @@ from berth.v1.simulation_pb2 import SimulateRequest
 from berth_server.api.ports import RefusedError
 from berth_server.inspection.simulate.forecast.forecaster import Forecaster
 from berth_server.kube.memory.lookup import FileLookup
-from berth_server.objects.template import annotate_with_admitted_pod
+from berth_server.objects.admitted_pods import annotate_with_admitted_pod
 from berth_server.rpc.codec.simulation import simulate_request
 from testkit.cli import Cluster
 from testkit.fakes.clock import no_pause

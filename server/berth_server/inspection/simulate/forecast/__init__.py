@@ -6,6 +6,7 @@ with the models of `inspection/controllers/`. One such play is a rehearsal. See 
 
 In reading order:
 
+- `forecaster`: the entry point. It runs several rehearsals, and compares how they end.
 - `survey`: the facts about the cluster from which every rehearsal starts.
 - `rehearsal`: controllers, schedulers and kubelets take turns until none has work left.
 - `participant`: a workload that takes part.
@@ -13,13 +14,8 @@ In reading order:
 - `pods`: binds, starts and removes Pods, and queues the work that follows.
 - `templates`: makes the Pods that a controller asks for.
 - `scheduler`: places those Pods, and preempts for them.
-- `startup`: whether a bound Pod gets its volumes, and becomes ready.
 - `drain`: plays `kubectl drain` in a rehearsal.
 - `upgrade`: plays a release, with its Helm hooks, in a rehearsal.
-- `release_workload`, `upgrade_apply`, `upgrade_results`: one workload of that release, its new spec and its result.
+- `release_workload`: one workload of that release, from its manifest to its result.
 - `blockers`: words why a workload is stuck, and the fix.
-- `new_nodes`: checks whether one more Node would be such a fix.
-- `strategies`: the looser update strategies to try for a stuck rollout.
-- `endings`: how many rehearsals are played, and what varies in each.
-- `forecaster`: the entry point. It runs several rehearsals, and compares how they end.
 """

@@ -5,12 +5,6 @@ When a drain or an upgrade finds that a workload is not done, it calls the funct
 Pending, because no Node has enough cpu. The fix is then for the last link: add a Node.
 
 The texts about rollouts name no Node, because their caller may have no right to list Nodes.
-
-JOINED new_nodes (zones_for_new_node):
-Finds out whether one more Node would take a Pod, so that `blockers` advises a new Node only where it helps.
-
-Nodes are of one sort if they have the same zone, taints and size. An empty copy of each sort is added to the fork for a
-moment, and the filters are asked. For a Pod whose volume is in zone b, only the copies in zone b pass.
 """
 
 from collections import Counter
@@ -306,8 +300,15 @@ def _title(pod: OwnedPod) -> str:
     return f"{pod.item.kind} {pod.item.name}" if exists_in_cluster(pod) else f"a new {pod.item.kind}"
 
 
+# --- whether a new Node would help ------------------------------------------------------------------------------------
+
+
 def zones_for_new_node(survey: Survey, pod: Item) -> set[str]:
-    """Return the zones in which a new Node like an existing one would take the Pod."""
+    """Return the zones in which a new Node like an existing one would take the Pod.
+
+    Nodes are of one sort if they have the same zone, taints and size. An empty copy of each sort is added to the fork
+    for a moment, and the filters are asked. For a Pod whose volume is in zone b, only the copies in zone b pass.
+    """
     fork = survey.fork
     simulation = survey.reader.kind(pod).simulation
     new_nodes = []

@@ -11,20 +11,6 @@
 For example, a Deployment with maxUnavailable 1 has one old Pod on each of two full Nodes. Its two new Pods are half as
 large, and may run only on the first Node. The controller may delete either old Pod first, and only one choice frees the
 right Node. So the answer is that it depends on ties.
-
-JOINED endings (Ending, chance_for, wanted_rehearsals, caveat_if_too_few, first_failures, describe_difference):
-Decides how many rehearsals a forecast plays, and what varies in each.
-
-A rollout may complete in one order of events and get stuck in another, and trying every order would take exponential
-time. So `forecaster` plays a few numbered rehearsals, and compares their endings. Three things can vary: the ties
-between equally good Nodes or Pods, the timing, and the doubts. A doubt is a fact that Berth cannot know, such as
-whether a Job ends.
-
-JOINED strategies (LooserStrategy, allow_one_more_unavailable, stop_all_at_once):
-The looser update strategies that `forecaster` tries for a stuck rollout, the mildest first.
-
-A rolling update that starts a new Pod before it stops an old one needs spare capacity. On a full cluster it gets stuck,
-but it may complete if it stops old Pods first. Each function takes the result of the stuck step.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -65,6 +51,32 @@ _PESSIMISTIC_REHEARSAL: Final = 1
 # Caveats. Each names what Berth did not evaluate.
 _OUT_OF_TIME: Final = "other ties and timings; the time ran out before enough were tried (see --timeout)"
 _TOO_LARGE: Final = "other ties and timings; the change is too large to try enough of them"
+
+
+@dataclass(frozen=True)
+class Ending:
+    """How one rehearsal has ended.
+
+    Attributes:
+        number: Selects the rehearsal's `Chance`. The same number gives the same ending again.
+        results: By the path of their step in the request or, for evicted items, by the title of their owner.
+        chance: Has the assumptions that were made.
+        cycles: The work that the rehearsal took, in scheduling cycles.
+        was_tight: Whether a Pod that the request asks about had to wait or to preempt.
+        is_broken_off: Whether a limit of the simulation, or a failing custom plugin, has ended the rehearsal early.
+    """
+
+    number: int
+    results: Mapping[str, StepResult]
+    chance: Chance
+    cycles: int
+    was_tight: bool
+    is_broken_off: bool
+
+    @property
+    def failed_keys(self) -> list[str]:
+        """The keys of the results that do not fit or get stuck."""
+        return [key for key, result in self.results.items() if not result.passes]
 
 
 class Forecaster:
@@ -116,7 +128,7 @@ class Forecaster:
             results.append(_with_fix(result, fixes.get(key)))
         return results
 
-    async def _rehearse_several_times(self) -> "list[Ending]":
+    async def _rehearse_several_times(self) -> list[Ending]:
         """Play the steps in different orders of events, until there are enough endings or the time is up."""
         endings = [await self._rehearse(PLAIN_REHEARSAL, self._steps, forces_stuck_rollouts=True)]
         while len(endings) < wanted_rehearsals(endings) and self._has_time():
@@ -132,7 +144,7 @@ class Forecaster:
         seconds_for_two = 2 * _TIME_MARGIN * self._longest_seconds
         return limits.clock.monotonic() + seconds_for_two < limits.until
 
-    async def _find_better_strategies(self, failures: "Mapping[str, Ending]") -> dict[str, str]:
+    async def _find_better_strategies(self, failures: Mapping[str, Ending]) -> dict[str, str]:
         """Return, by step, the advice for the mildest change of strategy with which a stuck rollout completes."""
         # A strategy must pass the first rehearsals, and also those in which something got stuck.
         failed_numbers = {ending.number for ending in failures.values()}
@@ -163,14 +175,14 @@ class Forecaster:
             passing_keys = [key for key in passing_keys if key not in failed_keys]
         return {key: strategies[key].advice for key in passing_keys}
 
-    async def _replay_for_report(self, ending: "Ending") -> "Ending":
+    async def _replay_for_report(self, ending: Ending) -> Ending:
         """Play a rehearsal again, unless the fork still shows its end and its stuck rollouts were forced."""
         has_forced_stuck_rollouts = ending.number == PLAIN_REHEARSAL
         if ending is self._ending_on_fork and has_forced_stuck_rollouts:
             return ending
         return await self._rehearse(ending.number, self._steps, forces_stuck_rollouts=True)
 
-    async def _rehearse(self, number: int, steps: Sequence[Step], *, forces_stuck_rollouts: bool = False) -> "Ending":
+    async def _rehearse(self, number: int, steps: Sequence[Step], *, forces_stuck_rollouts: bool = False) -> Ending:
         """Roll the fork back, and play the drain and then the upgrade.
 
         With `forces_stuck_rollouts`, the old Pods of a stuck rollout are removed at the end, to find out whether its
@@ -239,7 +251,7 @@ def _with_strategy(step: Step, strategy: "LooserStrategy | None") -> Step:
     return step if strategy is None else replace(step, update=strategy.policy)
 
 
-def _ending_to_report(endings: "Sequence[Ending]") -> "Ending":
+def _ending_to_report(endings: Sequence[Ending]) -> Ending:
     """Return the first ending in which everything passes, or else the very first."""
     for ending in endings:
         if not ending.failed_keys:
@@ -247,9 +259,7 @@ def _ending_to_report(endings: "Sequence[Ending]") -> "Ending":
     return endings[0]
 
 
-def _result_with_doubts(
-    key: str, reported: "Ending", failure: "Ending | None", too_few_caveat: str | None
-) -> StepResult:
+def _result_with_doubts(key: str, reported: Ending, failure: Ending | None, too_few_caveat: str | None) -> StepResult:
     """Return a workload's result with what puts it in doubt. `failure` is a rehearsal in which it failed, if any."""
     result = reported.results[key]
     if result.passes and failure is not None:
@@ -286,30 +296,7 @@ def _with_fix(result: StepResult, fix: str | None) -> StepResult:
     return replace(result, forecast=replace(result.forecast, fix=fix, public_fix=""))
 
 
-@dataclass(frozen=True)
-class Ending:
-    """How one rehearsal has ended.
-
-    Attributes:
-        number: Selects the rehearsal's `Chance`. The same number gives the same ending again.
-        results: By the path of their step in the request or, for evicted items, by the title of their owner.
-        chance: Has the assumptions that were made.
-        cycles: The work that the rehearsal took, in scheduling cycles.
-        was_tight: Whether a Pod that the request asks about had to wait or to preempt.
-        is_broken_off: Whether a limit of the simulation, or a failing custom plugin, has ended the rehearsal early.
-    """
-
-    number: int
-    results: Mapping[str, StepResult]
-    chance: Chance
-    cycles: int
-    was_tight: bool
-    is_broken_off: bool
-
-    @property
-    def failed_keys(self) -> list[str]:
-        """The keys of the results that do not fit or get stuck."""
-        return [key for key, result in self.results.items() if not result.passes]
+# --- how many rehearsals are played, and what varies ------------------------------------------------------------------
 
 
 def chance_for(number: int) -> Chance:
@@ -319,6 +306,9 @@ def chance_for(number: int) -> Chance:
     - 1: every doubt ends badly.
     - From 2: ties vary. In 3 and 7, and from 10, the timing varies too.
     - From 16: also, about half of the doubts end badly.
+
+    A tie is one between equally good Nodes or Pods. A doubt is a fact that Berth cannot know, such as whether a Job
+    ends.
     """
     # `distrust` is the probability that a doubt ends badly.
     if number == PLAIN_REHEARSAL:
@@ -333,7 +323,11 @@ def chance_for(number: int) -> Chance:
 
 
 def wanted_rehearsals(endings: Sequence[Ending]) -> int:
-    """Return how many rehearsals to play in all, given the endings so far."""
+    """Return how many rehearsals to play in all, given the endings so far.
+
+    A rollout may complete in one order of events and get stuck in another, but trying every order would take
+    exponential time.
+    """
     first = endings[0]
     most_cycles = max(ending.cycles for ending in endings)
     met_a_doubt = bool(first.chance.assumed)
@@ -390,8 +384,15 @@ def _ended_well(question: str, chance: Chance) -> bool:
     return chance.assumed.get(question, True)
 
 
+# --- what to try for a stuck rollout, the mildest first ---------------------------------------------------------------
+
+
 class LooserStrategy(NamedTuple):
-    """A strategy to try for a stuck rollout, and the advice to give if the rollout then completes."""
+    """A strategy to try for a stuck rollout, and the advice to give if the rollout then completes.
+
+    A rolling update that starts a new Pod before it stops an old one needs spare capacity. On a full cluster it gets
+    stuck, but it may complete if it stops old Pods first.
+    """
 
     policy: UpdatePolicy
     advice: str

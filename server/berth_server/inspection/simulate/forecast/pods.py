@@ -3,12 +3,6 @@
 Each change of a Pod has consequences. For example, a Pod that is gone frees its Node, its quota and its volumes, and
 its controller may want to replace it. This module applies the change to the fork (the simulation's copy of the
 cluster), and puts the work that follows on the agenda. `rehearsal` decides which change happens next.
-
-JOINED startup (ExclusiveVolumes, becomes_ready):
-Decides whether a bound Pod of a rehearsal can start, and whether it then becomes ready.
-
-A rollout can get stuck although its Pods fit. For example, the new Pod is bound to another Node than the old Pod, and
-cannot attach their ReadWriteOnce volume. The old Pod keeps the volume, because it stops only when the new Pod is ready.
 """
 
 from collections.abc import Container
@@ -186,7 +180,12 @@ class RehearsedPods:
 
 
 class ExclusiveVolumes:
-    """Tracks the volumes that only one Node can attach at a time. A Pod attaches all of its volumes, or none."""
+    """Tracks the volumes that only one Node can attach at a time. A Pod attaches all of its volumes, or none.
+
+    A rollout can get stuck although its Pods fit. For example, the new Pod is bound to another Node than the old Pod,
+    and cannot attach their ReadWriteOnce volume. The old Pod keeps the volume, because it stops only when the new Pod
+    is ready.
+    """
 
     def __init__(self, survey: Survey, chance: Chance) -> None:
         self.waiting_pods: dict[OwnedPod, kubelet.VolumeUse] = {}

@@ -1,21 +1,8 @@
-"""The record of one workload of a release, while a rehearsal plays the release's upgrade.
+"""Takes one workload of a release through a rehearsed upgrade, from its manifest to its result.
 
-`upgrade` keeps a record for each Deployment, StatefulSet, DaemonSet, Job or hook of the release. The record has what
-the manifest asks for, and what the rehearsal has found out so far.
-
-JOINED upgrade_apply (apply_manifest, manifest_after_dry_run):
-Gives a workload's controller its new spec in a rehearsal, as `kubectl apply` would.
-
-The main question is whether the manifest brings a new Pod template, because only then are the Pods replaced. The
-revision NEW stands for a template that the cluster has not seen.
-
-Berth cannot always tell. It then asks `Chance.assumes`, which answers True in some rehearsals and False in others.
-
-JOINED upgrade_results (build_workload_result):
-Reports how one workload has come out of a rehearsed upgrade.
-
-The result says how many of the wanted Pods have a Node, why the others have none, and what the rehearsal could not
-take into account (its caveats).
+`upgrade` keeps a `ReleaseWorkload` for each Deployment, StatefulSet, DaemonSet, Job or hook of the release. It has what
+the manifest asks for, and what the rehearsal has found out so far. `apply_manifest` starts the rollout, as
+`kubectl apply` would, and `build_workload_result` reports how it has ended.
 """
 
 from collections import Counter
@@ -132,8 +119,17 @@ class ReleaseWorkload:
         )
 
 
+# --- applying the manifest --------------------------------------------------------------------------------------------
+
+
 def apply_manifest(rehearsal: Rehearsal, workload: ReleaseWorkload) -> None:
-    """Give the controller its new spec. Its Pods change only when the rehearsal next settles."""
+    """Give the controller its new spec. Its Pods change only when the rehearsal next settles.
+
+    The main question is whether the manifest brings a new Pod template, because only then are the Pods replaced. The
+    revision NEW stands for a template that the cluster has not seen.
+
+    Berth cannot always tell. It then asks `Chance.assumes`, which answers True in some rehearsals and False in others.
+    """
     _maybe_keep_omitted_rules(rehearsal, workload)
 
     if workload.owner.census.key.kind not in _IMMUTABLE_KINDS:
@@ -268,10 +264,17 @@ def _select_daemon_nodes(rehearsal: Rehearsal, workload: ReleaseWorkload, model:
     check_replicas(workload.manifest, model.wanted, field)
 
 
+# --- reporting the result ---------------------------------------------------------------------------------------------
+
+
 async def build_workload_result(
     rehearsal: Rehearsal, workload: ReleaseWorkload, failure: Verdict | None = None
 ) -> StepResult:
-    """Return the workload's result as of now. `failure` is why the rehearsal was broken off, if it was."""
+    """Return the workload's result as of now. `failure` is why the rehearsal was broken off, if it was.
+
+    The result says how many of the wanted Pods have a Node, why the others have none, and what the rehearsal could not
+    take into account (its caveats).
+    """
     owner = workload.owner
     step = replace(workload.step, count=workload.wanted)
     result = replace(owner.result, step=step, items=workload.wanted)
