@@ -11,14 +11,12 @@ What the stores are built from:
 - `scheme`: the name and the API of each kind of object.
 - `client`: the HTTP connection and its credentials.
 - `informer`: the list and watch of one resource.
-- `lister`: the single list of one resource, for a snapshot.
-- `write_sender`, `write_timeout`: the request of one write, and how much time the API server gets for it.
-- `protobuf_patch`: changes an object in protobuf, for a write that must keep all other bytes.
+- `write_timeout`: how much time the API server gets for a write.
 
 Writing:
 
 - `writer`: sends the binds, status patches and deletions of each item one at a time.
-- `recorder`, `event_sender`: queues Kubernetes Events, and sends them.
+- `recorder`: queues Kubernetes Events, and sends them.
 - `election`: leader election, which decides whether this replica may write.
 
 Other requests:

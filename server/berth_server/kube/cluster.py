@@ -6,23 +6,6 @@ the timeout and turns a failure into a KubeError.
 Writes are not retried here, because only the caller knows which other writes are in flight. If the connection closes
 during a write, the outcome is unknown and the caller must resolve it. One write has a second form: if the API
 server refuses an ExactPatch as invalid, the change is sent again as an update in protobuf.
-
-JOINED write_sender (WriteSender):
-Sends one write of the `KubernetesStore`, and turns a failure into the KubeError that says what may have happened.
-
-- No response, or a 5xx: the outcome is unknown. The error has the write's timeout, until which it may still land.
-- A 429: similar writes pause for as long as the API server asks.
-- A 403 from an API server that is starting and has not read Berth's roles: reported as throttling, with such a pause.
-- Another known code, such as 404, 409 or 422: nothing was written. `api_errors` has the list.
-
-Each write also affects later ones. `WriteTimeout` learns how long it took, so that later writes get more time while an
-admission webhook is slow. And it counts towards `is_busy`, which delays Kubernetes Events.
-
-JOINED protobuf_patch (patch_protobuf):
-Applies an ExactPatch to the bytes of an object in Kubernetes' protobuf encoding.
-
-An object in protobuf is four magic bytes and then an envelope, which has the object in one of its fields. A path lists
-the field numbers that lead from the envelope to a value.
 """
 
 import asyncio
@@ -62,31 +45,6 @@ from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 
 _NO_SUBRESOURCE: Final = ""
-
-CLIENT_MARGIN_SECONDS: Final = 1.0
-"""How long the client waits beyond the timeout at which the API server aborts a write."""
-BUSY_WRITES: Final = 16
-BUSY_SECONDS: Final = 0.25
-"""With BUSY_WRITES writes in this time the store is busy, and the event recorder delays Kubernetes Events."""
-_SUCCESS_CODES: Final = (200, 201, 202)
-_LACKS_RIGHT: Final = 'is forbidden: User "'
-"""The words in a 403 from authorization. A 403 from admission, such as from a webhook, has other words."""
-
-PROTOBUF_TYPE: Final = "application/vnd.kubernetes.protobuf"
-_PROTOBUF_MAGIC: Final = b"k8s\0"
-_OBJECT_FIELD: Final = 2
-_METADATA_FIELD: Final = 1
-_UID_PATH: Final = (_OBJECT_FIELD, _METADATA_FIELD, 5)
-_RESOURCE_VERSION_PATH: Final = (_OBJECT_FIELD, _METADATA_FIELD, 6)
-
-
-class _Written(msgspec.Struct):
-    """The part of a write's response that `apply` returns."""
-
-    metadata: Identity
-
-
-_written_decoder: Final = msgspec.json.Decoder(_Written)
 
 
 class KubernetesStore(Store):
@@ -236,6 +194,15 @@ def _preconditions(write: ObjectWrite) -> dict[str, str]:
     return preconditions
 
 
+class _Written(msgspec.Struct):
+    """The part of a write's response that `apply` returns."""
+
+    metadata: Identity
+
+
+_written_decoder: Final = msgspec.json.Decoder(_Written)
+
+
 def _identity_in(answer: Response) -> Identity:
     return decode_served(_written_decoder, answer.body).metadata
 
@@ -247,6 +214,18 @@ def _binding_manifest(ref: ObjectRef, target: str, **preconditions: str) -> dict
         "metadata": {"name": ref.name, "namespace": ref.namespace, "uid": ref.uid, **preconditions},
         "target": {"apiVersion": "v1", "kind": "Node", "name": target},
     }
+
+
+# --- sending one write ------------------------------------------------------------------------------------------------
+
+CLIENT_MARGIN_SECONDS: Final = 1.0
+"""How long the client waits beyond the timeout at which the API server aborts a write."""
+BUSY_WRITES: Final = 16
+BUSY_SECONDS: Final = 0.25
+"""With BUSY_WRITES writes in this time the store is busy, and the event recorder delays Kubernetes Events."""
+_SUCCESS_CODES: Final = (200, 201, 202)
+_LACKS_RIGHT: Final = 'is forbidden: User "'
+"""The words in a 403 from authorization. A 403 from admission, such as from a webhook, has other words."""
 
 
 class _PauseScope(NamedTuple):
@@ -261,7 +240,17 @@ class _PauseScope(NamedTuple):
 
 
 class WriteSender:
-    """Sends writes, and never retries one."""
+    """Sends writes, and never retries one. A failure becomes the KubeError that says what may have happened.
+
+    - No response, or a 5xx: the outcome is unknown. The error has the write's timeout, until which it may still land.
+    - A 429: similar writes pause for as long as the API server asks.
+    - A 403 from an API server that is starting and has not read Berth's roles: reported as throttling, with such a
+      pause.
+    - Another known code, such as 404, 409 or 422: nothing was written. `client.errors` has the list.
+
+    Each write also affects later ones. `WriteTimeout` learns how long it took, so that later writes get more time while
+    an admission webhook is slow. And it counts towards `is_busy`, which delays Kubernetes Events.
+    """
 
     def __init__(
         self, connection: Connection, scheme: Scheme, write_timeout: WriteTimeout, monotonic: Callable[[], float]
@@ -377,8 +366,20 @@ def _encode_body(body: Any) -> bytes:
     return unfolded(msgspec.json.encode(body))
 
 
+PROTOBUF_TYPE: Final = "application/vnd.kubernetes.protobuf"
+_PROTOBUF_MAGIC: Final = b"k8s\0"
+_OBJECT_FIELD: Final = 2
+_METADATA_FIELD: Final = 1
+_UID_PATH: Final = (_OBJECT_FIELD, _METADATA_FIELD, 5)
+_RESOURCE_VERSION_PATH: Final = (_OBJECT_FIELD, _METADATA_FIELD, 6)
+
+
 def patch_protobuf(stored: bytes, write: ExactPatch) -> bytes:
-    """Return the stored object with the patch and its preconditions. All other bytes stay as they are."""
+    """Return the stored object with the patch and its preconditions. All other bytes stay as they are.
+
+    An object in protobuf is four magic bytes and then an envelope, which has the object in one of its fields. A path
+    lists the field numbers that lead from the envelope to a value.
+    """
     envelope = stored.removeprefix(_PROTOBUF_MAGIC)
     envelope = wire.replaced(envelope, (_OBJECT_FIELD, *write.path), write.values)
     envelope = wire.replaced(envelope, _UID_PATH, [write.uid.encode()])

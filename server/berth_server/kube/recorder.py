@@ -13,11 +13,6 @@ The way of an Event:
 
 For example, a Pod is rejected at 0 s, 20 s and 70 s. The first creates the Event, the second is only counted, and the
 third patches the Event's count to 3.
-
-JOINED event_sender (OutgoingEvent, EventSender):
-The requests that write one Kubernetes Event. `recorder` decides which Event is sent, and when.
-
-The first request creates the Event. If the same warning occurs again, later requests only patch the Event's count.
 """
 
 import asyncio
@@ -66,13 +61,6 @@ _MAX_IN_FLIGHT: Final = 16
 _BATCH: Final = 8
 _POLL_SECONDS: Final = 0.05
 
-CONTROLLER: Final = "berth.dev/scheduler"
-DECISION_ANNOTATION: Final = "berth.dev/decision-id"
-_NOTE_BYTES: Final = 1024
-_TIMEOUT_SECONDS: Final = 5.0
-_NAME_CHARACTERS: Final = 220
-"""How much of the object's name goes into an Event's name. With the random suffix, that stays below 253 characters."""
-
 
 class _Queue(IntEnum):
     """The queues in which Events wait. An earlier queue is served first."""
@@ -107,6 +95,31 @@ class _SeriesKey(NamedTuple):
     object_uid: str
     reason: str
     note_without_numbers: str
+
+
+class OutgoingEvent(Mutable):
+    """One Event and its occurrences. Its request is built when it is sent. Floats are monotonic seconds."""
+
+    regarding: ObjectRef
+    related: ObjectRef | None
+    reason: str
+    action: str
+    type: str
+    note: str
+    decision_id: str
+
+    first_time: datetime
+    last_seen: float
+    count: int = 1
+
+    name: str = ""
+    """Empty until the first request. Retries keep the name, so that they cannot create a duplicate."""
+    queued_at: float = -inf
+    retry_at: float = -inf
+    is_pending: bool = False
+    """Whether the Event is queued or in flight."""
+    is_created: bool = False
+    """Whether the API server has the Event, so that further occurrences only patch its count."""
 
 
 class EventRecorder(Recorder):
@@ -159,7 +172,7 @@ class EventRecorder(Recorder):
             event.queued_at = now
             self._enqueue(event, queue)
 
-    def _count_in_series(self, occurrence: "OutgoingEvent", now: float) -> "OutgoingEvent":
+    def _count_in_series(self, occurrence: OutgoingEvent, now: float) -> OutgoingEvent:
         """Count an occurrence, and return the Event of its series. That is the occurrence itself if it is the first."""
         key = _SeriesKey(occurrence.regarding.uid, occurrence.reason, without_counts(occurrence.note))
         event = self._series.pop(key, None)
@@ -180,7 +193,7 @@ class EventRecorder(Recorder):
                 return
             self._series.popitem(last=False)
 
-    def _enqueue(self, event: "OutgoingEvent", queue: _Queue) -> None:
+    def _enqueue(self, event: OutgoingEvent, queue: _Queue) -> None:
         if len(self._queues[queue]) >= MAX_QUEUED:
             self._metrics.events["dropped"].inc()
             return
@@ -212,7 +225,7 @@ class EventRecorder(Recorder):
             # All Events must wait. Poll, so that a bind never has to wake this task.
             await asyncio.sleep(_POLL_SECONDS)
 
-    def _take_batch(self) -> "list[OutgoingEvent]":
+    def _take_batch(self) -> list[OutgoingEvent]:
         free_slots = _MAX_IN_FLIGHT - len(self._in_flight)
         batch = []
         for _ in range(min(_BATCH, free_slots)):
@@ -222,7 +235,7 @@ class EventRecorder(Recorder):
             batch.append(event)
         return batch
 
-    def _take_next(self) -> "OutgoingEvent | None":
+    def _take_next(self) -> OutgoingEvent | None:
         """Remove and return the next Event that may be sent now, or None if all must wait."""
         now = self._monotonic()
         is_busy = self._are_binds_busy()
@@ -237,7 +250,7 @@ class EventRecorder(Recorder):
             return events.popleft()
         return None
 
-    async def _deliver(self, event: "OutgoingEvent") -> None:
+    async def _deliver(self, event: OutgoingEvent) -> None:
         failure = await self._sender.send(event)
         now = self._monotonic()
         event.is_pending = False
@@ -271,7 +284,7 @@ class EventRecorder(Recorder):
         return any(events for queue, events in self._queues.items() if queue is not _Queue.RETRIES)
 
 
-def _needs_sending(event: "OutgoingEvent", now: float) -> bool:
+def _needs_sending(event: OutgoingEvent, now: float) -> bool:
     """Whether to queue the Event now. A series that the API server already has is updated only every REPEAT_SECONDS."""
     if event.is_pending:
         return False
@@ -280,11 +293,11 @@ def _needs_sending(event: "OutgoingEvent", now: float) -> bool:
     return True
 
 
-def _has_series_ended(event: "OutgoingEvent", now: float) -> bool:
+def _has_series_ended(event: OutgoingEvent, now: float) -> bool:
     return now - event.last_seen > SERIES_SECONDS
 
 
-def _yields_to_binds(event: "OutgoingEvent", queue: _Queue, now: float) -> bool:
+def _yields_to_binds(event: OutgoingEvent, queue: _Queue, now: float) -> bool:
     """Whether the Event must wait while the binds are busy."""
     return queue is not _Queue.DISRUPTIONS and now < event.queued_at + YIELD_SECONDS
 
@@ -294,33 +307,19 @@ def _is_transient(failure: KubeError) -> bool:
     return failure.is_unreachable or not isinstance(failure, RefusedError | NotFoundError)
 
 
-class OutgoingEvent(Mutable):
-    """One Event and its occurrences. Its request is built when it is sent. Floats are monotonic seconds."""
-
-    regarding: ObjectRef
-    related: ObjectRef | None
-    reason: str
-    action: str
-    type: str
-    note: str
-    decision_id: str
-
-    first_time: datetime
-    last_seen: float
-    count: int = 1
-
-    name: str = ""
-    """Empty until the first request. Retries keep the name, so that they cannot create a duplicate."""
-    queued_at: float = -inf
-    retry_at: float = -inf
-    is_pending: bool = False
-    """Whether the Event is queued or in flight."""
-    is_created: bool = False
-    """Whether the API server has the Event, so that further occurrences only patch its count."""
+CONTROLLER: Final = "berth.dev/scheduler"
+DECISION_ANNOTATION: Final = "berth.dev/decision-id"
+_NOTE_BYTES: Final = 1024
+_TIMEOUT_SECONDS: Final = 5.0
+_NAME_CHARACTERS: Final = 220
+"""How much of the object's name goes into an Event's name. With the random suffix, that stays below 253 characters."""
 
 
 class EventSender:
-    """Writes Events to the API server. `instance` names this replica in them."""
+    """Writes Events to the API server. `instance` names this replica in them.
+
+    The first request creates the Event. If the same warning occurs again, later requests only patch the Event's count.
+    """
 
     def __init__(self, connection: Connection, scheme: Scheme, instance: str, now: Callable[[], datetime]) -> None:
         self._connection = connection

@@ -5,13 +5,6 @@ It sends only GET requests. Unlike an informer, it does not wait for an unavaila
 Commands that run without a Berth server use it. `SnapshotStore.request` starts the lists in the background, a `Lister`
 fetches their pages, and `SnapshotStore.list` hands those pages to the scheduler's state. A related resource that cannot
 be listed counts as empty, and `Listed` records why.
-
-JOINED lister (Listed, ListScope, Lister):
-Lists one resource of a real cluster, page by page, for a `SnapshotStore`.
-
-The user of a command may have fewer rights than a Berth server, and the cluster may lack some resources. So a list that
-is forbidden is tried again in the user's own namespace. A resource that still cannot be listed counts as empty, and
-`Listed` says why it is absent.
 """
 
 import asyncio
@@ -53,19 +46,6 @@ PageParts = Iterable[Listing]
 _PutPage = Callable[[PageParts], None]
 
 
-class _BackgroundList:
-    """The list of one resource. A task fetches the pages, which wait in a queue until they are read."""
-
-    def __init__(self, lister: "Lister", kind: str) -> None:
-        self._pages = asyncio.Queue[PageParts | None]()
-        self.task = asyncio.create_task(lister.list_resource(kind, self._pages.put_nowait), name=f"list {kind}")
-        self.task.add_done_callback(lambda _: self._pages.put_nowait(_END_OF_LIST))
-
-    async def next_page(self) -> PageParts | None:
-        """Wait for the next page. Return None once the task has ended and all its pages are read."""
-        return await self._pages.get()
-
-
 class ListScope(Frozen):
     """Limits a list to one `namespace`, to the objects that match the field selector `fields`, or to some `names`."""
 
@@ -75,6 +55,22 @@ class ListScope(Frozen):
 
 
 WHOLE: Final = ListScope()
+
+
+class Listed(Frozen):
+    """The outcome of listing one resource.
+
+    Attributes:
+        absent: The reason why the resource could not be listed, or None if it was listed.
+        namespace: Set if the user may list the resource only in that namespace.
+        undecodable: The number of objects that cannot be decoded.
+        failure: If the resource is unavailable, a sentence that says why.
+    """
+
+    absent: Absence | None = None
+    namespace: str = ""
+    undecodable: int = 0
+    failure: str = ""
 
 
 class SnapshotStore(Store):
@@ -163,24 +159,25 @@ class SnapshotStore(Store):
         raise FencedError(_READ_ONLY)
 
 
-class Listed(Frozen):
-    """The outcome of listing one resource.
+class _BackgroundList:
+    """The list of one resource. A task fetches the pages, which wait in a queue until they are read."""
 
-    Attributes:
-        absent: The reason why the resource could not be listed, or None if it was listed.
-        namespace: Set if the user may list the resource only in that namespace.
-        undecodable: The number of objects that cannot be decoded.
-        failure: If the resource is unavailable, a sentence that says why.
-    """
+    def __init__(self, lister: "Lister", kind: str) -> None:
+        self._pages = asyncio.Queue[PageParts | None]()
+        self.task = asyncio.create_task(lister.list_resource(kind, self._pages.put_nowait), name=f"list {kind}")
+        self.task.add_done_callback(lambda _: self._pages.put_nowait(_END_OF_LIST))
 
-    absent: Absence | None = None
-    namespace: str = ""
-    undecodable: int = 0
-    failure: str = ""
+    async def next_page(self) -> PageParts | None:
+        """Wait for the next page. Return None once the task has ended and all its pages are read."""
+        return await self._pages.get()
 
 
 class Lister(Frozen):
     """Lists the resources of a snapshot.
+
+    The user of a command may have fewer rights than a Berth server, and the cluster may lack some resources. So a list
+    that is forbidden is tried again in the user's own namespace. A resource that still cannot be listed counts as
+    empty, and `Listed` says why it is absent.
 
     Attributes:
         namespace: The namespace to list instead if the user may not list all namespaces; empty for no fallback.

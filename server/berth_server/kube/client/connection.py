@@ -12,11 +12,6 @@ Three things can interrupt a request:
 - This process no longer leads. The *fence* checks that before each write, and raises FencedError.
 - The request times out. The other connections may be dead too, so new requests get new pools, and watches that have
   been silent for half of that timeout are aborted.
-
-JOINED retrying (RetryingConnection):
-A connection that retries as kubectl does, for the commands that run without a Berth server.
-
-Such a command reads the cluster only once, so a single lost connection or a busy API server would make it fail.
 """
 
 import asyncio
@@ -53,7 +48,7 @@ WRITE_CONNECT_SECONDS: Final = 2.0
 """How long a leader's write may wait for a connection after the leadership check.
 
 The election assumes that a write ends within `lease_timing.Timing.write`. That time must be at least the sum of this,
-`sockets.UNACKNOWLEDGED_SECONDS` and the API server's write timeout.
+`sessions.UNACKNOWLEDGED_SECONDS` and the API server's write timeout.
 """
 READ_TIMEOUT_SECONDS: Final = 60.0
 _TIMED_OUT_SHARE: Final = 0.95
@@ -65,10 +60,6 @@ _PAST_DEADLINE: Final = 0.0
 """A time of the event loop that has passed. A timeout that is moved there expires at once."""
 _UNAUTHORIZED: Final = HTTPStatus.UNAUTHORIZED.value
 _NETWORK_ERRORS: Final = (aiohttp.ClientError, HttpProcessingError, OSError)
-
-_RETRIES: Final = 10
-_RETRY_SECONDS: Final = 1.0
-"""The pause after a lost connection. This pause and the number of retries are the same as in client-go."""
 
 
 class _PreparedRequest(Frozen):
@@ -377,8 +368,17 @@ def _skip_fence() -> None:
     """Allow a request that needs no leadership."""
 
 
+_RETRIES: Final = 10
+_RETRY_SECONDS: Final = 1.0
+"""The pause after a lost connection. This pause and the number of retries are the same as in client-go."""
+
+
 class RetryingConnection(Connection):
-    """Repeats a read or a dry run after a lost connection, and when a busy API server sends Retry-After."""
+    """Repeats a read or a dry run after a lost connection, and when a busy API server sends Retry-After.
+
+    It retries as kubectl does, for the commands that run without a Berth server. Such a command reads the cluster only
+    once, so a single lost connection or a busy API server would make it fail.
+    """
 
     @override
     async def request(self, method: str, path: str, **options: Any) -> Response:

@@ -2,15 +2,6 @@
 
 A `Source` says where to look, and `Source.read` returns the `Credentials` as they are at that moment. Tokens expire and
 certificates are rotated, so `sessions` calls `read` again at `Credentials.reload_at`, and after a 401.
-
-JOINED user_credentials (UserCredentials, load_user_credentials):
-Chooses what a kubeconfig user presents to the API server: a token, a password or a client certificate.
-
-A user's entry may offer several of these. *Static* credentials are those that the kubeconfig or its files contain.
-Others come from an auth provider (`oidc` or `gcp`) or from an exec plugin.
-
-JOINED service_account (is_available, context, namespace):
-What Kubernetes gives every Pod to reach the API server: two environment variables and three files.
 """
 
 import os
@@ -219,6 +210,9 @@ def _impersonation_headers(user: KubeconfigUser, source: Source) -> tuple[tuple[
     return tuple(headers)
 
 
+# --- what a user presents to the API server ---------------------------------------------------------------------------
+
+
 @dataclass(frozen=True, slots=True, repr=False)
 class UserCredentials:
     """What a user presents to the API server, and when to load it again."""
@@ -243,6 +237,8 @@ async def load_user_credentials(
 
     `authority` is the cluster's CA bundle, which an exec plugin may ask for. With `must_save_tokens`, an OIDC token is
     refreshed only if the kubeconfig is writable.
+
+    *Static* credentials are those that the kubeconfig or its files contain. The auth providers are `oidc` and `gcp`.
     """
     user = context.user
     provider = user.auth_provider
@@ -340,13 +336,19 @@ def _earlier(first: datetime | None, second: datetime | None) -> datetime | None
     return min(first, second)
 
 
+# --- inside a Pod -----------------------------------------------------------------------------------------------------
+
+
 def _has_service_account() -> bool:
     """Whether this process runs in a Pod that has a token."""
     return bool(os.environ.get(HOST_VARIABLE) and os.environ.get(_PORT_VARIABLE)) and (FOLDER / "token").is_file()
 
 
 def _service_account_context() -> Context:
-    """Return the Pod's credentials as a context without a name. Raises KubeconfigError."""
+    """Return the Pod's credentials as a context without a name. Raises KubeconfigError.
+
+    Kubernetes gives them to every Pod, as two environment variables and three files.
+    """
     host = os.environ.get(HOST_VARIABLE)
     port = os.environ.get(_PORT_VARIABLE)
     if not host or not port:

@@ -1,13 +1,6 @@
-"""API discovery: whether an API server serves a resource, and in which version. Every authenticated user may ask.
+"""Asks an API server about itself, such as whether it serves a resource.
 
-JOINED about (version_and_clock, cluster_uid, decode_json_response):
-Which cluster an API server belongs to, and its version and clock. Every function may raise a KubeError.
-
-JOINED readiness (Start, read_start_state):
-Tells whether the API server is still starting.
-
-An API server serves requests before it has read its roles and keys, and denies them all in those seconds. A denial
-would end a caller's hold, so Berth checks whether the API server has finished starting before it trusts a denial.
+Every authenticated user may use API discovery. A request that fails raises a KubeError.
 """
 
 import re
@@ -65,15 +58,6 @@ async def serves(connection: Connection, api: Api) -> bool:
     return any(resource.name == api.plural for resource in listed.resources or ())
 
 
-async def minor_version(connection: Connection) -> int:
-    """Return the minor version of Kubernetes as which the API server behaves. Raises a KubeError."""
-    release = await _get(connection, "/version", _Release, "a version") or _Release()
-    digits = re.match(r"[0-9]{1,4}", release.emulation_minor or release.minor)  # some vendors append a plus sign
-    if digits is None:
-        raise UnavailableError("/version has no minor version")
-    return int(digits[0])
-
-
 async def older_api(connection: Connection, followed: Followed) -> OlderApi | None:
     """Return how an older cluster serves a resource. Raises a KubeError.
 
@@ -120,19 +104,6 @@ def _in_order_of_preference(versions: list[str], followed: Followed) -> list[str
     return declared + readable + unreadable
 
 
-async def _get(connection: Connection, path: str, struct: type[_T], what: str) -> _T | None:
-    """Return the document at `path` as `struct`, or None for a 404. `what` names the document in an error."""
-    answer = await connection.request("GET", path)
-    if answer.code == 404:
-        return None
-    if answer.code != 200:
-        raise read_failure(answer.code, answer.body, answer.retry_after)
-    try:
-        return msgspec.json.decode(answer.body, type=struct)
-    except (msgspec.DecodeError, RecursionError) as error:
-        raise UnavailableError(f"{path} is not {what}: {error}") from None
-
-
 async def absence(connection: Connection, followed: Followed, api: Api, error: KubeError) -> Absence | None:
     """Return why a resource counts as empty after its list at `api` failed with `error`, or None to retry.
 
@@ -157,6 +128,15 @@ async def absence(connection: Connection, followed: Followed, api: Api, error: K
     return None
 
 
+async def minor_version(connection: Connection) -> int:
+    """Return the minor version of Kubernetes as which the API server behaves. Raises a KubeError."""
+    release = await _get(connection, "/version", _Release, "a version") or _Release()
+    digits = re.match(r"[0-9]{1,4}", release.emulation_minor or release.minor)  # some vendors append a plus sign
+    if digits is None:
+        raise UnavailableError("/version has no minor version")
+    return int(digits[0])
+
+
 async def version_and_clock(connection: Connection) -> tuple[str, int | None]:
     """Return the API server's version, and its wall clock in microseconds or None if it sends no Date header."""
     answer = await connection.request("GET", "/version", seconds=_SECONDS)
@@ -172,16 +152,6 @@ async def cluster_uid(connection: Connection) -> str:
     return str(decode_json_response(answer)["metadata"]["uid"])
 
 
-def decode_json_response(answer: Response) -> dict[str, Any]:
-    """Return the body of a successful response."""
-    if answer.code not in {200, 201}:
-        raise read_failure(answer.code, answer.body, answer.retry_after)
-    try:
-        return decode_served(msgspec.json.Decoder(dict[str, Any]), answer.body)
-    except (msgspec.DecodeError, RecursionError) as error:
-        raise UnavailableError(f"the response is not from an API server: {error}") from None
-
-
 class Start(Enum):
     """What /readyz says about the start of the API server."""
 
@@ -192,8 +162,35 @@ class Start(Enum):
 
 
 async def read_start_state(connection: Connection) -> Start:
-    """Ask the API server whether it has finished starting. Raises a KubeError if it does not answer."""
+    """Ask the API server whether it has finished starting. Raises a KubeError if it does not answer.
+
+    An API server serves requests before it has read its roles and keys, and denies them all in those seconds. A denial
+    would end a caller's hold, so Berth checks whether the API server has finished starting before it trusts a denial.
+    """
     answer = await connection.request("GET", "/readyz", accept="*/*", seconds=_READY_SECONDS)
     if answer.code == HTTPStatus.FORBIDDEN:
         return Start.FORBIDDEN
     return Start.IN_PROGRESS if any(check in answer.body for check in _CHECKS_OF_A_START) else Start.FINISHED
+
+
+async def _get(connection: Connection, path: str, struct: type[_T], what: str) -> _T | None:
+    """Return the document at `path` as `struct`, or None for a 404. `what` names the document in an error."""
+    answer = await connection.request("GET", path)
+    if answer.code == 404:
+        return None
+    if answer.code != 200:
+        raise read_failure(answer.code, answer.body, answer.retry_after)
+    try:
+        return msgspec.json.decode(answer.body, type=struct)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise UnavailableError(f"{path} is not {what}: {error}") from None
+
+
+def decode_json_response(answer: Response) -> dict[str, Any]:
+    """Return the body of a successful response."""
+    if answer.code not in {200, 201}:
+        raise read_failure(answer.code, answer.body, answer.retry_after)
+    try:
+        return decode_served(msgspec.json.Decoder(dict[str, Any]), answer.body)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise UnavailableError(f"the response is not from an API server: {error}") from None

@@ -1,13 +1,9 @@
-"""Converts an error response of the API server (status code, Status body, Retry-After) into a `KubeError`.
+"""Converts a failed request to the API server into a `KubeError`.
+
+`read_failure` and `write_failure` take an error response, and `outage` takes an exception of the HTTP client.
 
 A failed read can always be retried. For a write, only a fixed list of codes proves that nothing was written; any other
 code means that the outcome is unknown.
-
-JOINED outages (outage):
-Converts an exception of the HTTP client into a KubeError: either nothing was sent, or the outcome is unknown.
-
-Messages must not include the `repr` of a ClientResponseError, which contains the request headers and so the
-credentials.
 """
 
 import ssl
@@ -46,6 +42,93 @@ class UnavailableError(KubeError):
 
 class DisconnectedError(UnavailableError):
     """The connection was closed or reset before the response was complete."""
+
+
+def read_failure(code: int, body: bytes, retry_after: str | None = None) -> KubeError:
+    """Return the error for a failed read. `retry_after` is the Retry-After header."""
+    status = status_of(body)
+    text = _error_message(code, status)
+    match code:
+        case 404:
+            return NotFoundError(text)
+        case 409:
+            return ConflictError(text)
+        case 410:
+            return GoneError(text)
+        case _ if code in REFUSALS:
+            return RefusedError(text, code=code, reason=status.reason or str(code))
+        case _:
+            return UnavailableError(text, retry_after=_retry_delay(retry_after, status))
+
+
+def write_failure(code: int, body: bytes, retry_after: str | None = None) -> KubeError:
+    """Return the error for a failed write. `retry_after` is the Retry-After header."""
+    status = status_of(body)
+    text = _error_message(code, status)
+    if code == 404:
+        return NotFoundError(text)
+    if code == 409:
+        return ConflictError(text)
+    if code == 429:
+        return ThrottledError(text, retry_after=_retry_delay(retry_after, status) or DEFAULT_RETRY_AFTER)
+    if code in REFUSALS:
+        return RefusedError(text, code=code, reason=status.reason or str(code))
+    # Any other code, such as a 5xx, may come after the write was applied.
+    return OutcomeUnknownError(text, status=f"{code} {status.reason or ''}".strip())
+
+
+def _retry_delay(header: str | None, status: "Status") -> float:
+    """Return the longer of the retry delays in the header and the body. An HTTP date in the header is ignored."""
+    from_header = 0.0
+    if header is not None and header.isascii() and header.isdecimal():
+        from_header = float(header)
+    return min(max(from_header, status.retry_after), MAX_RETRY_AFTER)
+
+
+def _error_message(code: int, status: "Status") -> str:
+    message = (status.message or "no message")[:_MESSAGE_CHARACTERS]
+    return f"{message} ({code} {status.reason})" if status.reason else f"{message} ({code})"
+
+
+def outage(error: Exception, server: str, trusted_by: str, proxy: str | None) -> KubeError:
+    """Return RefusedError (code 0) if no connection was made, so nothing was sent; otherwise UnavailableError.
+
+    `trusted_by` names the source of the CA bundle. `proxy` is a URL; the message omits its user and password.
+
+    Messages must not include the `repr` of a ClientResponseError, which contains the request headers and so the
+    credentials.
+    """
+    match error:
+        case aiohttp.ClientHttpProxyError():
+            return _unreachable(server, f"{_describe_proxy(proxy)} answers {error.status} {error.message}")
+        case aiohttp.ClientConnectorCertificateError(certificate_error=ssl.SSLCertVerificationError() as why):
+            reason = why.verify_message.removesuffix(".")
+            return _unreachable(server, f"its certificate is not trusted by {trusted_by}: {reason}")
+        case aiohttp.ClientProxyConnectionError():
+            return _unreachable(
+                server, f"{_describe_proxy(proxy)} can't be reached: {error.strerror or error.os_error}"
+            )
+        case aiohttp.ClientConnectorError():
+            return _unreachable(server, error.strerror or str(error.os_error))
+        case aiohttp.ConnectionTimeoutError():
+            peer = _describe_proxy(proxy) if proxy else "it"
+            return _unreachable(server, f"{peer} does not answer in time")
+        case TimeoutError():
+            return UnavailableError(f"no answer from {server} in time")
+        case aiohttp.ClientResponseError() | HttpProcessingError():
+            return UnavailableError(f"the answer of {server} is not HTTP: {error.message!r}")
+        case _:
+            return DisconnectedError(f"the connection to {server} was lost: {error!r}")
+
+
+def _unreachable(server: str, why: str) -> RefusedError:
+    return RefusedError(f"no connection to {server}: {why}", code=0, reason="Unreachable")
+
+
+def _describe_proxy(proxy: str | None) -> str:
+    """Name a proxy by its host and port, without the user and password before the `@`."""
+    _, _, host_and_port = urlsplit(proxy or "").netloc.rpartition("@")
+    return f"the proxy {host_and_port}"
 
 
 def is_outage(error: KubeError) -> bool:
@@ -95,87 +178,3 @@ def status_of(body: bytes | msgspec.Raw) -> Status:
         return _statuses.decode(body)
     except (msgspec.DecodeError, RecursionError):
         return Status()
-
-
-def read_failure(code: int, body: bytes, retry_after: str | None = None) -> KubeError:
-    """Return the error for a failed read. `retry_after` is the Retry-After header."""
-    status = status_of(body)
-    text = _error_message(code, status)
-    match code:
-        case 404:
-            return NotFoundError(text)
-        case 409:
-            return ConflictError(text)
-        case 410:
-            return GoneError(text)
-        case _ if code in REFUSALS:
-            return RefusedError(text, code=code, reason=status.reason or str(code))
-        case _:
-            return UnavailableError(text, retry_after=_retry_delay(retry_after, status))
-
-
-def write_failure(code: int, body: bytes, retry_after: str | None = None) -> KubeError:
-    """Return the error for a failed write. `retry_after` is the Retry-After header."""
-    status = status_of(body)
-    text = _error_message(code, status)
-    if code == 404:
-        return NotFoundError(text)
-    if code == 409:
-        return ConflictError(text)
-    if code == 429:
-        return ThrottledError(text, retry_after=_retry_delay(retry_after, status) or DEFAULT_RETRY_AFTER)
-    if code in REFUSALS:
-        return RefusedError(text, code=code, reason=status.reason or str(code))
-    # Any other code, such as a 5xx, may come after the write was applied.
-    return OutcomeUnknownError(text, status=f"{code} {status.reason or ''}".strip())
-
-
-def _retry_delay(header: str | None, status: Status) -> float:
-    """Return the longer of the retry delays in the header and the body. An HTTP date in the header is ignored."""
-    from_header = 0.0
-    if header is not None and header.isascii() and header.isdecimal():
-        from_header = float(header)
-    return min(max(from_header, status.retry_after), MAX_RETRY_AFTER)
-
-
-def _error_message(code: int, status: Status) -> str:
-    message = (status.message or "no message")[:_MESSAGE_CHARACTERS]
-    return f"{message} ({code} {status.reason})" if status.reason else f"{message} ({code})"
-
-
-def outage(error: Exception, server: str, trusted_by: str, proxy: str | None) -> KubeError:
-    """Return RefusedError (code 0) if no connection was made, so nothing was sent; otherwise UnavailableError.
-
-    `trusted_by` names the source of the CA bundle. `proxy` is a URL; the message omits its user and password.
-    """
-    match error:
-        case aiohttp.ClientHttpProxyError():
-            return _unreachable(server, f"{_describe_proxy(proxy)} answers {error.status} {error.message}")
-        case aiohttp.ClientConnectorCertificateError(certificate_error=ssl.SSLCertVerificationError() as why):
-            reason = why.verify_message.removesuffix(".")
-            return _unreachable(server, f"its certificate is not trusted by {trusted_by}: {reason}")
-        case aiohttp.ClientProxyConnectionError():
-            return _unreachable(
-                server, f"{_describe_proxy(proxy)} can't be reached: {error.strerror or error.os_error}"
-            )
-        case aiohttp.ClientConnectorError():
-            return _unreachable(server, error.strerror or str(error.os_error))
-        case aiohttp.ConnectionTimeoutError():
-            peer = _describe_proxy(proxy) if proxy else "it"
-            return _unreachable(server, f"{peer} does not answer in time")
-        case TimeoutError():
-            return UnavailableError(f"no answer from {server} in time")
-        case aiohttp.ClientResponseError() | HttpProcessingError():
-            return UnavailableError(f"the answer of {server} is not HTTP: {error.message!r}")
-        case _:
-            return DisconnectedError(f"the connection to {server} was lost: {error!r}")
-
-
-def _unreachable(server: str, why: str) -> RefusedError:
-    return RefusedError(f"no connection to {server}: {why}", code=0, reason="Unreachable")
-
-
-def _describe_proxy(proxy: str | None) -> str:
-    """Name a proxy by its host and port, without the user and password before the `@`."""
-    _, _, host_and_port = urlsplit(proxy or "").netloc.rpartition("@")
-    return f"the proxy {host_and_port}"

@@ -1,10 +1,7 @@
-"""Runs the exec plugin of a kubeconfig user: a command, such as `aws eks get-token`, that prints credentials.
+"""Runs the command that prints a kubeconfig user's credentials, such as `aws eks get-token`.
 
-The plugin gets an ExecCredential (client.authentication.k8s.io) in the variable KUBERNETES_EXEC_INFO. It prints another
-ExecCredential, whose `status` has the credentials.
-
-JOINED gcp (access_token):
-The `gcp` auth provider of older kubeconfig files. kubectl dropped it in 1.26, so new tokens are not saved.
+It is usually an exec plugin. The plugin gets an ExecCredential (client.authentication.k8s.io) in the variable
+KUBERNETES_EXEC_INFO. It prints another ExecCredential, whose `status` has the credentials.
 """
 
 import asyncio
@@ -27,9 +24,6 @@ _STDIN: Final = 0
 _ZERO_TIME: Final = datetime.min.replace(tzinfo=UTC)
 """What a plugin in Go prints for an expiry that it did not set."""
 
-_EXPIRES_AHEAD: Final = timedelta(minutes=5)
-_FIX: Final = "run gcloud container clusters get-credentials again"
-
 
 class ExecStatus(msgspec.Struct, rename="camel"):
     """What a plugin returns: a token, a certificate chain with its key in PEM, or both."""
@@ -43,26 +37,6 @@ class ExecStatus(msgspec.Struct, rename="camel"):
     def expires_at(self) -> datetime | None:
         """When the credentials expire; None if they do not."""
         return None if self.expiration_timestamp == _ZERO_TIME else self.expiration_timestamp
-
-
-class _Output(asyncio.SubprocessProtocol):
-    """Collects a command's standard output. `done` is set when the command has ended or printed too much."""
-
-    def __init__(self) -> None:
-        self.data = bytearray()
-        self.done = asyncio.Event()
-        self.exited = asyncio.Event()
-
-    def pipe_data_received(self, _fd: int, data: bytes) -> None:
-        self.data += data
-        if len(self.data) > SETTINGS_LIMIT:
-            self.done.set()
-
-    def process_exited(self) -> None:
-        self.exited.set()
-
-    def connection_lost(self, _error: Exception | None) -> None:
-        self.done.set()
 
 
 async def run_plugin(plugin: Exec, cluster: Cluster, authority: bytes | None) -> ExecStatus:
@@ -120,6 +94,26 @@ async def run_credentials_command(
     return bytes(output.data)
 
 
+class _Output(asyncio.SubprocessProtocol):
+    """Collects a command's standard output. `done` is set when the command has ended or printed too much."""
+
+    def __init__(self) -> None:
+        self.data = bytearray()
+        self.done = asyncio.Event()
+        self.exited = asyncio.Event()
+
+    def pipe_data_received(self, _fd: int, data: bytes) -> None:
+        self.data += data
+        if len(self.data) > SETTINGS_LIMIT:
+            self.done.set()
+
+    def process_exited(self) -> None:
+        self.exited.set()
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        self.done.set()
+
+
 def _exec_info(plugin: Exec, cluster: Cluster, authority: bytes | None, *, interactive: bool) -> str:
     """Return the ExecCredential that the plugin gets as its input, in JSON."""
     spec: dict[str, Any] = {"interactive": interactive}
@@ -175,6 +169,12 @@ def _is_complete(status: ExecStatus) -> bool:
     return bool(status.token)
 
 
+# --- the older auth provider of gcloud --------------------------------------------------------------------------------
+
+_EXPIRES_AHEAD: Final = timedelta(minutes=5)
+_FIX: Final = "run gcloud container clusters get-credentials again"
+
+
 class _Credential(msgspec.Struct):
     access_token: str
 
@@ -186,7 +186,10 @@ class _GcloudOutput(msgspec.Struct):
 
 
 async def access_token(provider: AuthProvider) -> str:
-    """Return the stored token, or a new one from `cmd-path` if it has expired. Raises KubeconfigError."""
+    """Return the stored token, or a new one from `cmd-path` if it has expired. Raises KubeconfigError.
+
+    This is the `gcp` auth provider of older kubeconfig files. kubectl dropped it in 1.26, so new tokens are not saved.
+    """
     config = provider.settings
     if config.get("access-token") and not _has_expired(config.get("expiry", "")):
         return config["access-token"]

@@ -2,9 +2,6 @@
 
 If several files set `current-context`, or define a cluster, user or context with the same name, the first file wins.
 Entries are never merged field by field. Relative paths are resolved against the file that defines the entry.
-
-JOINED kubeconfig_format (Extension, Cluster, Variable, Exec, AuthProvider, KubeconfigUser, ContextEntry, KubeconfigFile):
-The fields of a kubeconfig file that Berth reads, as msgspec decodes them. `kubeconfig` reads and merges files.
 """
 
 import base64
@@ -40,112 +37,7 @@ class NoClusterError(KubeconfigError):
         self.namespace = namespace
 
 
-class UserEntry(Frozen):
-    """The kubeconfig file that defines a user, and the user's name. Refreshed tokens are saved there."""
-
-    file: Path
-    name: str
-
-    def read(self) -> "KubeconfigUser":
-        """Return the user as the file has it now, or an empty user if the entry is gone. Raises KubeconfigError."""
-        for named in _read_file(self.file).users:
-            if named.name == self.name:
-                return named.user
-        return KubeconfigUser()
-
-
-class Extension(Struct):
-    """Free-form data of a cluster, for example for an exec plugin."""
-
-    name: str = ""
-    extension: Any = None
-
-
-class Cluster(Struct, rename="kebab"):
-    """An entry of `clusters`. The `_data` fields are base64."""
-
-    server: str = ""
-    tls_server_name: str = ""
-    insecure_skip_tls_verify: bool = False
-    certificate_authority: str = ""
-    certificate_authority_data: str = ""
-    proxy_url: str = ""
-    disable_compression: bool = False
-    extensions: tuple[Extension, ...] = ()
-
-    @property
-    def has_scheme(self) -> bool:
-        """Whether `server` is a URL, and not only a host with an optional port."""
-        return "://" in self.server
-
-    @property
-    def url(self) -> SplitResult:
-        """The parts of `server`. As in kubectl, the default scheme is http, even with a CA. Raises ValueError."""
-        return urlsplit(self.server if self.has_scheme else f"http://{self.server}")
-
-
-class AuthProvider(Struct):
-    """The older way to get a token, which exec plugins replace."""
-
-    name: str = ""
-    config: dict[str, Any] = {}
-
-    @property
-    def settings(self) -> dict[str, str]:
-        """`config` as text. YAML reads an unquoted `expiry` as a time."""
-        return {key: str(value) for key, value in self.config.items()}
-
-
-class Variable(Struct):
-    """An environment variable of an exec plugin."""
-
-    name: str
-    value: str = ""
-
-
-class Exec(Struct, rename="camel"):
-    """The command that prints a user's credentials."""
-
-    command: str = ""
-    api_version: str = ""
-    args: tuple[str, ...] = ()
-    env: tuple[Variable, ...] = ()
-    install_hint: str = ""
-    provide_cluster_info: bool = False
-    interactive_mode: Literal["", "Never", "IfAvailable", "Always"] = ""
-
-
-class KubeconfigUser(Struct, rename="kebab"):
-    """An entry of `users`. The `_data` fields are base64."""
-
-    token: str = ""
-    token_file: str = field(default="", name="tokenFile")
-    client_certificate: str = ""
-    client_certificate_data: str = ""
-    client_key: str = ""
-    client_key_data: str = ""
-    username: str = ""
-    password: str = ""
-    as_user: str = field(default="", name="as")
-    as_uid: str = ""
-    as_groups: tuple[str, ...] = ()
-    as_user_extra: dict[str, tuple[str, ...]] = {}
-    auth_provider: AuthProvider = field(default_factory=AuthProvider)
-    exec: Exec | None = None
-
-
-@dataclass(frozen=True, slots=True, repr=False)
-class Context:
-    """A context with its cluster and user. All paths are absolute. `namespace` is empty if it sets none."""
-
-    name: str
-    namespace: str
-    cluster: Cluster
-    user: KubeconfigUser
-    user_entry: UserEntry | None = None
-
-
-def load_context(paths: Iterable[Path], name: str = "") -> Context:
+def load_context(paths: Iterable[Path], name: str = "") -> "Context":
     """Return the context `name` of the merged files, or their current context. Raises KubeconfigError."""
     files_by_path = {path: _read_file(path) for path in paths}
     files = list(files_by_path.values())
@@ -188,7 +80,7 @@ def _find_context(files: "Sequence[KubeconfigFile]", name: str) -> "ContextEntry
     raise NoClusterError(f"current-context is not set: {fix}")
 
 
-def _find_cluster(files: "Sequence[KubeconfigFile]", name: str) -> Cluster | None:
+def _find_cluster(files: "Sequence[KubeconfigFile]", name: str) -> "Cluster | None":
     for file in files:
         for named in file.clusters:
             if named.name == name:
@@ -196,7 +88,7 @@ def _find_cluster(files: "Sequence[KubeconfigFile]", name: str) -> Cluster | Non
     return None
 
 
-def _find_user(files_by_path: "Mapping[Path, KubeconfigFile]", name: str) -> tuple[KubeconfigUser, UserEntry | None]:
+def _find_user(files_by_path: "Mapping[Path, KubeconfigFile]", name: str) -> "tuple[KubeconfigUser, UserEntry | None]":
     """Return the first user with that name, and where it is defined. Without such a user, requests are anonymous."""
     for path, file in files_by_path.items():
         for named in file.users:
@@ -205,7 +97,7 @@ def _find_user(files_by_path: "Mapping[Path, KubeconfigFile]", name: str) -> tup
     return KubeconfigUser(), None
 
 
-def _has_address(cluster: Cluster) -> bool:
+def _has_address(cluster: "Cluster") -> bool:
     try:
         url = cluster.url
         _ = url.port  # raises ValueError unless it is a number
@@ -216,7 +108,7 @@ def _has_address(cluster: Cluster) -> bool:
     return url.scheme in {"https", "http"} and bool(url.hostname) and has_allowed_path
 
 
-def _check_user(name: str, user: KubeconfigUser) -> None:
+def _check_user(name: str, user: "KubeconfigUser") -> None:
     if not user.as_user and (user.as_uid or user.as_groups or user.as_user_extra):
         raise KubeconfigError(f"user {name!r}: as-uid, as-groups and as-user-extra need a user name: set as")
     if user.exec is not None and not (user.exec.command and user.exec.api_version):
@@ -327,6 +219,89 @@ def _resolve_paths(file: "KubeconfigFile", folder: Path) -> None:
             user.exec.command = resolve(user.exec.command)
 
 
+# --- the fields of a file that Berth reads ----------------------------------------------------------------------------
+
+
+class Extension(Struct):
+    """Free-form data of a cluster, for example for an exec plugin."""
+
+    name: str = ""
+    extension: Any = None
+
+
+class Cluster(Struct, rename="kebab"):
+    """An entry of `clusters`. The `_data` fields are base64."""
+
+    server: str = ""
+    tls_server_name: str = ""
+    insecure_skip_tls_verify: bool = False
+    certificate_authority: str = ""
+    certificate_authority_data: str = ""
+    proxy_url: str = ""
+    disable_compression: bool = False
+    extensions: tuple[Extension, ...] = ()
+
+    @property
+    def has_scheme(self) -> bool:
+        """Whether `server` is a URL, and not only a host with an optional port."""
+        return "://" in self.server
+
+    @property
+    def url(self) -> SplitResult:
+        """The parts of `server`. As in kubectl, the default scheme is http, even with a CA. Raises ValueError."""
+        return urlsplit(self.server if self.has_scheme else f"http://{self.server}")
+
+
+class AuthProvider(Struct):
+    """The older way to get a token, which exec plugins replace."""
+
+    name: str = ""
+    config: dict[str, Any] = {}
+
+    @property
+    def settings(self) -> dict[str, str]:
+        """`config` as text. YAML reads an unquoted `expiry` as a time."""
+        return {key: str(value) for key, value in self.config.items()}
+
+
+class Variable(Struct):
+    """An environment variable of an exec plugin."""
+
+    name: str
+    value: str = ""
+
+
+class Exec(Struct, rename="camel"):
+    """The command that prints a user's credentials."""
+
+    command: str = ""
+    api_version: str = ""
+    args: tuple[str, ...] = ()
+    env: tuple[Variable, ...] = ()
+    install_hint: str = ""
+    provide_cluster_info: bool = False
+    interactive_mode: Literal["", "Never", "IfAvailable", "Always"] = ""
+
+
+class KubeconfigUser(Struct, rename="kebab"):
+    """An entry of `users`. The `_data` fields are base64."""
+
+    token: str = ""
+    token_file: str = field(default="", name="tokenFile")
+    client_certificate: str = ""
+    client_certificate_data: str = ""
+    client_key: str = ""
+    client_key_data: str = ""
+    username: str = ""
+    password: str = ""
+    as_user: str = field(default="", name="as")
+    as_uid: str = ""
+    as_groups: tuple[str, ...] = ()
+    as_user_extra: dict[str, tuple[str, ...]] = {}
+    auth_provider: AuthProvider = field(default_factory=AuthProvider)
+    exec: Exec | None = None
+
+
 class ContextEntry(Struct):
     """An entry of `contexts`. It refers to a cluster and a user by their names."""
 
@@ -357,3 +332,31 @@ class KubeconfigFile(Struct, rename="kebab"):
     clusters: tuple[_NamedCluster, ...] = ()
     users: tuple[_NamedUser, ...] = ()
     contexts: tuple[_NamedContext, ...] = ()
+
+
+# --- the result -------------------------------------------------------------------------------------------------------
+
+
+class UserEntry(Frozen):
+    """The kubeconfig file that defines a user, and the user's name. Refreshed tokens are saved there."""
+
+    file: Path
+    name: str
+
+    def read(self) -> KubeconfigUser:
+        """Return the user as the file has it now, or an empty user if the entry is gone. Raises KubeconfigError."""
+        for named in _read_file(self.file).users:
+            if named.name == self.name:
+                return named.user
+        return KubeconfigUser()
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Context:
+    """A context with its cluster and user. All paths are absolute. `namespace` is empty if it sets none."""
+
+    name: str
+    namespace: str
+    cluster: Cluster
+    user: KubeconfigUser
+    user_entry: UserEntry | None = None

@@ -4,12 +4,6 @@
 
 - A lock on the file's folder lasts for a whole refresh. Only Berth's processes take it.
 - kubectl's lock, the file `FILE.lock`, lasts for one read or write of the file.
-
-JOINED kubeconfig_text (with_provider_settings):
-Changes the settings of a user's auth provider in the text of a kubeconfig file, to save refreshed tokens.
-
-Loading and dumping the YAML would lose the user's comments and layout. So this module asks the parser where each value
-is in the text, and replaces only those characters where possible.
 """
 
 import asyncio
@@ -175,7 +169,11 @@ def _replace_atomically(file: Path, content: bytes) -> None:
 
 
 def with_provider_settings(content: bytes, user: str, settings: Mapping[str, str]) -> bytes:
-    """Return the file with `settings` in the auth provider of `user`, which must have one. Raises yaml.YAMLError."""
+    """Return the file with `settings` in the auth provider of `user`, which must have one. Raises yaml.YAMLError.
+
+    Loading and dumping the YAML would lose the user's comments and layout. So this asks the parser where each value is
+    in the text, and replaces only those characters where possible.
+    """
     wanted_data = load_yaml(content)
     user_names = [entry.get("name") or "" for entry in wanted_data["users"]]
     user_index = user_names.index(user)

@@ -3,11 +3,6 @@
 Many issuers accept each refresh token only once, and return a new refresh token with the new ID token. If Berth lost
 the new refresh token, kubectl would be logged out too. So everything that can fail is checked before the old refresh
 token is spent, and no cancellation interrupts the steps from that request to the saved file.
-
-JOINED oidc_issuer (RefreshRefusedError, Issuer):
-Exchanges a refresh token at an OpenID Connect issuer, with the requests that kubectl sends.
-
-An issuer may repeat a token in its response, so no error quotes a response.
 """
 
 import asyncio
@@ -41,15 +36,6 @@ _log: Final = logging.getLogger(__name__)
 
 Settings = dict[str, str]
 """The `config` of an auth provider."""
-
-_REQUEST_SECONDS: Final = 15.0
-"""A refresh takes up to three requests, and must end within the minute that a reload of credentials has."""
-_ERROR_CODES: Final = frozenset(
-    {"invalid_request", "invalid_client", "invalid_grant", "unauthorized_client", "unsupported_grant_type"}
-)
-"""The error codes of RFC 6749 for a refresh. They are the only part of a response that is safe to print."""
-_CHECK_URL: Final = "check idp-issuer-url"
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -172,6 +158,18 @@ def _parse_id_token(token: str) -> IdToken:
         raise KubeconfigError("the id-token is not a JWT: log in again") from None
 
 
+# --- the requests to the issuer ---------------------------------------------------------------------------------------
+
+_REQUEST_SECONDS: Final = 15.0
+"""A refresh takes up to three requests, and must end within the minute that a reload of credentials has."""
+_ERROR_CODES: Final = frozenset(
+    {"invalid_request", "invalid_client", "invalid_grant", "unauthorized_client", "unsupported_grant_type"}
+)
+"""The error codes of RFC 6749 for a refresh. They are the only part of a response that is safe to print."""
+_CHECK_URL: Final = "check idp-issuer-url"
+_T = TypeVar("_T")
+
+
 class RefreshRefusedError(KubeconfigError):
     """The issuer did not accept the refresh token or the client."""
 
@@ -210,7 +208,11 @@ class _TokenResponse:
 
 @dataclass(frozen=True, slots=True)
 class Issuer:
-    """The issuer of an `oidc` auth provider, whose settings are `config`. Its methods raise KubeconfigError."""
+    """The issuer of an `oidc` auth provider, whose settings are `config`. Its methods raise KubeconfigError.
+
+    It gets the requests that kubectl sends. An issuer may repeat a token in its response, so no error quotes a
+    response.
+    """
 
     config: Mapping[str, str] = field(repr=False)
 

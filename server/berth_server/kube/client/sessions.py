@@ -5,9 +5,6 @@ New TLS settings need new connections, but a watch may use an old connection for
 
 So a *session* has the connection pools for one TLS configuration. New requests use the current session. A session that
 was replaced is retired, and is closed once no request uses it.
-
-JOINED sockets (Sockets):
-The TCP sockets to the API server. They give up on a dead peer within seconds, and none outlives its session.
 """
 
 import asyncio
@@ -36,63 +33,6 @@ _RENEW_PAUSE_SECONDS: Final = 5.0
 _RENEW_SECONDS: Final = 60.0
 """The timeout of a reload, so that a plugin that waits for input cannot block requests forever."""
 
-UNACKNOWLEDGED_SECONDS: Final = 2.0
-"""The kernel drops a connection whose data is unacknowledged for this long.
-
-Without this limit, the kernel would retransmit for 15 minutes, even after the socket is closed. A former leader's write
-could then arrive when a network partition heals.
-"""
-_IDLE_SECONDS: Final = 10
-_TCP_OPTIONS: Final = {
-    "TCP_USER_TIMEOUT": round(UNACKNOWLEDGED_SECONDS * 1000),  # RFC 5482
-    # A watch sends nothing, so only keepalive probes show that its peer is gone. They do within 14 s.
-    "TCP_KEEPIDLE": _IDLE_SECONDS,
-    "TCP_KEEPALIVE": _IDLE_SECONDS,  # the same on macOS
-    "TCP_KEEPINTVL": 2,
-    "TCP_KEEPCNT": 2,
-}
-"""The socket options, by name and not by constant, because each operating system lacks some of them."""
-_CLOSING_STEPS: Final = 100
-"""A limit on the iterations of the event loop that `close` waits. The loop needs about three."""
-
-
-class HttpSession:
-    """The connection pools for one TLS configuration, and the credentials that requests send."""
-
-    def __init__(self, credentials: Credentials, tls: ssl.SSLContext) -> None:
-        self.credentials = credentials
-        self.tls = tls
-        self.route = Route(credentials)
-        """Sends the writes."""
-        self.running_requests = 0
-        self._sockets = Sockets()
-        self.http = self._new_pool(CONNECTIONS)
-        self._reserved_http = self._new_pool(RESERVED_CONNECTIONS)
-
-    def _new_pool(self, size: int) -> aiohttp.ClientSession:
-        # `trust_env` stays off. With it, aiohttp looks up netrc and proxy settings in a thread for every request, which
-        # costs more than the request. Credentials in a netrc file would also make every request with a token fail.
-        return aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=size, ssl=self.tls, socket_factory=self._sockets.create),
-            cookie_jar=aiohttp.DummyCookieJar(),
-            read_bufsize=READ_BUFFER_BYTES,
-        )
-
-    def pool(self, *, reserved: bool) -> aiohttp.ClientSession:
-        """Return the pool for the Lease if `reserved` is set, and otherwise the pool for all other requests."""
-        return self._reserved_http if reserved else self.http
-
-    def update_credentials(self, credentials: Credentials) -> None:
-        """Switch to credentials that have the same TLS settings."""
-        self.credentials = credentials
-        self.route = Route(credentials)
-
-    async def close(self) -> None:
-        """Close both pools and all their sockets."""
-        await self.http.close()
-        await self._reserved_http.close()
-        await self._sockets.close()
-
 
 class SessionKeeper:
     """Owns the current session and the retired ones. Call `load_credentials` first.
@@ -111,12 +51,12 @@ class SessionKeeper:
         self._renewed_at = -_RENEW_PAUSE_SECONDS  # long enough ago to allow the first reload at once
 
     @property
-    def current(self) -> HttpSession:
+    def current(self) -> "HttpSession":
         """The session for new requests."""
         assert self._current is not None, "the connection is not open"
         return self._current
 
-    def is_active(self, session: HttpSession) -> bool:
+    def is_active(self, session: "HttpSession") -> bool:
         """Whether the session is neither retired nor closed."""
         return session is self._current and not session.http.closed
 
@@ -126,11 +66,11 @@ class SessionKeeper:
         self._current = HttpSession(old.credentials, old.tls)
         self._retired.append(old)
 
-    def acquire(self, session: HttpSession) -> None:
+    def acquire(self, session: "HttpSession") -> None:
         """Record that a request starts to use the session."""
         session.running_requests += 1
 
-    async def release(self, session: HttpSession) -> None:
+    async def release(self, session: "HttpSession") -> None:
         """Record that a request has ended, and close the retired sessions that no request uses any more."""
         session.running_requests -= 1
         if self._retired:
@@ -147,7 +87,7 @@ class SessionKeeper:
             self._retired.remove(unused)
             await asyncio.shield(unused.close())  # if the caller is cancelled, nobody else would close it
 
-    def _find_unused_session(self) -> HttpSession | None:
+    def _find_unused_session(self) -> "HttpSession | None":
         for session in self._retired:
             if session.running_requests == 0:
                 return session
@@ -202,15 +142,76 @@ class SessionKeeper:
         self._retired.append(old)
         await self._close_unused_sessions()
 
-    def _new_session(self, credentials: Credentials) -> HttpSession:
+    def _new_session(self, credentials: Credentials) -> "HttpSession":
         try:
             return HttpSession(credentials, credentials.tls.context())
         except TlsError as error:
             raise CredentialsError(f"cannot load cluster credentials from {self.source}: {error}") from None
 
 
+class HttpSession:
+    """The connection pools for one TLS configuration, and the credentials that requests send."""
+
+    def __init__(self, credentials: Credentials, tls: ssl.SSLContext) -> None:
+        self.credentials = credentials
+        self.tls = tls
+        self.route = Route(credentials)
+        """Sends the writes."""
+        self.running_requests = 0
+        self._sockets = Sockets()
+        self.http = self._new_pool(CONNECTIONS)
+        self._reserved_http = self._new_pool(RESERVED_CONNECTIONS)
+
+    def _new_pool(self, size: int) -> aiohttp.ClientSession:
+        # `trust_env` stays off. With it, aiohttp looks up netrc and proxy settings in a thread for every request, which
+        # costs more than the request. Credentials in a netrc file would also make every request with a token fail.
+        return aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(limit=size, ssl=self.tls, socket_factory=self._sockets.create),
+            cookie_jar=aiohttp.DummyCookieJar(),
+            read_bufsize=READ_BUFFER_BYTES,
+        )
+
+    def pool(self, *, reserved: bool) -> aiohttp.ClientSession:
+        """Return the pool for the Lease if `reserved` is set, and otherwise the pool for all other requests."""
+        return self._reserved_http if reserved else self.http
+
+    def update_credentials(self, credentials: Credentials) -> None:
+        """Switch to credentials that have the same TLS settings."""
+        self.credentials = credentials
+        self.route = Route(credentials)
+
+    async def close(self) -> None:
+        """Close both pools and all their sockets."""
+        await self.http.close()
+        await self._reserved_http.close()
+        await self._sockets.close()
+
+
+UNACKNOWLEDGED_SECONDS: Final = 2.0
+"""The kernel drops a connection whose data is unacknowledged for this long.
+
+Without this limit, the kernel would retransmit for 15 minutes, even after the socket is closed. A former leader's write
+could then arrive when a network partition heals.
+"""
+_IDLE_SECONDS: Final = 10
+_TCP_OPTIONS: Final = {
+    "TCP_USER_TIMEOUT": round(UNACKNOWLEDGED_SECONDS * 1000),  # RFC 5482
+    # A watch sends nothing, so only keepalive probes show that its peer is gone. They do within 14 s.
+    "TCP_KEEPIDLE": _IDLE_SECONDS,
+    "TCP_KEEPALIVE": _IDLE_SECONDS,  # the same on macOS
+    "TCP_KEEPINTVL": 2,
+    "TCP_KEEPCNT": 2,
+}
+"""The socket options, by name and not by constant, because each operating system lacks some of them."""
+_CLOSING_STEPS: Final = 100
+"""A limit on the iterations of the event loop that `close` waits. The loop needs about three."""
+
+
 class Sockets:
-    """Creates the sockets for aiohttp, and closes those that aiohttp leaves open."""
+    """Creates the sockets for aiohttp, and closes those that aiohttp leaves open.
+
+    They give up on a dead peer within seconds, and none outlives its session.
+    """
 
     def __init__(self) -> None:
         self._created: WeakSet[socket.socket] = WeakSet()

@@ -10,15 +10,6 @@ parser. `Unpacker` then finds the objects in each document. Where objects omit t
 
 The search for files, the `Unpacker` and this module all add what they skip to one `_Skipped`, which is reported at the
 end of each source.
-
-JOINED cluster_info (without_logs, is_partial_cluster_info):
-Handles the peculiarities of `kubectl cluster-info dump`: it prints logs, and by default omits most namespaces.
-
-JOINED implied_kinds (type_implied_by_path, with_list_kind):
-Infers the kind of objects that do not state it.
-
-Older support bundles and older versions of `kubectl cluster-info dump` omit `kind`. Only the path of the file, or a
-link in the list, then says what the objects are.
 """
 
 import codecs
@@ -48,58 +39,12 @@ _MAX_NAMES_IN_NOTE: Final = 3
 _PROGRESS_EVERY: Final = 1000
 """The number of objects between two lines of progress."""
 
-_LOG_START: Final = b"\n==== START logs for "
-_LOGS: Final = re.compile(
-    # Logs without an end match the rest of the file. Otherwise each further start would search it again.
-    rb"^==== START logs for (.*) ====\r?$(?:(?s:.*?)(?P<end>==== END logs for \1 ====\r?$)|(?s:.*))",
-    re.MULTILINE,
-)
-_CLOSING_LINE: Final = re.compile(rb"^Cluster info dumped to .*\s*\Z", re.MULTILINE)
-"""The line with which `kubectl cluster-info dump` ends its output."""
-_TAIL_BYTES: Final = 1024
-"""How much of the end of a file is searched for the closing line."""
-
-_BUNDLE_FOLDER: Final = "cluster-resources"
-_SHORT_NAMES: Final = {"pvs": "persistentvolumes", "pvcs": "persistentvolumeclaims", "resourcequota": "resourcequotas"}
-"""Names of files and folders in a support bundle that differ from the resource's plural."""
-
 
 class LoadReporter(Frozen):
     """The callbacks of a load: `progress` gets a line about the current step, and `note` a remark for the user."""
 
     progress: Callable[[str], None] = lambda _line: None
     note: Callable[[str], None] = lambda _line: None
-
-
-class _Skipped:
-    """What has been skipped in the current source."""
-
-    def __init__(self) -> None:
-        self.file_names: list[str] = []
-        """The files with something other than Kubernetes objects. A name may repeat."""
-        self.problems: list[str] = []
-        """The problem of each damaged object that Berth does not need."""
-
-    def report_and_clear(self, note: Callable[[str], None]) -> None:
-        if self.file_names:
-            note(self._describe_files())
-        if self.problems:
-            note(self._describe_damaged_objects())
-        self.file_names.clear()
-        self.problems.clear()
-
-    def _describe_files(self) -> str:
-        names = list(dict.fromkeys(self.file_names))
-        what = "1 file that is" if len(names) == 1 else f"{len(names):,} files that are"
-        examples = ", ".join(names[:_MAX_NAMES_IN_NOTE])
-        if len(names) > _MAX_NAMES_IN_NOTE:
-            examples += f" and {len(names) - _MAX_NAMES_IN_NOTE:,} more"
-        return shown(f"skipped {what} not Kubernetes objects: {examples}")
-
-    def _describe_damaged_objects(self) -> str:
-        count = len(self.problems)
-        what = "1 damaged object" if count == 1 else f"{count:,} damaged objects"
-        return f"skipped {what} that Berth does not need: {self.problems[0]}"
 
 
 class BundleReader:
@@ -212,6 +157,37 @@ class BundleReader:
         return has_name or is_list or states_watched_kind
 
 
+class _Skipped:
+    """What has been skipped in the current source."""
+
+    def __init__(self) -> None:
+        self.file_names: list[str] = []
+        """The files with something other than Kubernetes objects. A name may repeat."""
+        self.problems: list[str] = []
+        """The problem of each damaged object that Berth does not need."""
+
+    def report_and_clear(self, note: Callable[[str], None]) -> None:
+        if self.file_names:
+            note(self._describe_files())
+        if self.problems:
+            note(self._describe_damaged_objects())
+        self.file_names.clear()
+        self.problems.clear()
+
+    def _describe_files(self) -> str:
+        names = list(dict.fromkeys(self.file_names))
+        what = "1 file that is" if len(names) == 1 else f"{len(names):,} files that are"
+        examples = ", ".join(names[:_MAX_NAMES_IN_NOTE])
+        if len(names) > _MAX_NAMES_IN_NOTE:
+            examples += f" and {len(names) - _MAX_NAMES_IN_NOTE:,} more"
+        return shown(f"skipped {what} not Kubernetes objects: {examples}")
+
+    def _describe_damaged_objects(self) -> str:
+        count = len(self.problems)
+        what = "1 damaged object" if count == 1 else f"{count:,} damaged objects"
+        return f"skipped {what} that Berth does not need: {self.problems[0]}"
+
+
 def _is_array_of_objects(array: list[Any], implied_type: JSON) -> bool:
     """Whether some entry has metadata and a kind. An empty array counts if its path implies a kind."""
     if not array:
@@ -242,8 +218,22 @@ def _as_utf8(file: File) -> File:
         return file
 
 
+# --- the output of `kubectl cluster-info dump` ------------------------------------------------------------------------
+
+_LOG_START: Final = b"\n==== START logs for "
+_LOGS: Final = re.compile(
+    # Logs without an end match the rest of the file. Otherwise each further start would search it again.
+    rb"^==== START logs for (.*) ====\r?$(?:(?s:.*?)(?P<end>==== END logs for \1 ====\r?$)|(?s:.*))",
+    re.MULTILINE,
+)
+_CLOSING_LINE: Final = re.compile(rb"^Cluster info dumped to .*\s*\Z", re.MULTILINE)
+"""The line with which `kubectl cluster-info dump` ends its output."""
+_TAIL_BYTES: Final = 1024
+"""How much of the end of a file is searched for the closing line."""
+
+
 def without_logs(file: File) -> File:
-    """Remove the container logs that the command prints between its lists, and its closing line."""
+    """Remove the container logs that `kubectl cluster-info dump` prints between its lists, and its closing line."""
     data = file.data
     tail_start = max(len(data) - _TAIL_BYTES, 0)
     if closing_line := _CLOSING_LINE.search(data, tail_start):
@@ -268,6 +258,13 @@ def is_partial_cluster_info(paths: list[PurePath]) -> bool:
     return "kube-system" in namespaces and len(namespaces) <= 2
 
 
+# --- objects that do not state their kind -----------------------------------------------------------------------------
+
+_BUNDLE_FOLDER: Final = "cluster-resources"
+_SHORT_NAMES: Final = {"pvs": "persistentvolumes", "pvcs": "persistentvolumeclaims", "resourcequota": "resourcequotas"}
+"""Names of files and folders in a support bundle that differ from the resource's plural."""
+
+
 def type_implied_by_path(file: File, scheme: Scheme) -> JSON:
     """Return `{"kind": KIND}` for a file in a support bundle whose path implies a kind. Otherwise return {}.
 
@@ -282,7 +279,11 @@ def type_implied_by_path(file: File, scheme: Scheme) -> JSON:
 
 
 def with_list_kind(document: Any, file: File, scheme: Scheme) -> Any:
-    """Add `kind` to a list that lacks it, if its link or its file names the kind. Return other documents unchanged."""
+    """Add `kind` to a list that lacks it, if its link or its file names the kind. Return other documents unchanged.
+
+    Older support bundles and older versions of `kubectl cluster-info dump` omit `kind`. Only the path of the file, or a
+    link in the list, then says what the objects are.
+    """
     match document:
         case {"kind": _}:
             return document

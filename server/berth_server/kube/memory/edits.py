@@ -1,8 +1,4 @@
-"""What each type of write makes of an object, as on an API server. The functions leave their arguments unchanged.
-
-JOINED mergepatch (merge_patch, merge_by_type):
-JSON merge patch (RFC 7386) on decoded JSON.
-"""
+"""What each type of write makes of an object, as on an API server. The functions leave their arguments unchanged."""
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
@@ -89,6 +85,8 @@ def merge_patch(target: Any, patch: Any) -> Any:
 
     A null in the patch removes a key, maps are merged recursively, and any other value, including a list, replaces the
     old one.
+
+    This is the JSON merge patch of RFC 7386.
     """
     if not isinstance(patch, Mapping):
         return patch

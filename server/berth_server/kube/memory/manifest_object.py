@@ -1,17 +1,4 @@
-"""One object as the loader has read it from a file, before it is merged with the other files and stored.
-
-JOINED verbatim (Verbatim):
-An object from a file that is known to decode, kept as a view of the file's bytes to save time and memory.
-
-Four steps change or use a `Verbatim`, in this order:
-
-1. `unpack` decodes the object to validate it, and keeps that struct in `decoded`.
-2. `completion` fills in a missing `uid` and `created`.
-3. One store takes the object over, and sets `version`.
-4. `resource` hands out the struct, usually to the store's first list. So most objects are decoded only once.
-
-The first write to the object replaces the `Verbatim` in the store with encoded JSON.
-"""
+"""One object as the loader has read it from a file, before it is merged with the other files and stored."""
 
 from typing import Any, Final
 
@@ -29,9 +16,18 @@ DEFAULT_NAMESPACE: Final = "default"
 
 
 class Verbatim(msgspec.Struct, gc=False):
-    """`source` is the JSON from the file. The namespace, UID, creation time and version here override the source's.
+    """An object from a file that is known to decode, kept as a view of the file's bytes to save time and memory.
 
-    The loader fills in those fields, and one store then owns the object.
+    Four steps change or use a `Verbatim`, in this order:
+
+    1. `unpack` decodes the object to validate it, and keeps that struct in `decoded`.
+    2. `manifests` fills in a missing `uid` and `created`.
+    3. One store takes the object over, and sets `version`.
+    4. `resource` hands out the struct, usually to the store's first list. So most objects are decoded only once.
+
+    The first write to the object replaces the `Verbatim` in the store with encoded JSON.
+
+    `source` is the JSON from the file. The namespace, UID, creation time and version here override the source's.
     """
 
     kind: str

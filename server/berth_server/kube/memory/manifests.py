@@ -8,22 +8,6 @@ It loads all objects that Berth needs or fails, because a skipped object would c
 4. Warn of likely mistakes, such as an export of Nodes without their Pods.
 
 Specs are not validated here, and the store assigns new resource versions.
-
-JOINED merging (merge_files):
-Keeps one copy of each object, although the files of a cluster may overlap.
-
-For example, a user may give the output of `kubectl get pods -A` together with a newer export of one namespace.
-
-JOINED completion (complete_for_store, check_unique_uids, with_defaults, with_priorities):
-Fills in what an API server would have set in a hand-written manifest: its UID, creation time and defaults.
-
-An object with a resourceVersion was exported from a cluster, so admission has already set its priority.
-
-JOINED cluster_time (ClusterTime, parse_as_of, infer_time):
-Chooses the current time of a cluster from files.
-
-On the real clock, the heartbeats of Runtime Pods in yesterday's export would all have expired. So by default the
-cluster's clock is stopped at the time when the files were probably written.
 """
 
 import re
@@ -43,42 +27,18 @@ from berth_server.kube.memory.bundles import BundleReader, LoadReporter
 from berth_server.kube.memory.errors import ManifestError
 from berth_server.kube.memory.manifest_object import JSON, ManifestObject, Verbatim
 from berth_server.kube.scheme import Scheme
-from berth_server.objects.admission import PriorityClasses
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
+from berth_server.objects.priority_classes import PriorityClasses
 from berth_server.objects.resources import Resource, is_version
 from berth_server.objects.template import TEMPLATES
 from berth_server.objects.timestamps import format_time, parse_time
 
-_WITH_QUANTITIES: Final = frozenset(
-    (
-        "Pod",
-        "Node",
-        "LimitRange",
-        "ResourceQuota",
-        "RuntimeClass",
-        "PersistentVolume",
-        "PersistentVolumeClaim",
-        *TEMPLATES,  # the kinds with a Pod template, such as Deployment
-    )
-)
-_RESOURCE_LIST: Final = re.compile(rb'"(?:%b)":\s*\{[^{}]*\}' % "|".join(RESOURCE_LISTS).encode())
-"""Matches a map of quantities in JSON, such as `"requests": {"cpu": "1"}`."""
-
-_Key = tuple[str, str, str]
-"""The kind, namespace and name of an object."""
-
-_UIDS: Final = uuid.uuid5(uuid.NAMESPACE_DNS, "berth.dev")
-"""The UUIDv5 namespace of generated UIDs. Never change it: a file must always yield the same UIDs."""
-_WITH_PRIORITY: Final = ("Pod", POD_GROUP, COMPOSITE_POD_GROUP)
 _ObjectsOf = Callable[[str, str], Mapping[str, JSON]]
 """Returns the objects of a kind and a namespace, by name."""
 _Complete = Callable[[str, str, bytes], JSON | None]
 """Takes an object's kind, namespace and JSON. Returns the object with its defaults, or None if it lacks none."""
 DefaultsFactory = Callable[[_ObjectsOf], _Complete]
-
-_USUAL_TIME_LENGTH: Final = 20
-"""The length of a timestamp such as 2026-01-01T00:00:00Z."""
 
 
 class LoadedCluster(Frozen):
@@ -145,37 +105,10 @@ def _read_sources(reader: BundleReader, sources: list[str], stdin: BinaryIO | No
         yield from reader.read(source, stdin, alone=len(sources) == 1)
 
 
-def _warn_of_first_doubtful_quantity(objects: Iterable[ManifestObject], reporter: LoadReporter) -> None:
-    """Warn of the first quantity that is probably a mistake, in the objects that no API server has stored."""
-    checked_lists: set[bytes] = set()
-    for manifest in objects:
-        if manifest.version or manifest.kind not in _WITH_QUANTITIES:
-            continue
+# --- 1. one copy of each object ---------------------------------------------------------------------------------------
 
-        # Most objects repeat the quantities of an earlier object, and so need not be decoded.
-        resource_lists = _RESOURCE_LIST.findall(manifest.source())
-        if checked_lists.issuperset(resource_lists):
-            continue
-        checked_lists.update(resource_lists)
-
-        for path, problem in doubtful_quantities(manifest.whole()):
-            field = ".".join(str(step) for step in path)
-            reporter.note(FileWarning(shown(f"{manifest.location}: {manifest.title}: {field}: {problem}")))
-            return
-
-
-def _warn_of_empty_nodes(objects: list[ManifestObject], scheme: Scheme, reporter: LoadReporter) -> None:
-    if any(_is_real_node(manifest, scheme) for manifest in objects):
-        reporter.note("the dump contains no Pods, so all Nodes seem empty: add `pods -A` to kubectl get")
-
-
-def _is_real_node(manifest: ManifestObject, scheme: Scheme) -> bool:
-    """Whether the object is a Node that was exported from a running cluster, and not written by hand."""
-    if manifest.kind != "Node" or not manifest.version:
-        return False
-    node = manifest.resource(scheme)
-    # Every kubelet sets this label.
-    return node is not None and "kubernetes.io/os" in (node.metadata.labels or ())
+_Key = tuple[str, str, str]
+"""The kind, namespace and name of an object."""
 
 
 def merge_files(
@@ -184,6 +117,9 @@ def merge_files(
     """Keep one copy of each object: the one with the highest resourceVersion, or else the last one.
 
     `note` gets one line if the copies of any object differ. Raises ManifestError if one file has a name twice.
+
+    Files may overlap. For example, a user may give the output of `kubectl get pods -A` together with a newer export of
+    one namespace.
     """
     kept: dict[_Key, ManifestObject] = {}
     differing_keys: dict[_Key, None] = {}  # an ordered set
@@ -245,37 +181,76 @@ def _describe_differences(kept_copies: list[ManifestObject]) -> str:
     return f"{example.title} is given in different versions{more}; using that of {example.location}"
 
 
-def complete_for_store(manifest: ManifestObject, default_time: str) -> JSON | Verbatim:
-    """Return the object for the store, with a UID and a creation time.
+# --- 2. the current time ----------------------------------------------------------------------------------------------
 
-    Decoded JSON is copied. A `Verbatim`, which is still the bytes of its file, is completed in place.
+_USUAL_TIME_LENGTH: Final = 20
+"""The length of a timestamp such as 2026-01-01T00:00:00Z."""
+
+
+class ClusterTime(Frozen):
+    """The cluster's current time, against which timestamps are compared. `origin` says how it was chosen.
+
+    If `live` is true, the cluster's clock starts at this time and runs. Otherwise the clock is stopped.
     """
-    raw = manifest.raw
-    if manifest.uid and manifest.created:
-        return raw
 
-    uid = _own_or_generated_uid(manifest)
-    created = manifest.created or default_time
-    if isinstance(raw, Verbatim):
-        raw.uid = uid
-        raw.created = created
-        return raw
-    metadata = {**raw["metadata"], "uid": uid, "creationTimestamp": created}
-    return {**raw, "metadata": metadata}
+    instant: datetime
+    origin: str
+    live: bool = False
 
 
-def check_unique_uids(objects: Iterable[ManifestObject]) -> None:
-    """Raise ManifestError if two objects have the same UID."""
-    first_by_uid: dict[str, ManifestObject] = {}
+def parse_as_of(text: str, now: datetime) -> ClusterTime:
+    """Parse the value of `--as-of`."""
+    if text == "now":
+        return ClusterTime(now, "--as-of now", live=True)
+    instant = parse_time(text)
+    if instant is None:
+        raise ManifestError(f"--as-of: {text!r} is neither 'now' nor an RFC 3339 time such as 2026-01-01T00:00:00Z")
+    return ClusterTime(instant, "--as-of")
+
+
+def infer_time(objects: list[ManifestObject], now: datetime) -> ClusterTime:
+    """Return the time of the newest heartbeat, or else of the newest creation, or else `now`.
+
+    On the real clock, the heartbeats of Runtime Pods in yesterday's export would all have expired. So by default the
+    cluster's clock is stopped at the time when the files were probably written.
+    """
+    if newest_heartbeat := _newest(_heartbeats(objects)):
+        return newest_heartbeat
+    if newest_creation := _newest(_creations(objects)):
+        return newest_creation
+    return ClusterTime(now, "now, the input has no timestamp")
+
+
+def _newest(stamps: Iterable[ClusterTime]) -> ClusterTime | None:
+    return max(stamps, key=lambda stamp: stamp.instant, default=None)
+
+
+def _heartbeats(objects: list[ManifestObject]) -> Iterator[ClusterTime]:
     for manifest in objects:
-        uid = _own_or_generated_uid(manifest)
-        first = first_by_uid.setdefault(uid, manifest)
-        if first is not manifest:
-            raise manifest.fault(f"metadata.uid {uid} is also that of {first.title} in {first.location}")
+        if not manifest.heartbeat:
+            continue
+        if instant := parse_time(manifest.heartbeat):
+            yield ClusterTime(instant, f"the last heartbeat of {manifest.title}")
 
 
-def _own_or_generated_uid(manifest: ManifestObject) -> str:
-    return manifest.uid or str(uuid.uuid5(_UIDS, f"{manifest.kind}/{manifest.namespace}/{manifest.name}"))
+def _creations(objects: list[ManifestObject]) -> Iterator[ClusterTime]:
+    """Yield the creation times that may be the newest. A deletionTimestamp is usually in the future, so is not used."""
+    # Parsing every time would be slow. Times of the usual form are ordered like their text, so one of them is enough.
+    usual_times = (manifest.created for manifest in objects if len(manifest.created) == _USUAL_TIME_LENGTH)
+    newest_usual_time = max(usual_times, default="")
+    for manifest in objects:
+        is_usual = len(manifest.created) == _USUAL_TIME_LENGTH
+        if is_usual and manifest.created != newest_usual_time:
+            continue
+        if instant := parse_time(manifest.created):
+            yield ClusterTime(instant, f"the creation of {manifest.title}")
+
+
+# --- 3. what an API server would have set -----------------------------------------------------------------------------
+
+_UIDS: Final = uuid.uuid5(uuid.NAMESPACE_DNS, "berth.dev")
+"""The UUIDv5 namespace of generated UIDs. Never change it: a file must always yield the same UIDs."""
+_WITH_PRIORITY: Final = ("Pod", POD_GROUP, COMPOSITE_POD_GROUP)
 
 
 def with_defaults(objects: list[ManifestObject], defaults: DefaultsFactory) -> Iterator[ManifestObject]:
@@ -347,56 +322,85 @@ def _with_priority(manifest: ManifestObject, classes: PriorityClasses) -> tuple[
     return structs.replace(manifest, raw=raw | {"spec": spec | fields}), None
 
 
-class ClusterTime(Frozen):
-    """The cluster's current time, against which timestamps are compared. `origin` says how it was chosen.
+def complete_for_store(manifest: ManifestObject, default_time: str) -> JSON | Verbatim:
+    """Return the object for the store, with a UID and a creation time.
 
-    If `live` is true, the cluster's clock starts at this time and runs. Otherwise the clock is stopped.
+    Decoded JSON is copied. A `Verbatim`, which is still the bytes of its file, is completed in place.
     """
+    raw = manifest.raw
+    if manifest.uid and manifest.created:
+        return raw
 
-    instant: datetime
-    origin: str
-    live: bool = False
-
-
-def parse_as_of(text: str, now: datetime) -> ClusterTime:
-    """Parse the value of `--as-of`."""
-    if text == "now":
-        return ClusterTime(now, "--as-of now", live=True)
-    instant = parse_time(text)
-    if instant is None:
-        raise ManifestError(f"--as-of: {text!r} is neither 'now' nor an RFC 3339 time such as 2026-01-01T00:00:00Z")
-    return ClusterTime(instant, "--as-of")
+    uid = _own_or_generated_uid(manifest)
+    created = manifest.created or default_time
+    if isinstance(raw, Verbatim):
+        raw.uid = uid
+        raw.created = created
+        return raw
+    metadata = {**raw["metadata"], "uid": uid, "creationTimestamp": created}
+    return {**raw, "metadata": metadata}
 
 
-def infer_time(objects: list[ManifestObject], now: datetime) -> ClusterTime:
-    """Return the time of the newest heartbeat, or else of the newest creation, or else `now`."""
-    if newest_heartbeat := _newest(_heartbeats(objects)):
-        return newest_heartbeat
-    if newest_creation := _newest(_creations(objects)):
-        return newest_creation
-    return ClusterTime(now, "now, the input has no timestamp")
-
-
-def _newest(stamps: Iterable[ClusterTime]) -> ClusterTime | None:
-    return max(stamps, key=lambda stamp: stamp.instant, default=None)
-
-
-def _heartbeats(objects: list[ManifestObject]) -> Iterator[ClusterTime]:
+def check_unique_uids(objects: Iterable[ManifestObject]) -> None:
+    """Raise ManifestError if two objects have the same UID."""
+    first_by_uid: dict[str, ManifestObject] = {}
     for manifest in objects:
-        if not manifest.heartbeat:
-            continue
-        if instant := parse_time(manifest.heartbeat):
-            yield ClusterTime(instant, f"the last heartbeat of {manifest.title}")
+        uid = _own_or_generated_uid(manifest)
+        first = first_by_uid.setdefault(uid, manifest)
+        if first is not manifest:
+            raise manifest.fault(f"metadata.uid {uid} is also that of {first.title} in {first.location}")
 
 
-def _creations(objects: list[ManifestObject]) -> Iterator[ClusterTime]:
-    """Yield the creation times that may be the newest. A deletionTimestamp is usually in the future, so is not used."""
-    # Parsing every time would be slow. Times of the usual form are ordered like their text, so one of them is enough.
-    usual_times = (manifest.created for manifest in objects if len(manifest.created) == _USUAL_TIME_LENGTH)
-    newest_usual_time = max(usual_times, default="")
+def _own_or_generated_uid(manifest: ManifestObject) -> str:
+    return manifest.uid or str(uuid.uuid5(_UIDS, f"{manifest.kind}/{manifest.namespace}/{manifest.name}"))
+
+
+# --- 4. likely mistakes -----------------------------------------------------------------------------------------------
+
+_WITH_QUANTITIES: Final = frozenset(
+    (
+        "Pod",
+        "Node",
+        "LimitRange",
+        "ResourceQuota",
+        "RuntimeClass",
+        "PersistentVolume",
+        "PersistentVolumeClaim",
+        *TEMPLATES,  # the kinds with a Pod template, such as Deployment
+    )
+)
+_RESOURCE_LIST: Final = re.compile(rb'"(?:%b)":\s*\{[^{}]*\}' % "|".join(RESOURCE_LISTS).encode())
+"""Matches a map of quantities in JSON, such as `"requests": {"cpu": "1"}`."""
+
+
+def _warn_of_first_doubtful_quantity(objects: Iterable[ManifestObject], reporter: LoadReporter) -> None:
+    """Warn of the first quantity that is probably a mistake, in the objects that no API server has stored."""
+    checked_lists: set[bytes] = set()
     for manifest in objects:
-        is_usual = len(manifest.created) == _USUAL_TIME_LENGTH
-        if is_usual and manifest.created != newest_usual_time:
+        if manifest.version or manifest.kind not in _WITH_QUANTITIES:
             continue
-        if instant := parse_time(manifest.created):
-            yield ClusterTime(instant, f"the creation of {manifest.title}")
+
+        # Most objects repeat the quantities of an earlier object, and so need not be decoded.
+        resource_lists = _RESOURCE_LIST.findall(manifest.source())
+        if checked_lists.issuperset(resource_lists):
+            continue
+        checked_lists.update(resource_lists)
+
+        for path, problem in doubtful_quantities(manifest.whole()):
+            field = ".".join(str(step) for step in path)
+            reporter.note(FileWarning(shown(f"{manifest.location}: {manifest.title}: {field}: {problem}")))
+            return
+
+
+def _warn_of_empty_nodes(objects: list[ManifestObject], scheme: Scheme, reporter: LoadReporter) -> None:
+    if any(_is_real_node(manifest, scheme) for manifest in objects):
+        reporter.note("the dump contains no Pods, so all Nodes seem empty: add `pods -A` to kubectl get")
+
+
+def _is_real_node(manifest: ManifestObject, scheme: Scheme) -> bool:
+    """Whether the object is a Node that was exported from a running cluster, and not written by hand."""
+    if manifest.kind != "Node" or not manifest.version:
+        return False
+    node = manifest.resource(scheme)
+    # Every kubelet sets this label.
+    return node is not None and "kubernetes.io/os" in (node.metadata.labels or ())

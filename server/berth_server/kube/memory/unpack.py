@@ -8,15 +8,6 @@ Two arguments recur:
 
 - `where` is the file and document for messages, such as `pods.yaml: document 1, items[3]`.
 - `implied` has the apiVersion and kind for objects that omit them, as the items of a PodList do. It may be empty.
-
-JOINED validation (validate_object, read_text, describe_type):
-The slow path of loading: checks a parsed object field by field, so that an error can name the field.
-
-Only the type, the metadata and the shape of the object are checked. Specs are validated later, by the adapters in the
-`kinds` package. Every function raises ManifestError.
-
-`where` is the file and document for messages, such as `pods.yaml: document 1, items[3]`. `subject` adds the object to
-that, as in `pods.yaml: document 1: Pod data/train`.
 """
 
 import re
@@ -222,8 +213,17 @@ def _has_doubtful_value(source: msgspec.Raw, created: str) -> bool:
     return _LARGE_FLOAT.search(source) is not None
 
 
+# --- checking a parsed object field by field --------------------------------------------------------------------------
+
+
 def validate_object(where: str, kind: str, manifest: JSON, scheme: Scheme) -> ManifestObject:
-    """Check a parsed object whose field `kind` has that value, and return it in the form that the store needs."""
+    """Check a parsed object whose field `kind` has that value, and return it in the form that the store needs.
+
+    Only the type, the metadata and the shape of the object are checked. Specs are validated later, by the adapters in
+    the `kinds` package. Raises ManifestError.
+
+    In the functions below, `subject` is `where` with the object, as in `pods.yaml: document 1: Pod data/train`.
+    """
     name = _read_name(f"{where}: {kind}", manifest)
     _check_type(f"{where}: {object_title(kind, '', name)}", manifest, scheme)
 

@@ -1,11 +1,4 @@
-"""A watch on the in-memory store. It reads the history of one kind, and decodes each change into an event.
-
-JOINED history (StoredChange, History):
-The bounded buffer of recent changes of one kind, which all its watches share.
-
-Each watch keeps only a position in the buffer, so an event is stored once. A watch that falls too far behind gets
-GoneError and must list again; it never misses an event silently.
-"""
+"""A watch on the in-memory store. It reads the history of one kind, and decodes each change into an event."""
 
 import asyncio
 from bisect import bisect_right
@@ -22,6 +15,14 @@ _EVENTS_PER_BATCH: Final = 64
 """After this many events, a watch yields to the other tasks of the event loop."""
 
 _version_of: Final = attrgetter("version")
+
+
+class StoredChange(Frozen):
+    """One change. `json` is the object after the change, or its last state if it was deleted."""
+
+    type: EventType
+    version: int
+    json: bytes
 
 
 class Watch(AsyncIterator[WatchEvent]):
@@ -59,7 +60,7 @@ class Watch(AsyncIterator[WatchEvent]):
         self._closed = True
         self._history.wake()
 
-    def _take_next_change(self) -> "StoredChange | None":
+    def _take_next_change(self) -> StoredChange | None:
         """Return the next change, or None if there is none yet.
 
         The caller must return the change without awaiting, so that a cancellation cannot lose it.
@@ -78,7 +79,7 @@ class Watch(AsyncIterator[WatchEvent]):
             raise GoneError(f"version {self._since} is newer than the latest version of this store")
         return self._history.position_after(self._since)
 
-    def _decode_event(self, change: "StoredChange") -> WatchEvent:
+    def _decode_event(self, change: StoredChange) -> WatchEvent:
         kind = self._kind
         try:
             return WatchEvent(change.type, kind, change.version, self._decoder.decode_served(kind, change.json))
@@ -86,16 +87,12 @@ class Watch(AsyncIterator[WatchEvent]):
             return WatchEvent(change.type, kind, change.version, undecodable=error.undecodable)
 
 
-class StoredChange(Frozen):
-    """One change. `json` is the object after the change, or its last state if it was deleted."""
-
-    type: EventType
-    version: int
-    json: bytes
-
-
 class History:
-    """The last `limit` changes of one kind, in version order. Only the store appends to it."""
+    """The last `limit` changes of one kind, in version order. Only the store appends to it.
+
+    All watches of the kind share this buffer. Each watch keeps only a position in the buffer, so an event is stored
+    once. A watch that falls too far behind gets GoneError and must list again; it never misses an event silently.
+    """
 
     def __init__(self, limit: int) -> None:
         self._changes: deque[StoredChange] = deque(maxlen=limit)
