@@ -1,16 +1,6 @@
-"""Limits the number of concurrent gRPC calls, and rejects new calls during shutdown.
+"""Limits the gRPC calls that are in progress, under load and at shutdown.
 
-This has nothing to do with the admission of Kubernetes. The limiter needs no lock, because there is no await between
-the check and the increment.
-
-JOINED expensive_calls (one_at_a_time):
-Keeps one caller's expensive calls, such as simulations, from slowing down the event loop.
-
-An expensive call works for 10 ms in every iteration of the event loop. A hundred of them at once would stretch each
-iteration to a second. So each caller's calls of one such method run one after another.
-
-JOINED long_lived_calls (LongLivedCalls):
-Ends streams and waiting calls when the server shuts down, because they would not end by themselves in time.
+This has nothing to do with the admission of Kubernetes.
 """
 
 import asyncio
@@ -24,20 +14,14 @@ from berth_server.auth.callers import known_caller
 
 DEFAULT_LIMIT: Final = 256
 
-EXPENSIVE_CALLS: Final = frozenset(
-    {"PlanBatch", "PlanGroup", "Explain", "ExplainPending", "Simulate", "PreviewPreemption", "GetServerInfo"}
-)
-"""The methods that can compute for a long time."""
-
-_GRACE_SECONDS: Final = 0.2
-"""How long a call continues after `drain`. This lets a health watcher see NOT_SERVING before its stream ends."""
-
 
 class CallLimiter:
     """A context manager that counts a call while it is in progress: `with limiter: ...`.
 
     Entering raises PlacementError OVER_LIMIT at the limit, and SHUTTING_DOWN after `close`. One authenticated caller
     gets at most three quarters of the limit, so that its waiting calls cannot lock out other callers.
+
+    It needs no lock, because there is no await between the check and the increment.
     """
 
     def __init__(self, limit: int = DEFAULT_LIMIT, what: str = "calls") -> None:
@@ -115,13 +99,18 @@ class CallLimiter:
         )
 
 
-def shutting_down() -> PlacementError:
-    """Return the error that callers get from a draining server."""
-    return PlacementError(Reason.SHUTTING_DOWN, "This server is shutting down: call another replica or try again.")
+EXPENSIVE_CALLS: Final = frozenset(
+    {"PlanBatch", "PlanGroup", "Explain", "ExplainPending", "Simulate", "PreviewPreemption", "GetServerInfo"}
+)
+"""The methods that can compute for a long time."""
 
 
 def one_at_a_time(behaviour: Callable[[Any, Any], Awaitable[Any]]) -> Callable[[Any, Any], Awaitable[Any]]:
-    """Wrap a handler so that each caller's calls run one after another. Trusted callers bypass this."""
+    """Wrap a handler so that each caller's calls run one after another. Trusted callers bypass this.
+
+    An expensive call, such as a simulation, works for 10 ms in every iteration of the event loop. A hundred of them at
+    once would stretch each iteration to a second.
+    """
     # The references are weak, so a caller's lock disappears with the caller's last call.
     lock_by_caller: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
@@ -136,8 +125,12 @@ def one_at_a_time(behaviour: Callable[[Any, Any], Awaitable[Any]]) -> Callable[[
     return run_under_lock
 
 
+_GRACE_SECONDS: Final = 0.2
+"""How long a call continues after `drain`. This lets a health watcher see NOT_SERVING before its stream ends."""
+
+
 class LongLivedCalls:
-    """The open streams and WaitForReservation calls.
+    """Ends streams and WaitForReservation calls at shutdown, because they would not end by themselves in time.
 
     Each call runs inside an `asyncio.timeout`, which has no expiry time until `drain` sets one.
     """
@@ -169,3 +162,8 @@ class LongLivedCalls:
         end = asyncio.get_running_loop().time() + _GRACE_SECONDS
         for timeout in self._timeouts:
             timeout.reschedule(end)
+
+
+def shutting_down() -> PlacementError:
+    """Return the error that callers get from a draining server."""
+    return PlacementError(Reason.SHUTTING_DOWN, "This server is shutting down: call another replica or try again.")

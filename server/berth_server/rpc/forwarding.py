@@ -5,12 +5,6 @@ if the leader will see the same caller. All other calls keep their NOT_LEADER, a
 
 For example, a call with a bearer token is forwarded over TLS, and the leader checks the token itself. A call with a
 client certificate is not forwarded, because the standby does not have the client's key.
-
-JOINED leader_channel (LeaderChannel):
-A standby's connection to the leader, which also tracks whether the leader can be reached.
-
-If connecting fails, the standby must guess why. A leader that has died soon loses its Lease, so clients should retry. A
-leader that keeps its Lease is only cut off from this standby, so clients should call that leader themselves.
 """
 
 import asyncio
@@ -41,17 +35,6 @@ CONNECT_SECONDS: Final = 2.0
 _KEYS_TO_PASS_ON: Final = frozenset({"authorization", "traceparent", "tracestate"})
 _CODES_OF_LOST_CONNECTION: Final = frozenset({StatusCode.UNAVAILABLE, StatusCode.CANCELLED, StatusCode.INTERNAL})
 """gRPC reports INTERNAL if the connection breaks during a write."""
-
-FAILOVER_SECONDS: Final = 60.0
-"""A leader that keeps its Lease for this long without being reachable is alive, and only cut off from this replica."""
-_UNREACHABLE: Final = "cannot forward calls: the leader is unreachable, or has another certificate"
-_OPTIONS: Final = (
-    ("grpc.max_receive_message_length", MAX_RESPONSE_BYTES),
-    ("grpc.enable_http_proxy", 0),  # a proxy in the environment is meant for the API server
-    ("grpc.use_local_subchannel_pool", 1),
-    ("grpc.max_reconnect_backoff_ms", 1000),
-    *KEEPALIVE,
-)
 
 
 class LeaderStatusError(Exception):
@@ -206,8 +189,25 @@ def _no_leader_error(address: str) -> PlacementError:
     return PlacementError(Reason.NO_LEADER, f"the leader at {address} does not answer: try again shortly.")
 
 
+FAILOVER_SECONDS: Final = 60.0
+"""A leader that keeps its Lease for this long without being reachable is alive, and only cut off from this replica."""
+_UNREACHABLE: Final = "cannot forward calls: the leader is unreachable, or has another certificate"
+_OPTIONS: Final = (
+    ("grpc.max_receive_message_length", MAX_RESPONSE_BYTES),
+    ("grpc.enable_http_proxy", 0),  # a proxy in the environment is meant for the API server
+    ("grpc.use_local_subchannel_pool", 1),
+    ("grpc.max_reconnect_backoff_ms", 1000),
+    *KEEPALIVE,
+)
+
+
 class LeaderChannel:
-    """The gRPC channel to one leader. It uses TLS unless `trust` is None."""
+    """The gRPC channel to one leader. It uses TLS unless `trust` is None.
+
+    If connecting fails, the standby must guess why. A leader that has died soon loses its Lease, so clients should
+    retry. A leader that keeps its Lease is only cut off from this standby, so clients should call that leader
+    themselves.
+    """
 
     def __init__(self, address: str, trust: PeerTrust | None, clock: Clock, log: Log) -> None:
         self.address = address

@@ -1,8 +1,4 @@
-"""Builds the gRPC server: services, health, reflection, options and listeners. `app` sets the health status.
-
-JOINED reflection (add_reflection):
-Serves gRPC reflection, so that grpcurl needs no proto files. It lists only the services that clients may call.
-"""
+"""Builds the gRPC server of one process. `app` starts it, and sets its health status."""
 
 import asyncio
 from collections.abc import Sequence
@@ -70,88 +66,6 @@ OPTIONS: Final = (
     ("grpc.max_connection_age_grace_ms", _MINUTE_MS),
 )
 
-SERVICE_NAME: Final[str] = reflection.SERVICE_NAME
-_V1: Final = "grpc.reflection.v1.ServerReflection"
-
-
-class RpcServer:
-    """The gRPC server of one process. It is started once and stopped once.
-
-    The overall health (the service name "") is SERVING from start to stop. `set_synced` and `set_writer` set the health
-    of the named services.
-    """
-
-    def __init__(
-        self,
-        server: grpc.aio.Server,
-        middleware: CallMiddleware,
-        addresses: Sequence[ListenAddress],
-        health_address: TcpAddress | None = None,
-    ) -> None:
-        """Add the health service to `server`. `addresses` are its listen addresses, with their actual ports.
-
-        With `health_address`, a second server serves only health checks there. Raises ListenError.
-        """
-        self.addresses = tuple(addresses)
-        self._server = server
-        self.middleware = middleware
-        self._health = health.aio.HealthServicer()
-        health_pb2_grpc.add_HealthServicer_to_server(self._health, middleware)
-        self.health_address: ListenAddress | None = None
-        self._health_server: grpc.aio.Server | None = None
-        if health_address is not None:
-            self._health_server = grpc.aio.server(options=OPTIONS)
-            health_pb2_grpc.add_HealthServicer_to_server(self._health, self._health_server)
-            self.health_address = open_address(self._health_server, health_address)
-
-    async def start(self) -> None:
-        """Start serving. Berth's services report NOT_SERVING until `set_synced` and `set_writer` change that."""
-        await self.set_synced(synced=False)
-        await self.set_writer(writer=False)
-        await self._server.start()
-        if self._health_server is not None:
-            await self._health_server.start()
-
-    async def set_synced(self, *, synced: bool) -> None:
-        """Set the health of Berth's services, which can respond once the state is synced with the cluster."""
-        for service in (PLACEMENT, GROUPS, QUEUE, INSPECTION):
-            await self._set_health(service, serving=synced)
-
-    async def set_writer(self, *, writer: bool) -> None:
-        """Set the health of `berth.v1.Writer`: whether this process is the leader and its state is fresh."""
-        await self._set_health(WRITER, serving=writer)
-
-    async def drain(self) -> None:
-        """Report NOT_SERVING and reject new calls. Return when calls stop arriving, or after DRAIN_LIMIT seconds.
-
-        gRPC cancels a call that arrives just as the server stops, and the client cannot know whether it ran. A call
-        that is rejected here can safely be retried on another replica.
-        """
-        await self._health.enter_graceful_shutdown()
-        self.middleware.drain()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(DRAIN_LIMIT):
-                await self._wait_until_no_calls_arrive()
-
-    async def _wait_until_no_calls_arrive(self) -> None:
-        while True:
-            rejected_before = self.middleware.turned_away
-            await asyncio.sleep(DRAIN_QUIET)
-            if self.middleware.turned_away == rejected_before:
-                return
-
-    async def stop(self, grace: float) -> None:
-        """Report NOT_SERVING, reject new calls, and give calls in progress `grace` seconds before cancelling them."""
-        await self._health.enter_graceful_shutdown()
-        self.middleware.drain()
-        await self._server.stop(grace)
-        if self._health_server is not None:
-            await self._health_server.stop(0)
-
-    async def _set_health(self, service: str, *, serving: bool) -> None:
-        states = health_pb2.HealthCheckResponse
-        await self._health.set(service, states.SERVING if serving else states.NOT_SERVING)
-
 
 def build_server(
     addresses: Sequence[ListenAddress],
@@ -168,7 +82,7 @@ def build_server(
     access: AccessControl | None = None,
     audit: Log | None = None,
     forwarder: Forwarder | None = None,
-) -> RpcServer:
+) -> "RpcServer":
     """Return a server that listens on `addresses` and is not started yet. Needs a running event loop.
 
     `deadlines`: must read the service's clock, because the service compares the two.
@@ -258,6 +172,106 @@ def _as_server(middleware: CallMiddleware) -> grpc.aio.Server:
     return cast("grpc.aio.Server", middleware)
 
 
+class RpcServer:
+    """The gRPC server of one process. It is started once and stopped once.
+
+    The overall health (the service name "") is SERVING from start to stop. `set_synced` and `set_writer` set the health
+    of the named services.
+    """
+
+    def __init__(
+        self,
+        server: grpc.aio.Server,
+        middleware: CallMiddleware,
+        addresses: Sequence[ListenAddress],
+        health_address: TcpAddress | None = None,
+    ) -> None:
+        """Add the health service to `server`. `addresses` are its listen addresses, with their actual ports.
+
+        With `health_address`, a second server serves only health checks there. Raises ListenError.
+        """
+        self.addresses = tuple(addresses)
+        self._server = server
+        self.middleware = middleware
+        self._health = health.aio.HealthServicer()
+        health_pb2_grpc.add_HealthServicer_to_server(self._health, middleware)
+        self.health_address: ListenAddress | None = None
+        self._health_server: grpc.aio.Server | None = None
+        if health_address is not None:
+            self._health_server = grpc.aio.server(options=OPTIONS)
+            health_pb2_grpc.add_HealthServicer_to_server(self._health, self._health_server)
+            self.health_address = open_address(self._health_server, health_address)
+
+    async def start(self) -> None:
+        """Start serving. Berth's services report NOT_SERVING until `set_synced` and `set_writer` change that."""
+        await self.set_synced(synced=False)
+        await self.set_writer(writer=False)
+        await self._server.start()
+        if self._health_server is not None:
+            await self._health_server.start()
+
+    async def set_synced(self, *, synced: bool) -> None:
+        """Set the health of Berth's services, which can respond once the state is synced with the cluster."""
+        for service in (PLACEMENT, GROUPS, QUEUE, INSPECTION):
+            await self._set_health(service, serving=synced)
+
+    async def set_writer(self, *, writer: bool) -> None:
+        """Set the health of `berth.v1.Writer`: whether this process is the leader and its state is fresh."""
+        await self._set_health(WRITER, serving=writer)
+
+    async def drain(self) -> None:
+        """Report NOT_SERVING and reject new calls. Return when calls stop arriving, or after DRAIN_LIMIT seconds.
+
+        gRPC cancels a call that arrives just as the server stops, and the client cannot know whether it ran. A call
+        that is rejected here can safely be retried on another replica.
+        """
+        await self._health.enter_graceful_shutdown()
+        self.middleware.drain()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(DRAIN_LIMIT):
+                await self._wait_until_no_calls_arrive()
+
+    async def _wait_until_no_calls_arrive(self) -> None:
+        while True:
+            rejected_before = self.middleware.turned_away
+            await asyncio.sleep(DRAIN_QUIET)
+            if self.middleware.turned_away == rejected_before:
+                return
+
+    async def stop(self, grace: float) -> None:
+        """Report NOT_SERVING, reject new calls, and give calls in progress `grace` seconds before cancelling them."""
+        await self._health.enter_graceful_shutdown()
+        self.middleware.drain()
+        await self._server.stop(grace)
+        if self._health_server is not None:
+            await self._health_server.stop(0)
+
+    async def _set_health(self, service: str, *, serving: bool) -> None:
+        states = health_pb2.HealthCheckResponse
+        await self._health.set(service, states.SERVING if serving else states.NOT_SERVING)
+
+
+SERVICE_NAME: Final[str] = reflection.SERVICE_NAME
+_V1: Final = "grpc.reflection.v1.ServerReflection"
+
+
+def add_reflection(server: grpc.aio.Server, services: Sequence[str]) -> None:
+    """Serve reflection as both v1alpha and v1. One handler serves both, because their wire format is the same.
+
+    With it, grpcurl needs no proto files. It lists only the `services` that clients may call.
+    """
+    pool: Any = _Pool()
+    servicer: Any = reflection.aio.ReflectionServicer(services, pool)
+    reflection_pb2_grpc.add_ServerReflectionServicer_to_server(servicer, server)
+    handler = grpc.stream_stream_rpc_method_handler(
+        servicer.ServerReflectionInfo,
+        request_deserializer=reflection_pb2.ServerReflectionRequest.FromString,
+        response_serializer=reflection_pb2.ServerReflectionResponse.SerializeToString,
+    )
+    methods = {"ServerReflectionInfo": handler}
+    server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(_V1, methods),))
+
+
 class _Pool:
     """Wraps the default descriptor pool so that symbol lookup also finds methods, which protobuf's lookup does not.
 
@@ -276,17 +290,3 @@ class _Pool:
             return self._pool.FindFileContainingSymbol(symbol)
         except KeyError:
             return self._pool.FindMethodByName(symbol).containing_service.file
-
-
-def add_reflection(server: grpc.aio.Server, services: Sequence[str]) -> None:
-    """Serve reflection as both v1alpha and v1. One handler serves both, because their wire format is the same."""
-    pool: Any = _Pool()
-    servicer: Any = reflection.aio.ReflectionServicer(services, pool)
-    reflection_pb2_grpc.add_ServerReflectionServicer_to_server(servicer, server)
-    handler = grpc.stream_stream_rpc_method_handler(
-        servicer.ServerReflectionInfo,
-        request_deserializer=reflection_pb2.ServerReflectionRequest.FromString,
-        response_serializer=reflection_pb2.ServerReflectionResponse.SerializeToString,
-    )
-    methods = {"ServerReflectionInfo": handler}
-    server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(_V1, methods),))

@@ -1,13 +1,6 @@
-"""Implements berth.v1.PlacementService: decodes each request, calls the service and encodes the result.
+"""Implements the RPCs of berth.v1, with one servicer for each gRPC service.
 
-JOINED group_servicer (GroupServicer):
-Implements berth.v1.GroupService: decodes each request, calls the service and encodes the result.
-
-JOINED queue_servicer (QueueServicer):
-Implements berth.v1.QueueService: decodes each request, calls the service and encodes the result.
-
-JOINED inspection_servicer (InspectionServicer):
-Implements berth.v1.InspectionService: decodes each request, calls `Inspection` and encodes the result.
+Each method decodes its request, calls the `Service` or the `Inspection`, and encodes the result.
 """
 
 import asyncio
@@ -44,10 +37,6 @@ from berth_server.rpc.deadlines import CallDeadlines, time_remaining
 from berth_server.rpc.read_throttle import ReadThrottle
 from berth_server.rpc.stream.rules import StreamRules
 from berth_server.rpc.stream.session import StreamSession
-
-MAX_WATCHES: Final = 256
-MAX_DUMPS: Final = 2
-"""Each dump in progress keeps an old state in memory."""
 
 
 class PlacementServicer(PlacementServiceServicer):
@@ -238,6 +227,11 @@ class QueueServicer(QueueServiceServicer):
 def _caller_has_quotas() -> bool:
     """Whether quotas apply to the current caller. They do unless it is trusted, or authentication is off."""
     return bool(known_caller())
+
+
+MAX_WATCHES: Final = 256
+MAX_DUMPS: Final = 2
+"""Each dump in progress keeps an old state in memory."""
 
 
 class InspectionServicer(InspectionServiceServicer):

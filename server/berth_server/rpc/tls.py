@@ -1,13 +1,7 @@
-"""Server TLS: loads certificates from files, reloads them when the files change, and verifies client certificates.
+"""Keeps the server's TLS certificates current, by reloading their files when they change.
 
 gRPC fetches the certificate before each handshake, in its own thread. If the files are unusable, for example half
 written or briefly missing, the previous certificate stays in use. gRPC supports TLS 1.2 and 1.3.
-
-JOINED server_name (best_server_name):
-Chooses the name by which a standby verifies the leader's certificate, which all replicas share.
-
-A certificate can have many names. The most specific one is best, because a CA may have issued `localhost` or a short
-name to others as well.
 """
 
 import ssl
@@ -196,6 +190,9 @@ def best_server_name(chain: bytes) -> str:
     """Return the name that best identifies the first certificate of a PEM chain, or NO_NAME.
 
     DNS names come first, then IP addresses, and then the common name.
+
+    A standby verifies the leader's certificate by this name. A certificate can have many names. The most specific one
+    is best, because a CA may have issued `localhost` or a short name to others as well.
     """
     from cryptography import x509  # noqa: PLC0415 - a server without TLS need not load it
 

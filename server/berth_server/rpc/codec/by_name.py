@@ -3,15 +3,6 @@
 A field takes the value's attribute of the same name, unless the encoder has another source for that field. None leaves
 the field unset. For example, the field `next_page_token` gets `result.next_page_token`. A field that is itself a
 message is filled from its attribute in the same way. `responses` has the encoder that the servicers use.
-
-JOINED field_writers (writer_for, enum_numbers):
-Writes a Python value into a protobuf field of any type. Protobuf has a different API for each type of field.
-
-A writer stores scalars itself. For a field of messages, it only creates the empty messages, and leaves it to its caller
-to fill them.
-
-JOINED times (put_instant, put_span):
-Encodes Timestamps and Durations. Timestamps use integer arithmetic, because a float would lose precision.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -45,24 +36,6 @@ FieldWriter = Callable[[Any, Any], Iterable[UnfilledMessage] | None]
 _Convert = Callable[[Any], Any]
 
 _BITS_WITHOUT_SIGN: Final = {FieldDescriptor.CPPTYPE_INT32: 31, FieldDescriptor.CPPTYPE_INT64: 63}
-
-_DAY: Final = 86_400
-_NANO: Final = 10**9
-
-
-def put_instant(into: Timestamp, instant: datetime) -> None:
-    """Fill a Timestamp from an aware datetime, exact to the microsecond."""
-    since = instant - EPOCH
-    into.seconds = since.days * _DAY + since.seconds
-    into.nanos = since.microseconds * 1000
-
-
-def put_span(into: Duration, span: float) -> None:
-    """Fill a Duration from non-negative seconds, rounded to the nearest nanosecond."""
-    into.seconds, into.nanos = divmod(round(span * _NANO), _NANO)
-
-
-_TIMES: Final[Mapping[str, Filler]] = {"Timestamp": put_instant, "Duration": put_span}
 
 
 class _FieldCopier(NamedTuple):
@@ -164,7 +137,11 @@ def _too_large_error() -> PlacementError:
 
 
 def writer_for(field: FieldDescriptor) -> FieldWriter:
-    """Return the writer for a field: a scalar, a submessage, a list of either, or a map."""
+    """Return the writer for a field: a scalar, a submessage, a list of either, or a map.
+
+    Protobuf has a different API for each. A writer stores scalars itself. For a field of messages, it only creates the
+    empty messages, and leaves it to its caller to fill them.
+    """
     message_type = field.message_type
     if message_type is None:
         write_scalars = _write_scalar_list if field.is_repeated else _write_scalar
@@ -227,3 +204,25 @@ def enum_numbers(enum: EnumDescriptor) -> dict[str, Any]:
     # The first value of each enum is PREFIX_UNSPECIFIED.
     prefix = enum.values[0].name.removesuffix("UNSPECIFIED")
     return {value.name.removeprefix(prefix): value.number for value in enum.values}
+
+
+_DAY: Final = 86_400
+_NANO: Final = 10**9
+
+
+def put_instant(into: Timestamp, instant: datetime) -> None:
+    """Fill a Timestamp from an aware datetime, exact to the microsecond.
+
+    It uses integer arithmetic, because a float would lose precision.
+    """
+    since = instant - EPOCH
+    into.seconds = since.days * _DAY + since.seconds
+    into.nanos = since.microseconds * 1000
+
+
+def put_span(into: Duration, span: float) -> None:
+    """Fill a Duration from non-negative seconds, rounded to the nearest nanosecond."""
+    into.seconds, into.nanos = divmod(round(span * _NANO), _NANO)
+
+
+_TIMES: Final[Mapping[str, Filler]] = {"Timestamp": put_instant, "Duration": put_span}

@@ -1,8 +1,4 @@
-"""Decodes the requests of InspectionService. Raises PlacementError INVALID_FIELD with all violations.
-
-JOINED label_selector (parse_label_selector):
-Parses a label selector as kubectl's -l takes it, such as `app=web,tier in (a,b),!canary`.
-"""
+"""Decodes the requests of InspectionService. Raises PlacementError INVALID_FIELD with all violations."""
 
 import re
 from typing import Final
@@ -29,21 +25,6 @@ ListRequest = (
     | pb.ListReservationsRequest
     | pb.ListPendingRequest
 )
-
-_FIELD: Final = "label_selector"
-_MAX_LENGTH: Final = 1024
-_MAX_QUOTED_LENGTH: Final = 64
-
-# `++` and `*+` are possessive: they never backtrack, so a malformed selector cannot make matching slow.
-_KEY: Final = r"(?P<key>[\w./-]++)"
-_VALUE: Final = r"\s*+[\w.-]*+\s*+"
-_EXISTS: Final = re.compile(_KEY, re.ASCII)
-_DOES_NOT_EXIST: Final = re.compile(rf"!\s*{_KEY}", re.ASCII)
-_EQUALITY: Final = re.compile(rf"{_KEY}\s*(?P<operator>==?|!=)(?P<values>{_VALUE})", re.ASCII)
-"""Matches `key=value`, `key==value` and `key!=value`."""
-_MEMBERSHIP: Final = re.compile(rf"{_KEY}\s+(?P<operator>in|notin)\s*\((?P<values>{_VALUE}(?:,{_VALUE})*)\)", re.ASCII)
-"""Matches `key in (a,b)` and `key notin (a,b)`."""
-_COMMA_OUTSIDE_PARENTHESES: Final = re.compile(r",(?![^()]*+\))")
 
 
 def explain_request(request: pb.ExplainRequest, *, deadline: float | None) -> ExplainRequest:
@@ -137,8 +118,27 @@ async def _preemptor(
             return parts.item_ref(request.item, "item", check)
 
 
+_FIELD: Final = "label_selector"
+_MAX_LENGTH: Final = 1024
+_MAX_QUOTED_LENGTH: Final = 64
+
+# `++` and `*+` are possessive: they never backtrack, so a malformed selector cannot make matching slow.
+_KEY: Final = r"(?P<key>[\w./-]++)"
+_VALUE: Final = r"\s*+[\w.-]*+\s*+"
+_EXISTS: Final = re.compile(_KEY, re.ASCII)
+_DOES_NOT_EXIST: Final = re.compile(rf"!\s*{_KEY}", re.ASCII)
+_EQUALITY: Final = re.compile(rf"{_KEY}\s*(?P<operator>==?|!=)(?P<values>{_VALUE})", re.ASCII)
+"""Matches `key=value`, `key==value` and `key!=value`."""
+_MEMBERSHIP: Final = re.compile(rf"{_KEY}\s+(?P<operator>in|notin)\s*\((?P<values>{_VALUE}(?:,{_VALUE})*)\)", re.ASCII)
+"""Matches `key in (a,b)` and `key notin (a,b)`."""
+_COMMA_OUTSIDE_PARENTHESES: Final = re.compile(r",(?![^()]*+\))")
+
+
 def parse_label_selector(text: str, check: Violations) -> Selector:
-    """Parse a request's selector. An empty text selects everything, and so does the placeholder for an invalid one."""
+    """Parse a request's selector. An empty text selects everything, and so does the placeholder for an invalid one.
+
+    The syntax is that of kubectl's -l, such as `app=web,tier in (a,b),!canary`.
+    """
     selector = fields.bounded(text.strip(), _FIELD, check, most=_MAX_LENGTH)
     if not selector or len(selector) > _MAX_LENGTH:  # `bounded` has recorded the violation of a long text
         return EVERYTHING

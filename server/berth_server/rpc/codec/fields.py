@@ -1,12 +1,7 @@
-"""Validates single request fields: sizes, names, versions and durations.
+"""Validates single request fields, so that the caller learns of all invalid ones together.
 
 Each function records violations in `check` and returns a value of the right type. An invalid value never leaves the
 decoder, which raises the violations at its end. Durations are compared in integer nanoseconds, so bounds are exact.
-
-JOINED violations (Violations):
-Collects all invalid fields of one request, so that the caller can fix them together.
-
-This module handles only field paths and descriptions, and knows no protobuf message.
 """
 
 from typing import Final, TypeVar
@@ -26,51 +21,6 @@ _MAX_DURATION_SECONDS: Final = 315_576_000_000  # google.protobuf.Duration
 T = TypeVar("T")
 MAX_VIOLATIONS: Final = 10_000
 """Decoding stops at this many violations, because one request could contain a million."""
-
-
-def row_count(value: int, field: str, check: "Violations", *, default: int) -> int:
-    """Validate a row count of at most MAX_ROWS. Return `default` for 0, which means that the field is unset."""
-    if not 0 <= value <= MAX_ROWS:
-        check.add(field, f"must be 0 to {MAX_ROWS}, not {value}")
-    return value or default
-
-
-def bounded(value: str, field: str, check: "Violations", *, most: int = MAX_NAME) -> str:
-    """Validate a string of at most `most` characters. It may be empty."""
-    if len(value) > most:
-        check.add(field, f"must have at most {most} characters, not {len(value)}")
-    return value
-
-
-def required(value: str, field: str, check: "Violations") -> str:
-    """Validate a name of 1 to 253 characters. This does not check that the object exists."""
-    if not value:
-        check.add(field, "must not be empty")
-    return bounded(value, field, check)
-
-
-def resource_version(value: str, field: str, check: "Violations") -> int:
-    """Parse a resourceVersion as an integer. An empty one becomes 0, which means any version."""
-    if not value:
-        return 0
-    has_only_digits = value.isascii() and value.isdecimal()
-    if not has_only_digits or len(value) > _MAX_VERSION_DIGITS:
-        check.add(field, "must be a decimal integer, as in metadata.resourceVersion")
-        return 0
-    return int(value)
-
-
-def seconds(value: Duration, field: str, check: "Violations", *, most: int = _MAX_DURATION_SECONDS) -> float:
-    """Validate a duration of 0 to `most` seconds, and return its seconds as a correctly rounded float."""
-    total_nanos = value.seconds * _NANOS_PER_SECOND + value.nanos
-    signs_differ = value.seconds * value.nanos < 0
-    if signs_differ or abs(value.nanos) >= _NANOS_PER_SECOND:
-        check.add(field, "is not a valid duration: seconds and nanos differ in sign, or nanos are a second or more")
-    elif total_nanos < 0:
-        check.add(field, "must not be negative")
-    elif total_nanos > most * _NANOS_PER_SECOND:
-        check.add(field, f"must be at most {most} s")
-    return total_nanos / _NANOS_PER_SECOND
 
 
 class Violations:
@@ -114,3 +64,48 @@ class Violations:
         if len(self._found) > 1:
             message = f"{len(self._found)} fields are wrong; the first is {message}"
         raise PlacementError(self._reason, message, metadata={"field": first.field}, violations=self._found)
+
+
+def row_count(value: int, field: str, check: Violations, *, default: int) -> int:
+    """Validate a row count of at most MAX_ROWS. Return `default` for 0, which means that the field is unset."""
+    if not 0 <= value <= MAX_ROWS:
+        check.add(field, f"must be 0 to {MAX_ROWS}, not {value}")
+    return value or default
+
+
+def bounded(value: str, field: str, check: Violations, *, most: int = MAX_NAME) -> str:
+    """Validate a string of at most `most` characters. It may be empty."""
+    if len(value) > most:
+        check.add(field, f"must have at most {most} characters, not {len(value)}")
+    return value
+
+
+def required(value: str, field: str, check: Violations) -> str:
+    """Validate a name of 1 to 253 characters. This does not check that the object exists."""
+    if not value:
+        check.add(field, "must not be empty")
+    return bounded(value, field, check)
+
+
+def resource_version(value: str, field: str, check: Violations) -> int:
+    """Parse a resourceVersion as an integer. An empty one becomes 0, which means any version."""
+    if not value:
+        return 0
+    has_only_digits = value.isascii() and value.isdecimal()
+    if not has_only_digits or len(value) > _MAX_VERSION_DIGITS:
+        check.add(field, "must be a decimal integer, as in metadata.resourceVersion")
+        return 0
+    return int(value)
+
+
+def seconds(value: Duration, field: str, check: Violations, *, most: int = _MAX_DURATION_SECONDS) -> float:
+    """Validate a duration of 0 to `most` seconds, and return its seconds as a correctly rounded float."""
+    total_nanos = value.seconds * _NANOS_PER_SECOND + value.nanos
+    signs_differ = value.seconds * value.nanos < 0
+    if signs_differ or abs(value.nanos) >= _NANOS_PER_SECOND:
+        check.add(field, "is not a valid duration: seconds and nanos differ in sign, or nanos are a second or more")
+    elif total_nanos < 0:
+        check.add(field, "must not be negative")
+    elif total_nanos > most * _NANOS_PER_SECOND:
+        check.add(field, f"must be at most {most} s")
+    return total_nanos / _NANOS_PER_SECOND

@@ -2,12 +2,6 @@
 
 The request itself contains the manifests of the tree, so the groups need not exist in the cluster. This module does not
 read the cluster. Whether the objects form one tree of groups is checked later, together with the existing groups.
-
-JOINED controller_pods (expand_controller):
-Expands the manifest of a controller, such as a Deployment, into the objects that the controller would create.
-
-The Pods become one object with a number of copies. For example, a Job with `parallelism: 4` and a gang policy becomes a
-PodGroup, and one Pod with 4 copies.
 """
 
 from typing import Final
@@ -124,6 +118,9 @@ def expand_controller(controller: JSON, field: str, check: Violations, count: in
 
     `field` is the manifest's path in the request. A `count` overrides the replicas or the parallelism. If a Job
     gets a PodGroup, this changes `controller`: its Pod template then names that group.
+
+    The Pods become one object with a number of copies. For example, a Job with `parallelism: 4` and a gang policy
+    becomes a PodGroup, and one Pod with 4 copies.
     """
     if controller["kind"] in _JOB_KINDS:
         return _expand_job(controller, field, check, count)

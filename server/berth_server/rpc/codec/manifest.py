@@ -2,12 +2,6 @@
 
 The manifest arrives as a google.protobuf.Struct, and leaves as a `HypotheticalItem` with the JSON bytes that kubectl
 would have sent. This module validates `kind` and `metadata`. The adapter for Pods or Runs validates the spec later.
-
-JOINED struct_to_json (struct_to_json):
-Converts a google.protobuf.Struct to JSON values, and limits its size.
-
-A Struct stores all numbers as doubles. Whole numbers become integers again, and those of 2^53 or more are rejected
-because they may have lost digits.
 """
 
 import math
@@ -40,23 +34,6 @@ _API_VERSION_BY_KIND: Final = {
 }
 _KINDS_THAT_ONLY_ADD_PODS: Final = ("CronJob", "PodTemplate")
 """The Pods of these kinds come in addition to all existing Pods. A CronJob's next Job, for example, replaces none."""
-
-MAX_KEY: Final = 512
-"""The limit on the length of a key or a name, which a result can repeat for every candidate.
-
-Valid keys and names of Kubernetes have up to 317 characters.
-"""
-_FIRST_INEXACT_INTEGER: Final = 2.0**53
-_MAX_PATH_LENGTH: Final = 512  # each error repeats its path
-_FREE_TEXT_FIELDS: Final = re.compile(r"\.(annotations|volumeAttributes|options|parameters|data)\b")
-"""Users choose the keys below these fields, so a key such as `ssh-key` does not make its value a name."""
-_IDENTIFIER: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
-
-_Path = str | tuple["_Path", str | int]
-"""The place of a value in a request: a field, or a pair of the parent's path and a key or an index.
-
-For example, `(("manifest", "args"), 0)` is `manifest.args[0]`. Pairs are cheaper than text, which only an error needs.
-"""
 
 
 def decode_hypothetical_item(struct: Struct, field: str, check: Violations) -> HypotheticalItem:
@@ -151,10 +128,33 @@ def _name_or_default(name: Any, default: str, max_length: int, field: str, check
     return name
 
 
+# --- converting the Struct --------------------------------------------------------------------------------------------
+
+MAX_KEY: Final = 512
+"""The limit on the length of a key or a name, which a result can repeat for every candidate.
+
+Valid keys and names of Kubernetes have up to 317 characters.
+"""
+_FIRST_INEXACT_INTEGER: Final = 2.0**53
+_MAX_PATH_LENGTH: Final = 512  # each error repeats its path
+_FREE_TEXT_FIELDS: Final = re.compile(r"\.(annotations|volumeAttributes|options|parameters|data)\b")
+"""Users choose the keys below these fields, so a key such as `ssh-key` does not make its value a name."""
+_IDENTIFIER: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+
+_Path = str | tuple["_Path", str | int]
+"""The place of a value in a request: a field, or a pair of the parent's path and a key or an index.
+
+For example, `(("manifest", "args"), 0)` is `manifest.args[0]`. Pairs are cheaper than text, which only an error needs.
+"""
+
+
 def struct_to_json(struct: Struct, field: str, check: Violations) -> dict[str, Any]:
     """Convert the Struct in the request's `field`, and record its invalid values in `check`.
 
     Raises PlacementError INVALID_FIELD at once if it has more than MAX_VALUES values.
+
+    A Struct stores all numbers as doubles. Whole numbers become integers again, and those of 2^53 or more are rejected
+    because they may have lost digits.
     """
     return _StructConverter(check).convert_struct(struct, field)
 

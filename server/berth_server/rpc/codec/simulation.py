@@ -2,15 +2,6 @@
 
 A simulation places its steps, each an item or a group with a number of copies, on a copy of the cluster. Its changes,
 such as an added or a drained Node, alter that copy. Its objects are related objects, such as claims.
-
-JOINED cluster_changes (check_sizes_of_changes, decode_change):
-Decodes the changes that a simulation applies to its copy of the cluster, such as an added or a drained Node.
-
-JOINED related_objects (related_objects):
-Decodes the related objects of a simulation, such as claims and classes.
-
-A scheduling cycle compares some of these objects with every Node or device, without yielding to the event loop. An
-example is the node affinity of a PersistentVolume. So a request may have only a few such objects.
 """
 
 from collections.abc import Mapping, Sequence, Sized
@@ -65,13 +56,6 @@ MAX_RESOURCES: Final = 16
 MAX_DEVICES: Final = 5000
 MAX_SHARED: Final = 64
 """The most selectors and rules that apply to several Nodes. Each requirement of a selector counts."""
-
-
-class _AppliedManifest(Frozen):
-    """The item or group that applying a manifest would create, and the manifest's number of replicas, if any."""
-
-    what: HypotheticalItem | InlineGroup
-    replicas: int | None = None
 
 
 async def simulate_request(
@@ -131,14 +115,14 @@ def _asks_for_copies(request: pb.SimulateRequest) -> bool:
     return any(step.count or step.fill for step in request.steps[:MAX_STEPS])
 
 
-async def _decode_changes(request: pb.SimulateRequest, check: Violations, pause: ShortSteps) -> list[Change]:
-    changes = []
-    for index, message in enumerate(request.changes):
-        change = decode_change(message, f"changes[{index}]", check)
-        if change is not None:
-            changes.append(change)
-        await pause()
-    return changes
+# --- steps ------------------------------------------------------------------------------------------------------------
+
+
+class _AppliedManifest(Frozen):
+    """The item or group that applying a manifest would create, and the manifest's number of replicas, if any."""
+
+    what: HypotheticalItem | InlineGroup
+    replicas: int | None = None
 
 
 async def _decode_steps(request: pb.SimulateRequest, check: Violations, pause: ShortSteps) -> list[Step]:
@@ -215,6 +199,9 @@ def _omits_replicas(manifest: JSON) -> bool:
     return manifest.get("kind") in _KINDS_WITH_REPLICAS and at(manifest, "spec").get("replicas") is None
 
 
+# --- changes ----------------------------------------------------------------------------------------------------------
+
+
 def check_sizes_of_changes(changes: Sequence[pb.ClusterChange], check: Violations) -> None:
     """Record a violation if the changes add too many candidates, or name too many resources."""
     if sum(change.add.count for change in changes) > MAX_ADDED:
@@ -227,6 +214,16 @@ def check_sizes_of_changes(changes: Sequence[pb.ClusterChange], check: Violation
         resource_names.update(islice(capacity, MAX_RESOURCES + 1))
     if len(resource_names) > MAX_RESOURCES:
         check.add("changes", f"must name at most {MAX_RESOURCES} resources")
+
+
+async def _decode_changes(request: pb.SimulateRequest, check: Violations, pause: ShortSteps) -> list[Change]:
+    changes = []
+    for index, message in enumerate(request.changes):
+        change = decode_change(message, f"changes[{index}]", check)
+        if change is not None:
+            changes.append(change)
+        await pause()
+    return changes
 
 
 def decode_change(change: pb.ClusterChange, path: str, check: Violations) -> Change | None:
@@ -306,8 +303,15 @@ def _decode_capacity(capacity: Mapping[str, str], field: str, check: Violations)
     return quantities
 
 
+# --- objects ----------------------------------------------------------------------------------------------------------
+
+
 async def related_objects(given: Sequence[Struct], check: Violations, pause: ShortSteps) -> list[HypotheticalItem]:
-    """Decode the objects. Raises PlacementError INVALID_FIELD at the first object that exceeds a limit."""
+    """Decode the objects. Raises PlacementError INVALID_FIELD at the first object that exceeds a limit.
+
+    A scheduling cycle compares some of these objects with every Node or device, without yielding to the event loop. An
+    example is the node affinity of a PersistentVolume. So a request may have only a few such objects.
+    """
     objects = []
     limits = _ObjectLimits()
     async for index, struct in pause.each(enumerate(given)):

@@ -3,7 +3,6 @@
 - `session`: serves one stream. It reads the calls, runs them, and sends their answers.
 - `verbs`: the types of call, each with its decoder, service method and encoder.
 - `call`: the state of one call.
-- `backlog`: counts the calls in progress, and collects those that are ready to be answered.
 - `rules`: the limits and metrics that all streams share.
 - `call_ordering`: makes the calls for one item run in the order in which they were sent.
 """
