@@ -14,38 +14,45 @@ from berth.cli.arguments import options
 from berth.cli.arguments.options import ANY_KIND
 from berth.cli.failures import CommandLineError
 
-_COMMON_WORKLOADS: Final = (
-    *("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "CronJob"),
-    *("JobSet", "LeaderWorkerSet", "RayCluster", "PyTorchJob", "TFJob", "MPIJob"),
-)
-"""The kinds that are never taken for a namespace: `job/a` always means the Job a."""
-_RARE_WORKLOADS: Final = (
-    *("RayJob", "RayService", "TrainJob", "SparkApplication", "XGBoostJob", "PaddleJob", "JAXJob"),
-    *("AppWrapper", "InferenceService"),
-)
-"""The kinds that are handled like unknown ones: if no RayJob is named a, `rayjob/a` is a usage error.
 
-But that error says only what was not found, and does not suggest that `rayjob` was meant as a namespace.
-"""
+class _WorkloadKind(NamedTuple):
+    name: str
+    short_name: str | None = None
+    is_tentative: bool = False
+    """Whether it is handled like an unknown kind: if no RayJob is named a, `rayjob/a` is a usage error."""
+
+
+_WORKLOADS: Final = (
+    _WorkloadKind("Deployment", short_name="deploy"),
+    _WorkloadKind("ReplicaSet", short_name="rs"),
+    _WorkloadKind("ReplicationController", short_name="rc"),
+    _WorkloadKind("StatefulSet", short_name="sts"),
+    _WorkloadKind("DaemonSet", short_name="ds"),
+    _WorkloadKind("Job"),
+    _WorkloadKind("CronJob", short_name="cj"),
+    _WorkloadKind("JobSet"),
+    _WorkloadKind("LeaderWorkerSet", short_name="lws"),
+    _WorkloadKind("RayCluster"),
+    _WorkloadKind("PyTorchJob"),
+    _WorkloadKind("TFJob"),
+    _WorkloadKind("MPIJob"),
+    _WorkloadKind("RayJob", is_tentative=True),
+    _WorkloadKind("RayService", is_tentative=True),
+    _WorkloadKind("TrainJob", is_tentative=True),
+    _WorkloadKind("SparkApplication", is_tentative=True),
+    _WorkloadKind("XGBoostJob", is_tentative=True),
+    _WorkloadKind("PaddleJob", is_tentative=True),
+    _WorkloadKind("JAXJob", is_tentative=True),
+    _WorkloadKind("AppWrapper", is_tentative=True),
+    _WorkloadKind("InferenceService", is_tentative=True),
+)
+"""The workloads that may be written as `KIND NAME`. Any other needs the form KIND/NAME."""
 _KINDS_WITHOUT_PODS: Final = {
     *("node", "no", "namespace", "ns", "service", "svc", "ingress", "ing", "configmap", "cm", "secret"),
     *("persistentvolumeclaim", "pvc", "persistentvolume", "pv", "storageclass", "sc", "resourceclaim"),
     *("horizontalpodautoscaler", "hpa", "poddisruptionbudget", "pdb", "resourcequota", "quota"),
 }
 """Built-in kinds that are no workloads. "It has no Pods" would be a misleading answer about one of them."""
-_KNOWN_WORKLOADS: Final = (*_COMMON_WORKLOADS, *_RARE_WORKLOADS)
-"""The workloads that may be written as `KIND NAME`. Any other needs the form KIND/NAME."""
-_WORKLOADS_BY_SPELLING: Final = {
-    **{kind.lower(): kind for kind in _KNOWN_WORKLOADS},
-    **{f"{kind.lower()}s": kind for kind in _KNOWN_WORKLOADS},
-    "deploy": "Deployment",
-    "rs": "ReplicaSet",
-    "rc": "ReplicationController",
-    "sts": "StatefulSet",
-    "ds": "DaemonSet",
-    "cj": "CronJob",
-    "lws": "LeaderWorkerSet",
-}
 
 
 class Tentative(NamedTuple):
@@ -59,7 +66,7 @@ class Tentative(NamedTuple):
 
     def usage_error(self, not_found: str) -> CommandLineError:
         """Return the error for an argument that has matched nothing. `not_found` says what was looked for."""
-        if self.kind in _RARE_WORKLOADS:
+        if _find_workload(self.kind) is not None:  # nobody means `rayjob` as a namespace
             return CommandLineError(not_found)
         mistake = f"{self.kind!r} is not a kind of item; write run/NAME or pod/NAME, with -n NAMESPACE"
         return CommandLineError(f"{mistake}. If it is a custom resource: {not_found}")
@@ -80,7 +87,16 @@ def parse(_context: object, _argument: object, words: Sequence[str]) -> list[tup
 
 def _is_known_kind(word: str) -> bool:
     kind, _, _api_group = word.partition(".")
-    return _is_item_or_group_kind(kind) or kind.lower() in _WORKLOADS_BY_SPELLING
+    return _is_item_or_group_kind(kind) or _find_workload(kind) is not None
+
+
+def _find_workload(spelling: str) -> _WorkloadKind | None:
+    """Return the workload with this singular, plural or short name, in any case."""
+    for workload in _WORKLOADS:
+        singular = workload.name.lower()
+        if spelling.lower() in (singular, f"{singular}s", workload.short_name):
+            return workload
+    return None
 
 
 def _is_item_or_group_kind(kind: str) -> bool:
@@ -103,7 +119,8 @@ def _parse_subject(value: str) -> tuple[str, str]:
     is_malformed = not kind or not name or "/" in name
     if is_malformed:
         return options.item_or_group(value)  # raises the same error as in the other commands
-    return _WORKLOADS_BY_SPELLING.get(kind.lower(), kind), name
+    workload = _find_workload(kind)
+    return (workload.name if workload else kind), name
 
 
 def _is_kind_without_pods(kind: str) -> bool:
@@ -116,7 +133,8 @@ def _may_start_with_namespace(value: str) -> bool:
     prefix, _, _ = value.partition("/")
     if prefix[:1].isupper() or "." in prefix:
         return False  # no namespace has such a name
-    return _WORKLOADS_BY_SPELLING.get(prefix.lower()) not in _COMMON_WORKLOADS
+    workload = _find_workload(prefix)
+    return workload is None or workload.is_tentative
 
 
 def is_workload(named: tuple[str, str]) -> bool:
