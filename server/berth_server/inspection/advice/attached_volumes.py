@@ -35,28 +35,28 @@ def volumes_of(pod: Item) -> set[VolumeUse]:
     return {*needs.claims, *needs.disks}
 
 
-def attached_pod_of(pod: Item, state: ClusterState) -> tuple[Item, VolumeUse] | None:
+def find_volume_user(pod: Item, state: ClusterState) -> tuple[Item, VolumeUse] | None:
     """Return a Pod on another Node that keeps `pod` from a volume, and that volume. None if there is no such Pod."""
     if not may_wait_for_volume(pod):
         return None
     for use in exclusive_volumes(pod, state.view(pod)):
         # Of two Pods that both wait, neither is known to have the disk.
-        attached_pods = [user for user in _users_of_volume(pod, use, state) if not may_wait_for_volume(user)]
-        # If an attached Pod is on the Pod's own Node, the disk is attached there already.
-        if attached_pods and all(attached_pod.assigned_name != pod.assigned_name for attached_pod in attached_pods):
-            # Prefer an attached Pod that is not being deleted, because it keeps the disk longest.
-            staying_attached_pods = [attached_pod for attached_pod in attached_pods if not attached_pod.terminating]
-            first_attached_pod = min(staying_attached_pods or attached_pods, key=lambda attached_pod: attached_pod.name)
-            return first_attached_pod, use
+        started_users = [user for user in _users_of_volume(pod, use, state) if not may_wait_for_volume(user)]
+        # If one of them is on the Pod's own Node, the disk is attached there already.
+        if started_users and all(user.assigned_name != pod.assigned_name for user in started_users):
+            # Prefer a Pod that is not being deleted, because it keeps the disk longest.
+            staying_users = [user for user in started_users if not user.terminating]
+            first_user = min(staying_users or started_users, key=lambda user: user.name)
+            return first_user, use
     return None
 
 
-def cause(pod: Item, attached_pod: Item, use: VolumeUse) -> Cause:
-    """Return the cause for a Pod that waits for the volume `use`, which `attached_pod` has."""
+def cause(pod: Item, user: Item, use: VolumeUse) -> Cause:
+    """Return the cause for a Pod that waits for the volume `use`, which the Pod `user` has."""
     volume = f"the ReadWriteOnce volume of claim {use.name}" if isinstance(use, ClaimUse) else "its disk"
     clause = f"it is on {pod.assigned_name}, and cannot attach {volume}, which is in use on another Node"
-    outlook = ", and frees it once it has terminated" if attached_pod.terminating else ""
-    fact = f"{attached_pod.title} uses that volume on {attached_pod.assigned_name}{outlook}."
+    outlook = ", and frees it once it has terminated" if user.terminating else ""
+    fact = f"{user.title} uses that volume on {user.assigned_name}{outlook}."
     return Cause(
         VOLUME_IN_USE,
         clause,
@@ -65,7 +65,7 @@ def cause(pod: Item, attached_pod: Item, use: VolumeUse) -> Cause:
         # A caller who may not list Nodes gets the message, but not the fact that names the other Node.
         public=clause,
         private_facts=[fact],
-        mentions=[Mention(attached_pod.namespace, attached_pod.title)],
+        mentions=[Mention(user.namespace, user.title)],
     )
 
 

@@ -43,7 +43,7 @@ _BLOCKS_ITSELF: Final = (
 class _VolumeConflict(NamedTuple):
     """A volume that a Pod needs, and the other Pod that has it."""
 
-    attached_pod: Item
+    volume_user: Item
     volume: VolumeUse
 
 
@@ -71,7 +71,7 @@ class Advisor:
         conflict = self._find_volume_conflict(item, wait)
         if conflict is not None:
             wait = _with_volume_as_cause(wait, item, conflict)
-            return await self._advise_on_volume(answer, Goal(item, ref), conflict.attached_pod, wait)
+            return await self._advise_on_volume(answer, Goal(item, ref), conflict.volume_user, wait)
 
         if wait.cause is not None:
             facts = await self._facts_of_pod(item, answer.now)
@@ -130,18 +130,18 @@ class Advisor:
         is_about_node = wait.cause.public is not None or wait.cause.reason == unready.NODE_GONE
         if is_about_node:
             return None  # trouble with the Pod's own Node goes first
-        attached_pod_and_volume = attached_volumes.attached_pod_of(item, self._reader.state)
-        return _VolumeConflict(*attached_pod_and_volume) if attached_pod_and_volume else None
+        user_and_volume = attached_volumes.find_volume_user(item, self._reader.state)
+        return _VolumeConflict(*user_and_volume) if user_and_volume else None
 
     async def _advise_on_volume(
-        self, answer: ExplainResult, goal: Goal, attached_pod: Item, wait: WaitCause
+        self, answer: ExplainResult, goal: Goal, volume_user: Item, wait: WaitCause
     ) -> ExplainResult:
-        """Add to the answer what would free the volume that `attached_pod` has. A terminating Pod needs no help."""
-        if attached_pod.terminating:
+        """Add to the answer what would free the volume that `volume_user` has. A terminating Pod needs no help."""
+        if volume_user.terminating:
             return _with_remedies(answer, wait, Remedies())
 
         remedies = Remedies()
-        if _are_revisions_of_one_deployment(goal.item, attached_pod):
+        if _are_revisions_of_one_deployment(goal.item, volume_user):
             # See whether the rollout ends by itself, or with a higher maxUnavailable.
             remedies = await self._remedies.find_end_of_rollout(goal)
             ends_by_itself = any(remedy.kind is RemedyKind.WAIT for remedy in remedies.proven)
@@ -194,7 +194,7 @@ def _are_revisions_of_one_deployment(pod: Item, other: Item) -> bool:
 
 
 def _with_volume_as_cause(wait: WaitCause, pod: Item, conflict: _VolumeConflict) -> WaitCause:
-    cause = attached_volumes.cause(pod, conflict.attached_pod, conflict.volume)
+    cause = attached_volumes.cause(pod, conflict.volume_user, conflict.volume)
     return replace(wait, summary=cause.summary, cause=cause)
 
 
