@@ -2,11 +2,11 @@
 
 From the API server into the state:
 
-- `ingest`: lists and watches each resource. Start here.
+- `ingest`: lists and watches each kind. Start here.
 - `appliers`: apply the pages of a list, and each single object, to the state.
 - `updates`: tells the subscribers about each change.
-- `resource_view`: which objects of each resource are known, and how far its list and watch have got.
-- `absence`: tells the plugins about the resources whose objects Berth cannot know.
+- `kind_view`: which objects of each kind are known, and how far its list and watch have got.
+- `absence`: tells the plugins about the kinds whose objects Berth cannot know.
 - `declared_groups`: makes groups for the gangs that Pods declare outside the Workload API.
 - `run_groups`: derives and stores the groups of one such gang.
 - `arrivals`: orders the items and groups that were created in the same second.
@@ -29,6 +29,6 @@ Tools:
 - `notifier`: wakes all tasks that wait for a signal.
 - `parts`: builds all of the above. The other packages get its `ContextParts`.
 
-A watched resource, such as Pod, Node or ResourceClaim, is *absent* if Berth cannot know its
+Here a *kind* is any watched type, such as Pod, Node or ResourceClaim. A kind is *absent* if Berth cannot know its
 objects, for example because the cluster lacks the API, or Berth lacks the right to list it.
 """

@@ -26,7 +26,7 @@ from berth_server.objects.resources import Identity, Resource
 from berth_server.observability.logging import Log
 from berth_server.placement.context.absence import mark_absence
 from berth_server.placement.context.declared_groups import DeclaredGroups
-from berth_server.placement.context.resource_view import Named, ResourceView, key_of
+from berth_server.placement.context.kind_view import KindView, Named, key_of
 from berth_server.placement.context.timers import Deadlines
 from berth_server.placement.context.updates import UpdatePublisher
 from berth_server.state.cluster import ClusterState
@@ -37,7 +37,7 @@ _NOT_STORED: Final = ("", 0)
 
 @dataclass(eq=False)
 class ObjectApplier:
-    """Keeps the state and `ResourceView.known`, which has the UID and version of each known object, in step.
+    """Keeps the state and `KindView.known`, which has the UID and version of each known object, in step.
 
     Each object takes these steps, without an await:
 
@@ -53,7 +53,7 @@ class ObjectApplier:
 
     _state: ClusterState
     _kinds: Kinds
-    _views: Mapping[str, ResourceView]
+    _views: Mapping[str, KindView]
     _open_lists: Container[str]
     """The required resources whose list has begun and not ended."""
     _related: "RelatedObjects"
@@ -256,16 +256,16 @@ class ListApplier:
     """Applies a list. For each page, call `open_page`. If that returns True, run `apply_page` to its end.
 
     A list replaces all objects of a resource, such as all Nodes. It does not say which objects were deleted since the
-    watch broke. So the first page copies the names of all known objects to `ResourceView.unlisted`, each page crosses
+    watch broke. So the first page copies the names of all known objects to `KindView.unlisted`, each page crosses
     its objects off that copy, and the last page removes the objects that are left.
 
-    `page.kind` is the name of the resource, and `view` is the `ResourceView` that records the progress of its list and
+    `page.kind` is the name of the resource, and `view` is the `KindView` that records the progress of its list and
     watch. A resource that cannot be listed, because its API is missing or forbidden, gets a page with that reason in
     `absent`.
     """
 
     _kinds: Kinds
-    _views: Mapping[str, ResourceView]
+    _views: Mapping[str, KindView]
     _open_lists: set[str]
     """The required resources whose list has begun and not ended. Overcommits are not counted while there is one."""
     _objects: ObjectApplier
@@ -355,7 +355,7 @@ class ListApplier:
         self._objects.publish_absence(page.kind)
 
 
-def _count_page(view: ResourceView) -> None:
+def _count_page(view: KindView) -> None:
     """Count a page. While `most_pages` grows, `Ingest` knows that a slow first list is getting further."""
     view.pages += 1
     view.most_pages = max(view.most_pages, view.pages)

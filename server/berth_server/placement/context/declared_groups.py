@@ -33,7 +33,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
 from berth_server.objects.resources import BaseNode, BasePod
 from berth_server.objects.workload import direct_owner, owner_of
-from berth_server.placement.context.resource_view import Named
+from berth_server.placement.context.kind_view import Named
 from berth_server.placement.context.run_groups import GangMembers, RunGroups
 from berth_server.placement.context.updates import UpdatePublisher
 from berth_server.state.cluster import ClusterState

@@ -1,8 +1,8 @@
 """Applies lists and watch events to the state. This is the only path from the cluster into the state.
 
-The view of a resource is the set of its objects that has been applied so far, with the resourceVersion reached. One
-task for each resource lists it, watches it, and lists it again if the watch cannot go on. This module runs those tasks,
-and passes on what they receive:
+A kind's *view* is the set of its objects that has been applied so far, with the resourceVersion reached. One task for
+each kind lists it, watches it, and lists it again if the watch cannot go on. This module runs those tasks, and passes
+on what they receive:
 
 - `ListApplier` applies the pages of a list.
 - `ObjectApplier` applies one object, from a page or from a watch event.
@@ -10,9 +10,9 @@ and passes on what they receive:
 
 Four things can disturb that course:
 
-- A list finds the API missing or forbidden. The resource is then absent.
-- The list of an *optional* resource hangs. After OPTIONAL_SECONDS without progress it is *overdue*: the server goes on,
-  and the resource is absent too until the list succeeds.
+- A list finds the API missing or forbidden. The kind is then absent.
+- The list of an *optional* kind hangs. After OPTIONAL_SECONDS without progress it is *overdue*: the server goes on, and
+  the kind is absent too until the list succeeds.
 - A view has to reach a version, but its watch is silent. `catch_up` then aborts the watch, which causes a new list.
 - A list is older than the view. Usually the API server lags, so the list is ignored and repeated. If that happens
   RESTORED_LISTS times in a row, etcd must have been restored from a backup, and all views start over.
@@ -38,14 +38,14 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.observability.logging import Log
 from berth_server.placement.context.appliers import ListApplier, ObjectApplier, RelatedObjects, assigned_first
 from berth_server.placement.context.declared_groups import DeclaredGroups
-from berth_server.placement.context.resource_view import Freshness, ResourceView
+from berth_server.placement.context.kind_view import Freshness, KindView
 from berth_server.placement.context.timers import Timed
 from berth_server.placement.context.updates import Subscriber, UpdatePublisher
 from berth_server.state.cluster import ClusterState
 
 RELIST_PAUSE_SECONDS: Final = 1.0
 OPTIONAL_SECONDS: Final = 10.0
-"""The server goes on without the optional resources that have made no progress for this long."""
+"""The server goes on without the optional kinds that have made no progress for this long."""
 RESTORED_LISTS: Final = 10
 """After this many consecutive lists older than the view, assume that etcd was restored from a backup."""
 
@@ -63,7 +63,7 @@ class Ingest(Timed):
         schedule_wakeup: ScheduleWakeup = lambda _: None,
     ) -> None:
         self.state = state
-        self.views: dict[str, ResourceView] = {resource: ResourceView() for resource in kinds.followed}
+        self.views: dict[str, KindView] = {resource: KindView() for resource in kinds.followed}
         self.freshness = Freshness(store, clock, self.views, self.age, self.wait_for)
         self._kinds = kinds
         self._store = store
@@ -72,12 +72,12 @@ class Ingest(Timed):
 
         self._tasks: list[asyncio.Task[object]] = []
         self._watch_timeouts: dict[str, asyncio.Timeout] = {}
-        """The timeout around the open watch of each resource. It has no deadline, and only serves `_abort_watch`."""
+        """The timeout around the open watch of each kind. It has no deadline, and only serves `_abort_watch`."""
         self._version_advanced = asyncio.Event()
         """Set whenever the version of a view may have advanced."""
         self._etcd_restore_callbacks: list[Callable[[], None]] = []
         self._open_lists: set[str] = set()
-        """The required resources whose list has begun and not ended. `ListApplier` writes this."""
+        """The required kinds whose list has begun and not ended. `ListApplier` writes this."""
 
         self._publisher = UpdatePublisher(state)
         self.declared = DeclaredGroups(state, kinds, self._publisher)
@@ -92,44 +92,41 @@ class Ingest(Timed):
     # --- starting and stopping ------------------------------------------------------------------------------------
 
     async def start(self, *, needs_all: bool = True) -> None:
-        """List and watch every resource. Unless `needs_all`, an optional resource that fails is not waited for."""
-        optional_resources = []
-        for resource in self.views:
-            if self._kinds.followed[resource].optional and not needs_all:
-                optional_resources.append(resource)
+        """List every kind and start watching it. Unless `needs_all`, an optional kind that fails is not waited for."""
+        optional_kinds = []
+        for kind in self.views:
+            if self._kinds.followed[kind].optional and not needs_all:
+                optional_kinds.append(kind)
             else:
-                await self.relist(resource)
-                self._start_following(resource)
+                await self.relist(kind)
+                self._start_following(kind)
 
-        # The optional resources are listed all at once, so that one that hangs does not hold up the others.
-        first_lists = {
-            resource: asyncio.create_task(self.relist(resource), name=f"list {resource}")
-            for resource in optional_resources
-        }
-        for resource, first_list in first_lists.items():
-            self._start_following(resource, first_list)
+        # The optional kinds are listed all at once, so that one that hangs does not hold up the others.
+        first_lists = {kind: asyncio.create_task(self.relist(kind), name=f"list {kind}") for kind in optional_kinds}
+        for kind, first_list in first_lists.items():
+            self._start_following(kind, first_list)
         await self.wait_for_optional(first_lists)
 
-    def _start_following(self, resource: str, first_list: Awaitable[object] | None = None) -> None:
-        self._tasks.append(asyncio.create_task(self._follow(resource, first_list), name=f"ingest {resource}"))
+    def _start_following(self, kind: str, first_list: Awaitable[object] | None = None) -> None:
+        self._tasks.append(asyncio.create_task(self._follow(kind, first_list), name=f"ingest {kind}"))
 
     async def wait_for_optional(self, updates: Mapping[str, asyncio.Task[object]]) -> None:
-        """Wait for tasks that each bring an optional resource up to date, for as long as they make progress.
+        """Wait for tasks that each bring an optional kind up to date, for as long as they make progress.
 
-        If a task is still running then, its resource is absent until the task succeeds, which holds back what depends
-        on that resource.
+        If a task is still running then, its kind is absent until the task succeeds, which holds back what depends on
+        that kind.
         """
         self._tasks += updates.values()
         await self._wait_while_progressing(updates)
-        for resource, task in updates.items():
+        for kind, task in updates.items():
             if task.done():
                 task.result()  # raises if the task has crashed
             else:
-                self._go_on_without(resource, task)
+                self._go_on_without(kind, task)
 
     async def _wait_while_progressing(self, updates: Mapping[str, asyncio.Task[object]]) -> None:
-        # The server has already given up waiting for an overdue resource, and does not wait for it again.
-        awaited = [task for resource, task in updates.items() if self.views[resource].overdue == 0]
+        # The server has already given up waiting for an overdue kind, and does not wait for it again.
+        awaited = [task for kind, task in updates.items() if self.views[kind].overdue == 0]
         all_finished = asyncio.gather(*awaited, return_exceptions=True)
         while not all_finished.done():
             progress_before = self._first_list_progress(updates)
@@ -141,34 +138,34 @@ class Ingest(Timed):
             if self._first_list_progress(updates) == progress_before:
                 return
 
-    def _first_list_progress(self, resources: Iterable[str]) -> int:
+    def _first_list_progress(self, kinds: Iterable[str]) -> int:
         """Count the pages of the unfinished first lists.
 
         The count rises when a list gets to a page that no earlier try has reached, and falls when a list ends.
         """
-        unfinished = [self.views[resource] for resource in resources if not self.views[resource].listed]
+        unfinished = [self.views[kind] for kind in kinds if not self.views[kind].listed]
         return sum(view.most_pages for view in unfinished)
 
-    def _go_on_without(self, resource: str, overdue_task: asyncio.Task[object]) -> None:
-        plural = self._kinds.followed[resource].api.resource
-        self._log.warning(f"cannot list {plural}: going on without them, and trying again", kind=resource)
-        self._count_overdue_tasks(resource, change=1)
-        overdue_task.add_done_callback(partial(self._on_overdue_task_done, resource))
+    def _go_on_without(self, kind: str, overdue_task: asyncio.Task[object]) -> None:
+        resource = self._kinds.followed[kind].api.resource
+        self._log.warning(f"cannot list {resource}: going on without them, and trying again", kind=kind)
+        self._count_overdue_tasks(kind, change=1)
+        overdue_task.add_done_callback(partial(self._on_overdue_task_done, kind))
 
-    def _on_overdue_task_done(self, resource: str, task: asyncio.Task[object]) -> None:
+    def _on_overdue_task_done(self, kind: str, task: asyncio.Task[object]) -> None:
         if task.cancelled() or task.exception() is not None:
             return  # the server is stopping
-        self._count_overdue_tasks(resource, change=-1)
-        if not self.views[resource].absent:
-            self._log.info(f"{self._kinds.followed[resource].api.resource} is available now", kind=resource)
+        self._count_overdue_tasks(kind, change=-1)
+        if not self.views[kind].absent:
+            self._log.info(f"{self._kinds.followed[kind].api.resource} is available now", kind=kind)
 
-    def _count_overdue_tasks(self, resource: str, *, change: int) -> None:
-        """Update the count, and tell the plugins whether the resource is absent now.
+    def _count_overdue_tasks(self, kind: str, *, change: int) -> None:
+        """Update the count, and tell the plugins whether the kind is absent now.
 
-        A resource can have several overdue tasks, such as its first list and a `catch_up`.
+        A kind can have several overdue tasks, such as its first list and a `catch_up`.
         """
-        self.views[resource].overdue += change
-        self._objects.publish_absence(resource)
+        self.views[kind].overdue += change
+        self._objects.publish_absence(kind)
 
     async def follow(self) -> None:
         """Wait for the watch tasks. If one crashes, raise its exception: the state is then no longer reliable."""
@@ -182,9 +179,9 @@ class Ingest(Timed):
 
     # --- how current the views are --------------------------------------------------------------------------------
 
-    async def wait_for(self, resource: str, version: int, deadline: float) -> bool:
-        """Wait until the view of `resource` reaches `version`. Return False if monotonic `deadline` comes first."""
-        while self.views[resource].version < version:
+    async def wait_for(self, kind: str, version: int, deadline: float) -> bool:
+        """Wait until the view of `kind` reaches `version`. Return False if monotonic `deadline` comes first."""
+        while self.views[kind].version < version:
             left = deadline - self._clock.monotonic()
             if left <= 0:
                 return False
@@ -195,31 +192,31 @@ class Ingest(Timed):
                     await self._version_advanced.wait()
         return True
 
-    async def catch_up(self, resource: str, version: int, patience: float) -> None:
-        """Wait until the view of `resource` reaches `version`. Relist if that takes more than `patience` seconds.
+    async def catch_up(self, kind: str, version: int, patience: float) -> None:
+        """Wait until the view of `kind` reaches `version`. Relist if that takes more than `patience` seconds.
 
         Waiting alone might never end, because a healthy watch with no events looks the same as a watch that lags.
         """
-        view = self.views[resource]
+        view = self.views[kind]
         absent_lists_before = view.absent_lists
-        while not await self.wait_for(resource, version, self._clock.monotonic() + patience):
+        while not await self.wait_for(kind, version, self._clock.monotonic() + patience):
             was_found_absent = view.absent_lists > absent_lists_before
             if was_found_absent:
                 return  # the API is missing or forbidden, so the view will never reach that version
-            self._abort_watch(resource)
+            self._abort_watch(kind)
 
     @property
     def synced(self) -> bool:
-        """Whether every resource has been listed, or is overdue."""
+        """Whether every kind has been listed, or is overdue."""
         return all(view.listed or view.overdue > 0 for view in self.views.values())
 
-    def age(self, resource: str) -> float:
-        """Return the seconds since the view of `resource` was last known to be up to date."""
-        # No decision relies on an overdue resource, so it must not make the whole view look stale.
-        view = self.views[resource]
+    def age(self, kind: str) -> float:
+        """Return the seconds since the view of `kind` was last known to be up to date."""
+        # No decision relies on an overdue kind, so it must not make the whole view look stale.
+        view = self.views[kind]
         if view.overdue > 0:
             return 0.0
-        watch_age = self._store.age(resource)
+        watch_age = self._store.age(kind)
         if view.confirmed_at is None:
             return watch_age
         return min(watch_age, self._clock.monotonic() - view.confirmed_at)
@@ -243,53 +240,53 @@ class Ingest(Timed):
 
     # --- listing and watching -------------------------------------------------------------------------------------
 
-    async def _follow(self, resource: str, first_list: Awaitable[object] | None = None) -> None:
-        """Watch a resource for ever, and list it again whenever the watch cannot be resumed."""
+    async def _follow(self, kind: str, first_list: Awaitable[object] | None = None) -> None:
+        """Watch a kind for ever, and list it again whenever the watch cannot be resumed."""
         if first_list is not None:
             await first_list
         must_relist = False
         outdated_lists_in_a_row = 0
         while True:
             try:
-                if must_relist and not await self.relist(resource):
+                if must_relist and not await self.relist(kind):
                     # The list is older than the view. The API server lags, and would refuse a watch as well.
                     outdated_lists_in_a_row += 1
                     if outdated_lists_in_a_row == RESTORED_LISTS:
-                        self._start_over_after_restore(resource)
+                        self._start_over_after_restore(kind)
                     await asyncio.sleep(RELIST_PAUSE_SECONDS)
                     continue
                 must_relist = False
                 outdated_lists_in_a_row = 0
-                await self._watch(resource)
+                await self._watch(kind)
             except (GoneError, TimeoutError):
                 # The API server no longer has the view's version, or `_abort_watch` has asked for a list.
                 must_relist = True
             except KubeError as error:
-                self._log.warning("watch ended", kind=resource, reason=str(error))
+                self._log.warning("watch ended", kind=kind, reason=str(error))
                 await asyncio.sleep(RELIST_PAUSE_SECONDS)
 
-    async def _watch(self, resource: str) -> None:
+    async def _watch(self, kind: str) -> None:
         """Apply events until the watch ends. Raises TimeoutError after `_abort_watch`."""
         async with asyncio.timeout(None) as timeout:
-            self._watch_timeouts[resource] = timeout
+            self._watch_timeouts[kind] = timeout
             try:
-                async for event in self._store.watch(resource, self.views[resource].version):
+                async for event in self._store.watch(kind, self.views[kind].version):
                     self.apply(event)
             finally:
-                self._watch_timeouts.pop(resource, None)
+                self._watch_timeouts.pop(kind, None)
 
-    def _abort_watch(self, resource: str) -> None:
-        """End the watch of a resource, so that `_follow` relists. Do nothing while the resource is being listed."""
-        timeout = self._watch_timeouts.pop(resource, None)
+    def _abort_watch(self, kind: str) -> None:
+        """End the watch of a kind, so that `_follow` relists. Do nothing while the kind is being listed."""
+        timeout = self._watch_timeouts.pop(kind, None)
         if timeout is not None:
             timeout.reschedule(0.0)  # a deadline in the past
 
-    async def relist(self, resource: str) -> bool:
-        """List a resource. Return False if the list is older than the view. Never list a resource twice at once."""
-        pages = self._store.list(resource)
-        if self.views[resource].absent and self._kinds.followed[resource].role is Role.ITEM:
+    async def relist(self, kind: str) -> bool:
+        """List a kind. Return False if the list is older than the view. Do not run two lists of a kind at once."""
+        pages = self._store.list(kind)
+        if self.views[kind].absent and self._kinds.followed[kind].role is Role.ITEM:
             # The driver may be running already. It must not place an item before it knows all capacity in use.
-            pages = assigned_first(pages, self._kinds[resource])
+            pages = assigned_first(pages, self._kinds[kind])
         pause = ShortSteps(self._clock)
         async for page in pages:
             await pause()
@@ -300,22 +297,22 @@ class Ingest(Timed):
                     await pause()
         return True
 
-    def _start_over_after_restore(self, resource: str) -> None:
-        """Reset the versions of all views and relist every resource, because a restore of etcd affects all resources.
+    def _start_over_after_restore(self, kind: str) -> None:
+        """Reset the versions of all views and relist every kind, because a restore of etcd affects all kinds.
 
         Objects stay in the view until the new list arrives. A write that is based on a stale object gets a conflict.
         """
         self._log.warning(
             "the API server's resource versions went backwards, as after a restore of etcd: relisting everything",
-            kind=resource,
-            seen=self.views[resource].version,
+            kind=kind,
+            seen=self.views[kind].version,
         )
         for view in self.views.values():
             view.reset_versions()
         for callback in self._etcd_restore_callbacks:
             callback()
-        for watched_resource in list(self._watch_timeouts):
-            self._abort_watch(watched_resource)
+        for watched_kind in list(self._watch_timeouts):
+            self._abort_watch(watched_kind)
 
     # --- time -----------------------------------------------------------------------------------------------------
 
@@ -360,8 +357,8 @@ class Ingest(Timed):
         if seconds is not None:
             self._related.deadlines.set(related.key, self._clock.monotonic() + seconds)
 
-    def _advance_to(self, resource: str, version: int) -> None:
-        view = self.views[resource]
+    def _advance_to(self, kind: str, version: int) -> None:
+        view = self.views[kind]
         view.version = max(view.version, version)
         # Halfway through a list, the state mixes old and new objects, and may show an overcommit that is not real.
         if not self._open_lists:

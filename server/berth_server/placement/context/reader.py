@@ -28,9 +28,9 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.arrivals import Arrivals
 from berth_server.placement.context.ingest import Ingest
+from berth_server.placement.context.kind_view import CONFIRM_SECONDS
 from berth_server.placement.context.manifests import ManifestItemBuilder
 from berth_server.placement.context.replica import Replica
-from berth_server.placement.context.resource_view import CONFIRM_SECONDS
 from berth_server.placement.context.waiters import Waiters
 from berth_server.queue.entry import QueueEntry
 from berth_server.state.cluster import ClusterState

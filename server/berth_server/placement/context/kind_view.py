@@ -1,6 +1,6 @@
-"""Tracks how current Berth's view of each watched resource is.
+"""Tracks how current Berth's view of each watched kind is.
 
-`Ingest` records in a `ResourceView` which objects exist, and how far the list and the watch have got. `Freshness`
+`Ingest` records in a `KindView` which objects exist, and how far the list and the watch have got. `Freshness`
 confirms a view with the API server, for the calls that need to know.
 """
 
@@ -22,13 +22,13 @@ Named = tuple[str, str]
 """(namespace, name) of an object."""
 
 CONFIRM_SECONDS: Final = 4.0
-"""The longest that a call waits to learn that the view is up to date. A quiet resource needs one or two seconds."""
+"""The longest that a call waits to learn that the view is up to date. A quiet kind needs one or two seconds."""
 _MAX_OPEN_REQUESTS: Final = 64
 """The most requests that such calls have open at the API server."""
 
 
-class ResourceView(Mutable):
-    """The progress of the list and watch of one resource."""
+class KindView(Mutable):
+    """The progress of the list and watch of one kind."""
 
     # What has been applied.
     version: int = 0
@@ -56,19 +56,19 @@ class ResourceView(Mutable):
     nameless: int = 0
     """The number of objects with unreadable metadata, counted from the start of the last list."""
 
-    # Whether, and how, the resource can be listed.
+    # Whether, and how, the kind can be listed.
     listed_absent: Absence | None = None
-    """Why the last list found the resource absent. None if it could be listed."""
+    """Why the last list found the kind absent. None if it could be listed."""
     absent_lists: int = 0
-    """How many lists have found the resource absent."""
+    """How many lists have found the kind absent."""
     overdue: int = 0
     """How many lists or catch-ups are still running that the server has stopped waiting for."""
     older: OlderApi | None = None
-    """How the cluster serves the resource, if it is too old to serve it as Berth declares it."""
+    """How the cluster serves the kind, if it is too old to serve it as Berth declares it."""
 
     @property
     def absent(self) -> Absence | None:
-        """Why the objects of this resource are not known, or None if they are."""
+        """Why the objects of this kind are not known, or None if they are."""
         return Absence.UNAVAILABLE if self.overdue else self.listed_absent
 
     def has_version_of(self, found: Resource | Undecodable) -> bool:
@@ -93,7 +93,7 @@ class ResourceView(Mutable):
 
 
 def key_of(metadata: Identity) -> Named:
-    """Return the key of an object in a ResourceView."""
+    """Return the key of an object in a KindView."""
     return metadata.namespace, metadata.name
 
 
@@ -109,7 +109,7 @@ class Freshness:
         self,
         store: Store,
         clock: Clock,
-        views: Mapping[str, ResourceView],
+        views: Mapping[str, KindView],
         age: Callable[[str], float],
         wait_for: Callable[[str, int, float], Awaitable[bool]],
     ) -> None:
@@ -118,7 +118,7 @@ class Freshness:
         self._views = views
         self._age = age
         self._wait_for = wait_for
-        self._lock_by_resource = {resource: asyncio.Lock() for resource in views}
+        self._lock_by_kind = {kind: asyncio.Lock() for kind in views}
         self._request_slots = asyncio.Semaphore(_MAX_OPEN_REQUESTS)
 
     async def refresh(self, max_age: float, seconds: float) -> None:
@@ -127,33 +127,33 @@ class Freshness:
         A healthy watch without events looks like one that lags, so this asks the API server. Unlike `Ingest.catch_up`
         it never relists, which no caller may cause.
         """
-        # Include the resources that would become too old during the wait. For a small `max_age`, take half of it.
+        # Include the kinds that would become too old during the wait. For a small `max_age`, take half of it.
         wanted_age = max(max_age - CONFIRM_SECONDS, max_age / 2)
-        await _all_succeed_within(seconds, (self._refresh_resource(resource, wanted_age) for resource in self._views))
+        await _all_succeed_within(seconds, (self._refresh_kind(kind, wanted_age) for kind in self._views))
 
-    async def _refresh_resource(self, resource: str, wanted_age: float) -> bool:
+    async def _refresh_kind(self, kind: str, wanted_age: float) -> bool:
         # With the lock, a concurrent call finds the view confirmed by the first call, and sends no request of its own.
-        async with self._lock_by_resource[resource]:
-            if self._age(resource) <= wanted_age:
+        async with self._lock_by_kind[kind]:
+            if self._age(kind) <= wanted_age:
                 return True
-            return await self._confirm(resource)
+            return await self._confirm(kind)
 
-    async def shows_namespace(self, resources: Iterable[str], namespace: str, seconds: float) -> bool:
+    async def shows_namespace(self, kinds: Iterable[str], namespace: str, seconds: float) -> bool:
         """Wait until the views have all objects that the namespace has now. Return False if `seconds` pass first."""
-        # A resource that Berth cannot list has no version to reach, and a view of age 0 is known to be up to date.
-        unsure = [resource for resource in resources if not self._views[resource].absent and self._age(resource) > 0]
-        return await _all_succeed_within(seconds, (self._confirm(resource, namespace) for resource in unsure))
+        # A kind that Berth cannot list has no version to reach, and a view of age 0 is known to be up to date.
+        unsure = [kind for kind in kinds if not self._views[kind].absent and self._age(kind) > 0]
+        return await _all_succeed_within(seconds, (self._confirm(kind, namespace) for kind in unsure))
 
-    async def _confirm(self, resource: str, namespace: str = "") -> bool:
+    async def _confirm(self, kind: str, namespace: str = "") -> bool:
         """Return whether the view has caught up with the API server, for one namespace or else for all."""
-        view = self._views[resource]
+        view = self._views[kind]
         began = self._clock.monotonic()
         try:
             async with self._request_slots:
-                version = await self._store.version_to_reach(resource, view.version, namespace)
+                version = await self._store.version_to_reach(kind, view.version, namespace)
         except KubeError:
             return False
-        is_reached = await self._wait_for(resource, version, began + CONFIRM_SECONDS)
+        is_reached = await self._wait_for(kind, version, began + CONFIRM_SECONDS)
         if is_reached and not namespace:
             view.confirmed_at = began  # the view's age now counts from here
         return is_reached
