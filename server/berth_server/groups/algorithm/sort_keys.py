@@ -4,18 +4,22 @@
 depend on its own row alone. A key is a tuple of integers, and the smallest key is best. Its parts are:
 
 1. The steering cost, if a waiting gang wants some rows.
-2. The scores. Usually that is one integer, which is smaller for a higher total score. But a score that picks the best
-   row itself, as LeastLoaded does for Runs, supplies its own integers if it is the only score (`argmax_alone`).
+2. The scores. Usually that is one integer, which is smaller for a higher total score.
 
-If a filter rejects the row, the first part is INFEASIBLE.
+If a filter rejects the row, the first part is INFEASIBLE. Each score that applies is treated in one of three ways:
 
-A score that is scaled by the scores of the other rows has no place in such a key. If members do not change that score,
-the keys omit it, and the caller checks that it is equal on all rows that it compares. Otherwise there are no keys.
+- It is *summed* into the total if its final value depends on one row alone.
+- It is *omitted* if it depends on other rows too, but the members do not change it. The caller then checks that it is
+  equal on all rows that it compares.
+- With any other score there are no keys, and the members are tried one by one.
+
+The exception is a lone score that picks the best row itself (`argmax_alone`), as LeastLoaded does for Runs. It supplies
+its own integers in place of the total.
 """
 
 from collections.abc import Container, Iterator
 from functools import cached_property
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -36,6 +40,26 @@ class IncomparableError(Exception):
     """The rows have no integer sort keys that are independent of each other, so members must be tried one by one."""
 
 
+class _SummedScore(NamedTuple):
+    plugin: IncrementalScore
+    weight: int
+    prepared: Prepared
+
+
+class _OmittedScore(NamedTuple):
+    plugin: Score
+    prepared: Prepared
+
+
+class _DividedScores(NamedTuple):
+    """The scores of a cycle, by how the keys treat them."""
+
+    summed: list[_SummedScore]
+    omitted: list[_OmittedScore]
+    is_complete: bool
+    """False if a score can be neither summed nor omitted."""
+
+
 class SortKeys:
     """Computes the keys for the next member of one shape, by the usage that the cycle's view shows at each call."""
 
@@ -46,41 +70,17 @@ class SortKeys:
         self._predictable_plugins = predictable_plugins
 
     @cached_property
-    def _row_local_scores(self) -> list[tuple[IncrementalScore, int, Prepared]]:
-        """The scores that apply and whose raw value depends on one row alone, with weights and prepared values."""
-        incremental_plugins = self._cycle.profile.incremental  # has None in place of any other score
-        scores = []
-        for plugin, (_, weight, prepared) in zip(incremental_plugins, self._cycle.cycle_state.scores, strict=True):
-            if plugin and prepared is not None:
-                scores.append((plugin, weight, prepared))
-        return scores
-
-    @cached_property
-    def _predictable_scores(self) -> list[tuple[Score, Prepared]]:
-        """The scores that read other rows, but that these members do not change, with their prepared values."""
-        scores = self._cycle.cycle_state.scores
-        return [(plugin, prepared) for plugin, _, prepared in scores if plugin.NAME in self._predictable_plugins]
-
-    @cached_property
     def are_available(self) -> bool:
         """Whether the rows can be ordered by keys that each depend on one row alone."""
         argmax_alone = self._cycle.cycle_state.argmax_alone
         if argmax_alone is None:
-            return self._is_each_score_summed_or_omitted()
+            return self._scores.is_complete
         only_score, _prepared = argmax_alone
         return isinstance(only_score, Comparable)  # whether it can supply integers
 
-    def _is_each_score_summed_or_omitted(self) -> bool:
-        """Whether `_total_score` and `omitted_scores` together deal correctly with all scores that apply."""
-        applying = sum(1 for _, _, prepared in self._cycle.cycle_state.scores if prepared is not None)
-        summed = 0
-        omitted = len(self._predictable_scores)
-        for plugin, _, _ in self._row_local_scores:
-            if not plugin.SCALED:
-                summed += 1
-            elif plugin.FIXED:  # it does not depend on usage, so members do not change it
-                omitted += 1
-        return summed + omitted == applying
+    @cached_property
+    def _scores(self) -> _DividedScores:
+        return _divide_scores(self._cycle, self._predictable_plugins)
 
     def of_rows(self, rows: Rows) -> Int64s:
         """Return a sort key for each of `rows`, as the columns of a 2-D array. Keys compare like tuples.
@@ -123,11 +123,8 @@ class SortKeys:
 
     def omitted_scores(self, rows: Rows) -> Iterator[Int64s]:
         """Yield the raw scores that the keys omit. They can be ignored if they are equal for all compared rows."""
-        for plugin, _, prepared in self._row_local_scores:
-            if plugin.SCALED:
-                yield guarded(plugin.NAME, plugin.score, prepared, self._cycle.view, rows)
-        for score, prepared in self._predictable_scores:
-            yield guarded(score.NAME, score.score, prepared, self._cycle.view, rows)
+        for score in self._scores.omitted:
+            yield guarded(score.plugin.NAME, score.plugin.score, score.prepared, self._cycle.view, rows)
 
     def _run_filters(self, rows: Rows) -> NDArray[np.uint8]:
         """Return a nonzero value for each of `rows` that a filter rejects. The values do not say which filter."""
@@ -144,10 +141,32 @@ class SortKeys:
     def _total_score(self, rows: Rows, rejected: NDArray[np.uint8]) -> Int64s:
         """Return the weighted sum of the scores of each row, without the scores that `omitted_scores` yields."""
         total = np.zeros(len(rows), np.int64)
-        for plugin, weight, prepared in self._row_local_scores:
+        view = self._cycle.view
+        for score in self._scores.summed:
+            plugin = score.plugin
             if plugin.NAME in self._cycle.profile.custom:
-                total += call_on_feasible_rows(plugin.score, prepared, self._cycle.view, rows, rejected) * weight
-            elif not plugin.SCALED:
-                raw = guarded(plugin.NAME, plugin.score, prepared, self._cycle.view, rows)
-                total += guarded(plugin.NAME, plugin.scale, raw, 0, 0) * weight  # an unscaled score ignores the bounds
+                values = call_on_feasible_rows(plugin.score, score.prepared, view, rows, rejected)
+            else:
+                raw = guarded(plugin.NAME, plugin.score, score.prepared, view, rows)
+                values = guarded(plugin.NAME, plugin.scale, raw, 0, 0)  # an unscaled score ignores the bounds
+            total += values * score.weight
         return total
+
+
+def _divide_scores(cycle: Cycle, predictable_plugins: Container[str]) -> _DividedScores:
+    """Decide for each score whether the keys sum it or omit it."""
+    summed = []
+    omitted = []
+    applying_count = 0
+    # `row_local` is the plugin again if its raw value depends on one row alone, and otherwise None.
+    for row_local, (plugin, weight, prepared) in zip(cycle.profile.incremental, cycle.cycle_state.scores, strict=True):
+        if plugin.NAME in predictable_plugins:
+            omitted.append(_OmittedScore(plugin, prepared))
+        if prepared is None:
+            continue  # the score does not apply to these members
+        applying_count += 1
+        if row_local and not row_local.SCALED:
+            summed.append(_SummedScore(row_local, weight, prepared))
+        elif row_local and row_local.FIXED:  # it is scaled by the other rows, but does not depend on usage
+            omitted.append(_OmittedScore(plugin, prepared))
+    return _DividedScores(summed, omitted, is_complete=len(summed) + len(omitted) == applying_count)
