@@ -285,7 +285,7 @@ async def _find_awaited(
         return False
 
     relevant = leaving
-    if scenario.is_simple(placed):
+    if scenario.only_capacity_matters(placed):
         # Only capacity can reject the members, so an item elsewhere matters only through effects of its own.
         relevant = [item for item in leaving if item.effects or is_on_used_candidate(item.uid)]
     item_by_uid = {item.uid: item for item in relevant}

@@ -28,9 +28,9 @@ FILTER_PASSED: Final = 0
 class FilterSummary:
     """The filters' view of a member before any eviction."""
 
-    possible: Mask
+    may_fit_after_evictions: Mask
     """For each row, whether evictions could make the member fit."""
-    simple: bool
+    only_capacity_matters: bool
     """Whether other items can keep the member out only by their requests, so arithmetic can replace the filters."""
     capacity_codes: frozenset[int]
     """The rejection codes that the search treats as a lack of capacity: those of all filters that read only the row.
@@ -81,14 +81,14 @@ def _filter_input(cycle: Cycle, item: Item) -> Hashable:
 
 def _compute_filter_summary(cycle: Cycle, *, has_siblings: bool) -> FilterSummary:
     verdicts = cycle.verdicts()
-    possible = _rows_with_curable_rejections(cycle.profile, verdicts, has_siblings=has_siblings)
+    may_fit_after_evictions = _rows_with_curable_rejections(cycle.profile, verdicts, has_siblings=has_siblings)
     capacity_codes = _codes_of_row_local_filters(cycle.profile)
     # `effects` are affinities, host ports and claims, through which items affect each other besides their requests.
-    simple = cycle.cycle_state.row_local and not cycle.item.effects
-    if simple and _requests_unknown_resource(cycle):
-        possible[:] = False
+    only_capacity_matters = cycle.cycle_state.row_local and not cycle.item.effects
+    if only_capacity_matters and _requests_unknown_resource(cycle):
+        may_fit_after_evictions[:] = False
     wide_filters = frozenset(plugin.NAME for plugin, _, _ in cycle.cycle_state.filters if not plugin.ROW_LOCAL)
-    return FilterSummary(possible, simple, capacity_codes, verdicts, wide_filters)
+    return FilterSummary(may_fit_after_evictions, only_capacity_matters, capacity_codes, verdicts, wide_filters)
 
 
 def _codes_of_row_local_filters(profile: Profile) -> frozenset[int]:
@@ -122,5 +122,5 @@ def _rows_with_curable_rejections(profile: Profile, verdicts: NDArray[np.uint8],
         is_curable_by_code.append(code in profile.resolvable or sibling_may_help)
 
     is_curable = np.array(is_curable_by_code)[verdicts]  # indexed by [filter, row]
-    possible: Mask = np.logical_and.reduce(is_curable)  # true where all filters agree
-    return possible
+    may_fit_after_evictions: Mask = np.logical_and.reduce(is_curable)  # true where all filters agree
+    return may_fit_after_evictions

@@ -54,7 +54,7 @@ class VictimSearch:
 
     def __init__(self, problem: Problem, best: Solution | None = None, only: frozenset[Unit] | None = None) -> None:
         """`best` is a solution to beat. With `only`, no other unit is considered."""
-        self.exact = problem.simple  # the bounds prove an optimum only if capacity alone decides
+        self.exact = problem.only_capacity_matters  # only then do the bounds prove an optimum
         self._problem = problem
         self._only = only
         self._best = BestSoFar(best, hard_budgets=problem.scenario.units.rules.hard_budgets)
@@ -218,7 +218,7 @@ class _SearchPass(ABC):
         scenario = self._problem.scenario
         victims = list(self._branch.victims)
         placed = tuple(self._branch.placed)
-        if not self._problem.simple:
+        if not self._problem.only_capacity_matters:
             # The covers were chosen member by member, and a later member or victim can break an earlier one's affinity.
             all_pass = self._problem.constraints.all_pass
             if not await all_pass(victims, placed):
@@ -279,7 +279,7 @@ class _FullPass(_SearchPass):
                         self._branch.undo()
                 if not self._is_worth_trying(branch_bound):
                     break
-                if self._problem.simple:  # equal members are interchangeable only if capacity alone decides
+                if self._problem.only_capacity_matters:  # only then are equal members interchangeable
                     self._scan.exclude_for_equal_members(member, option.row)
                     excluded_rows.append(option.row)
         self._scan.include_again(member, excluded_rows)

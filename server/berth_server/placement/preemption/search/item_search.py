@@ -275,8 +275,8 @@ class ItemSearch:
 
     async def _confirm(self, solution: Solution) -> Solution | None:
         """Return the solution without the victims that the filters let stay, or None if the filters reject it."""
-        if self._problem.simple:
-            return solution  # only capacity can reject the item, so no filter needs to run
+        if self._problem.only_capacity_matters:
+            return solution  # no filter needs to run
         self._best.tie_work += STEP_WORK
         if not await self._scenario.all_fit(solution.victims, solution.placed):
             return None

@@ -79,7 +79,9 @@ class Problem:
         self.members = [step for step in steps if isinstance(step, MemberStep)]
         self.filter_summaries = filter_summaries
         """What the filters say about each member before any eviction, by the member's UID."""
-        self.simple = all(filter_summary.simple for filter_summary in filter_summaries.values())
+        self.only_capacity_matters = all(
+            filter_summary.only_capacity_matters for filter_summary in filter_summaries.values()
+        )
         """Whether only capacity can reject the members, so that the search needs no filters."""
         self.priorities = _priorities_to_try(occupants, preemptor_priority)
 
@@ -98,7 +100,13 @@ class Problem:
         self.ranking = NeedRanking(context, steps, filter_summaries, view, self.capacity, fullness)
         """Says which rows and domains to try first."""
         self.constraints = ConstraintChecker(scenario, items, filter_summaries)
-        self.cover_finder = CoverFinder(scenario, self.capacity, filter_summaries, self.constraints, simple=self.simple)
+        self.cover_finder = CoverFinder(
+            scenario,
+            self.capacity,
+            filter_summaries,
+            self.constraints,
+            only_capacity_matters=self.only_capacity_matters,
+        )
         """Finds the sets of victims with which a member fits a row."""
         self.harm_meter = HarmMeter(scenario, steps, view, fullness)
         """Decides between solutions of equal cost."""
@@ -164,7 +172,7 @@ class NeedRanking:
         self._capacity = capacity
         self._fullness = fullness
         self._is_possible = np.logical_or.reduce(
-            [filter_summary.possible for filter_summary in set(filter_summaries.values())]
+            [filter_summary.may_fit_after_evictions for filter_summary in set(filter_summaries.values())]
         )
         """For each row, whether evictions could make any member fit there."""
 
@@ -236,7 +244,7 @@ class NeedRanking:
     def unrounded_needs(self, member: MemberStep) -> tuple[Rows, Floats]:
         """Return the rows that could take a member, and the need of each before it is rounded up to whole items."""
         region_rows = self._possible_rows_in(member.scope.region)
-        is_possible = self._filter_summaries[member.item.uid].possible[region_rows]
+        is_possible = self._filter_summaries[member.item.uid].may_fit_after_evictions[region_rows]
         rows = region_rows[is_possible]
 
         prospects = self._capacity.prospects(self._capacity.request_array(member.item), rows, members=1)

@@ -70,13 +70,13 @@ class CoverFinder:
         filter_summaries: dict[str, FilterSummary],
         constraints: "ConstraintChecker",
         *,
-        simple: bool,
+        only_capacity_matters: bool,
     ) -> None:
-        """`filter_summaries` is by the UID of the member. `simple` says that only capacity can reject the members."""
+        """`filter_summaries` is by the UID of the member."""
         self._scenario = scenario
         self._capacity = capacity
         self._filter_summaries = filter_summaries
-        self._simple = simple
+        self._only_capacity_matters = only_capacity_matters
         self._cached_covers: dict[Hashable, RowCovers] = {}
         self._constraints = constraints
         self._cached_blockers: dict[Hashable, list[Unit] | None] = {}
@@ -87,7 +87,7 @@ class CoverFinder:
         await self._scenario.context.pause()  # finding the units of a row can take a cycle for each
         self._scenario.work += 2
         deficit = self._capacity.deficit(request.item, request.row)
-        if not self._simple:
+        if not self._only_capacity_matters:
             return await self._find_with_filters(request, Placed(request.item, candidate), deficit)
         if not any(deficit):
             return self._cover_deficit(request.row, deficit, [])

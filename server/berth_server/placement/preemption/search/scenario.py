@@ -6,8 +6,8 @@ victims from a trial, an overlay of the state, places the preemptor's members th
 
 A scenario starts from the cluster without the preemptor's own nominations and without the items that are leaving
 anyway. All questions share one trial. A method that is given victims first calls `switch_trial_to`, and does not switch
-back, because the next question usually differs by only a few units. So `is_simple`, `place` and any cycle of the
-context see what the last question has left, and the caller must discard the trial afterwards.
+back, because the next question usually differs by only a few units. So `only_capacity_matters`, `place` and any cycle
+of the context see what the last question has left, and the caller must discard the trial afterwards.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Container, Hashable, Iterable, Sequence
@@ -85,7 +85,7 @@ class Scenario:
             self._place_with_claims(member, cycle)
         return True
 
-    def is_simple(self, placed: Iterable[Placed]) -> bool:
+    def only_capacity_matters(self, placed: Iterable[Placed]) -> bool:
         """Whether only capacity can reject these members, as the trial is now."""
         member_by_template = {member.item.template: member.item for member in placed}
         for item in member_by_template.values():

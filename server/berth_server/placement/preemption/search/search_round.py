@@ -62,7 +62,7 @@ class SearchRound:
 
     async def passes_constraints(self, member: MemberStep, row: int, cover: Cover) -> bool:
         """Whether a cover leaves what the members need, such as the target of an affinity."""
-        if self.problem.simple:
+        if self.problem.only_capacity_matters:
             return True
         constraints = self.problem.constraints
         placed = Placed(member.item, self.problem.capacity.columns.uids[row])

@@ -143,7 +143,7 @@ async def _find_needed_victims(scenario: Scenario, placed: tuple[Placed, ...], v
         near.update(scenario.units.on(member.candidate))
     # Put all units back, because the next questions are about the filters on the cluster as it is.
     await scenario.switch_trial_to(victims=())
-    only_capacity_matters = scenario.is_simple(placed)
+    only_capacity_matters = scenario.only_capacity_matters(placed)
     if not only_capacity_matters:
         for member in placed:
             near.update(await scenario.blockers.find(member.item, member.candidate))
