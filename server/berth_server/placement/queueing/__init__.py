@@ -20,7 +20,7 @@ The parts of `group_entries`:
 Also:
 
 - `pending_rows`: converts the queue's entries for listings.
-- `parts`: builds these objects, and the table of queueing hints.
+- `parts`: builds these objects.
 
 The *top* of a tree is its root, or the topmost existing group while a parent is missing.
 """
