@@ -319,3 +319,12 @@ async def test_a_brake_forgets_deleted_items():
             await harness.delete("Pod", f"brief{number}")
     (backlog,) = harness.service.binding.health._backlogs._by_workload.values()
     assert len(backlog.untried) <= health.PROBE_SECONDS + 2
+
+
+async def test_a_denial_does_not_make_a_later_failure_final() -> None:
+    """A Run gives up its place when its bind is denied, but keeps it if the next bind only conflicts."""
+    denied = await refused_by_turns(FORBIDDEN, runs=1)
+    assert not denied.service.state.kept_places
+
+    conflicted_later = await refused_by_turns(FORBIDDEN, ConflictError("newer"), runs=1)
+    assert conflicted_later.service.state.kept_places
