@@ -10,7 +10,7 @@ from typing import Final
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.objects.clock import Clock
-from berth_server.objects.frozen import Mutable
+from berth_server.objects.token_bucket import TokenBucket
 
 CALLS_PER_SECOND: Final = 1000.0
 BURST: Final = 2000.0
@@ -22,13 +22,6 @@ _MIN_WAIT_SECONDS: Final = 0.001
 """The shortest wait. Without it, rounding could cause a loop of waits of zero length."""
 
 
-class _Bucket(Mutable):
-    """The tokens that a caller had at the monotonic time `refilled_at`. A token pays for one call."""
-
-    tokens: float
-    refilled_at: float
-
-
 class RateLimiter:
     """A token bucket for each identity, refilled at `rate` tokens a second up to `burst`."""
 
@@ -36,7 +29,7 @@ class RateLimiter:
         self._clock = clock
         self._rate = rate
         self._burst = burst
-        self._buckets: OrderedDict[str, _Bucket] = OrderedDict()
+        self._buckets: OrderedDict[str, TokenBucket] = OrderedDict()
 
     def take(self, identity: str) -> None:
         """Take one token, or raise PlacementError OVER_LIMIT. A rejected call takes no token."""
@@ -55,11 +48,10 @@ class RateLimiter:
         `count` must be less than `burst`.
         """
         bucket = self._refilled_bucket(identity)
-        if bucket.tokens >= count:
-            bucket.tokens -= count
+        if bucket.balance >= count:
+            bucket.balance -= count
             return 0.0
-        seconds_to_refill = (count - bucket.tokens) / self._rate
-        return max(seconds_to_refill, _MIN_WAIT_SECONDS)
+        return max(bucket.seconds_to_reach(count), _MIN_WAIT_SECONDS)
 
     def charge(self, identity: str, size: int, paid: float = 1.0) -> None:
         """Take one token for each BYTES_PER_CALL of a request's `size`, minus the `paid` tokens already taken.
@@ -72,23 +64,19 @@ class RateLimiter:
             return
         unpaid_tokens = size / BYTES_PER_CALL - paid
         if unpaid_tokens > 0:
-            bucket.tokens -= unpaid_tokens
+            bucket.balance -= unpaid_tokens
 
-    def _refilled_bucket(self, identity: str) -> _Bucket:
+    def _refilled_bucket(self, identity: str) -> TokenBucket:
         """Return the caller's bucket, with the tokens that it has earned since its last call."""
-        now = self._clock.monotonic()
         bucket = self._buckets.get(identity)
         if bucket is None:
-            bucket = self._add_full_bucket(identity, now)
+            bucket = self._add_full_bucket(identity)
         self._buckets.move_to_end(identity)
-
-        earned_tokens = (now - bucket.refilled_at) * self._rate
-        bucket.tokens = min(self._burst, bucket.tokens + earned_tokens)
-        bucket.refilled_at = now
+        bucket.refill(self._clock.monotonic())
         return bucket
 
-    def _add_full_bucket(self, identity: str, now: float) -> _Bucket:
-        bucket = _Bucket(tokens=self._burst, refilled_at=now)
+    def _add_full_bucket(self, identity: str) -> TokenBucket:
+        bucket = TokenBucket(self._rate, self._burst)
         self._buckets[identity] = bucket
         # Evict the least recently used bucket, which has usually refilled by now.
         while len(self._buckets) > _MAX_BUCKETS:

@@ -10,10 +10,10 @@ left. If a younger Pod of the same pool were tried meanwhile, it could take that
 Early attempts that fail, and postponed attempts, are wasted work. `Allowance` limits that work.
 """
 
-from math import inf
 from typing import TYPE_CHECKING, Final
 
 from berth_server.objects.heap import LazyHeap
+from berth_server.objects.token_bucket import TokenBucket
 from berth_server.queue.entry import QueueEntry
 
 if TYPE_CHECKING:
@@ -104,23 +104,20 @@ class Allowance:
 
     Backoff exists to limit the cost of entries that keep failing. But `Precedence` ends backoffs early and postpones
     other attempts, so a gang that never fits could be tried again and again. Such attempts therefore draw on an
-    *allowance*, which works like a token bucket. While it is spent, woken entries get no precedence.
+    *allowance*, which is a token bucket. While it is spent, woken entries get no precedence.
 
     The allowance counts work instead of time, so that a slow API server or a busy machine does not spend it. Each step
     of an evaluation, such as trying a member or a topology domain, is a work of 1. That is in the order of 0.03 ms.
     """
 
-    __slots__ = ("_balance", "_charged_at")
+    __slots__ = ("_bucket",)
 
     def __init__(self) -> None:
-        self._balance: float = BURST_WORK
-        """The work that was left at the time `_charged_at`."""
-        self._charged_at = -inf
+        self._bucket = TokenBucket(WORK_PER_SECOND, BURST_WORK)
 
     def work_left(self, now: float) -> float:
         """Return the work that is left to spend. The result is negative after an attempt that took more."""
-        growth = WORK_PER_SECOND * (now - self._charged_at)
-        return min(self._balance + growth, BURST_WORK)
+        return self._bucket.tokens_at(now)
 
     def is_spent(self, now: float) -> bool:
         """Whether no work is left."""
@@ -131,6 +128,6 @@ class Allowance:
 
         The allowance has not grown during the attempt. Otherwise a slow machine could do nothing else for ever.
         """
-        grown_until = max(started_at, self._charged_at)  # attempts overlap
-        self._balance = max(self.work_left(grown_until) - work, -_MOST_DEBT)
-        self._charged_at = now
+        grown_until = max(started_at, self._bucket.refilled_at)  # attempts overlap
+        self._bucket.balance = max(self.work_left(grown_until) - work, -_MOST_DEBT)
+        self._bucket.refilled_at = now

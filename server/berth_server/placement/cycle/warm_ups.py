@@ -20,6 +20,7 @@ from berth_server.objects.clock import sleep
 from berth_server.objects.item import Item
 from berth_server.objects.steps import STEP_SECONDS, ShortSteps
 from berth_server.objects.tasks import Tasks
+from berth_server.objects.token_bucket import TokenBucket
 from berth_server.observability.logging import Log
 from berth_server.placement.context.attempts import CycleResult, put_back
 from berth_server.placement.context.reader import Reader
@@ -143,21 +144,21 @@ class _TimeBudgets:
     """How much of the driver's time each namespace may still spend on warm-ups. Each budget is a token bucket."""
 
     def __init__(self) -> None:
-        self._full_again_at: dict[str, float] = {}
-        """When each namespace has its whole burst again. With a share of 0.2, 0.1 s of work delays that by 0.5 s."""
+        self._buckets: dict[str, TokenBucket] = {}
+        """By namespace. A token is a second. With a share of 0.2, a bucket regains 0.1 s of work in 0.5 s."""
 
     def seconds_left(self, namespace: str, now: float) -> float:
-        seconds_until_full = self._full_at(namespace, now) - now
-        return _BURST_SECONDS - seconds_until_full * _SHARE
+        bucket = self._buckets.get(namespace)
+        return _BURST_SECONDS if bucket is None else bucket.tokens_at(now)
 
     def spend(self, namespace: str, *, began: float, ended: float) -> None:
-        if namespace not in self._full_again_at:
+        if namespace not in self._buckets:
             # Before the table grows, drop the namespaces that have their whole burst again.
-            self._full_again_at = {name: at for name, at in self._full_again_at.items() if at > began}
-        self._full_again_at[namespace] = self._full_at(namespace, began) + (ended - began) / _SHARE
-
-    def _full_at(self, namespace: str, now: float) -> float:
-        return max(self._full_again_at.get(namespace, now), now)
+            self._buckets = {
+                name: bucket for name, bucket in self._buckets.items() if bucket.tokens_at(began) < bucket.burst
+            }
+            self._buckets[namespace] = TokenBucket(_SHARE, _BURST_SECONDS)
+        self._buckets[namespace].take(ended - began, began)
 
 
 async def build_shared_indexes(reader: Reader) -> None:

@@ -8,6 +8,7 @@ from typing import Final
 
 from berth_server.config.file import PreemptionConfig
 from berth_server.objects.frozen import Frozen
+from berth_server.objects.token_bucket import TokenBucket
 
 _MINUTE: Final = 60.0
 _MAX_DOUBLINGS: Final = 10
@@ -33,9 +34,7 @@ class EvictionLimits:
 
     def __init__(self, config: PreemptionConfig) -> None:
         self.config = config
-        self._seconds_per_eviction = _MINUTE / config.evictions_per_minute
-        self._full_at = -inf
-        """When the bucket is full again."""
+        self._bucket = TokenBucket(rate=config.evictions_per_minute / _MINUTE, burst=config.evictions_per_minute)
         self._repeats: dict[str, _Repeats] = {}
         """By the preemptor's UID."""
         self.waited_in_vain: set[str] = set()
@@ -43,16 +42,15 @@ class EvictionLimits:
 
     def rate_allows_at(self) -> float:
         """Return when the rate limit allows the next preemption."""
-        # The bucket is empty one minute before it is full, and has its first token one eviction's time after that.
-        return self._full_at - _MINUTE + self._seconds_per_eviction
+        return self._bucket.refilled_at + self._bucket.seconds_to_reach(1)
 
     def take(self, evictions: int, now: float) -> None:
         """Charge evictions to the rate limit."""
-        self._full_at = max(self._full_at, now) + evictions * self._seconds_per_eviction
+        self._bucket.take(evictions, now)
 
     def give_back(self, evictions: int) -> None:
         """Undo `take` for evictions that did not happen."""
-        self._full_at -= evictions * self._seconds_per_eviction
+        self._bucket.balance += evictions
 
     def repeats(self, uid: str) -> int:
         """Count the preemptions by a preemptor since it was last scheduled."""
