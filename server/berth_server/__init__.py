@@ -1,4 +1,4 @@
-"""The placement server. ARCHITECTURE.md describes its layers, and the way of one Pod from the watch to its bind.
+"""The placement server. ARCHITECTURE.md describes its layers, and the way of an item from the watch to its bind.
 
 Starting and configuring:
 
@@ -15,7 +15,7 @@ Taking calls:
 
 Scheduling:
 
-- `placement`: the scheduler, which joins the other packages of this list.
+- `placement`: the scheduler, which joins the other packages of this list. Start with `placement.service`.
 - `groups`: trees of groups, and the algorithm that places a tree.
 - `kinds`: what is special about Pods and about Runs, including their plugins.
 - `framework`: extension points, profiles, and the engine that runs the plugins.
@@ -23,8 +23,7 @@ Scheduling:
 
 Everything else:
 
-- `inspection`: lists, explanations, simulations, dumps and replays.
-- `gate`: the dry runs of a Helm upgrade.
+- `inspection`: all that only answers questions, such as explanations, simulations and the gate for Helm.
 - `kube`: the Kubernetes client, the watches and leader election.
 - `objects`: decoded objects, quantities and selectors.
 - `observability`: logs, metrics and traces.

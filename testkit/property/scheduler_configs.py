@@ -6,7 +6,7 @@ from random import Random
 from typing import Final
 
 from berth_server.config.file import Config
-from berth_server.config.file_parser import parse_config
+from berth_server.config.loading import parse_config
 from berth_server.config.scheduler_file import parse_scheduler_config
 from testkit.oracle.pods.random_terms import DISK, ZONE, choose_nodes
 from testkit.oracle.pods.world import HOST, Json

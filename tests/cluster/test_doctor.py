@@ -15,7 +15,7 @@ from berth_server.app.components import build_kinds
 from berth_server.app.doctor import examine
 from berth_server.app.needs import needed_rights
 from berth_server.config.file import Config, GroupsConfig, PodsConfig
-from berth_server.config.file_parser import parse_config
+from berth_server.config.loading import parse_config
 from berth_server.config.resolve import resolve
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds

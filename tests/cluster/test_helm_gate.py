@@ -8,7 +8,7 @@ import pytest
 from berth.application.helm import HelmRelease
 from berth.application.values import get, put
 from berth.embedded import try_release
-from berth_server.objects.template import admitted_spec
+from berth_server.objects.admitted_pods import admitted_spec
 from testkit.cluster.forecasts.charts import WIDGET, definition_of, draw_chart, hook_of, template_of
 from testkit.cluster.forecasts.helm import HARMLESS, judge_gate
 from testkit.cluster.forecasts.worlds import App

@@ -6,7 +6,7 @@ from itertools import product
 import pytest
 
 from berth_server.app.components import router_of
-from berth_server.config.file_parser import parse_config
+from berth_server.config.loading import parse_config
 from testkit.cli import berth
 from testkit.cluster.creating import DEFAULT_PODS, add_node
 from testkit.cluster.listing_users import kubeconfig_of

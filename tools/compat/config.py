@@ -15,7 +15,7 @@ from typing import Any, Final
 from berth.cli.connection.settings import Settings as Context
 from berth_server.config import drive
 from berth_server.config.faults import ConfigError
-from berth_server.config.file_parser import RENAMED
+from berth_server.config.loading import RENAMED
 from berth_server.config.resolve import resolve
 from tools.compat.snapshot import Surface, describe
 

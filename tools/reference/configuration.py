@@ -13,7 +13,7 @@ from berth.cli.connection.settings import Settings as Context
 from berth.durations import span
 from berth.manifests.schema import camel_case, expected, without_none
 from berth_server.config.drive import DriveSettings
-from berth_server.config.file_parser import RENAMED, Sections
+from berth_server.config.loading import RENAMED, Sections
 from berth_server.config.options import flag_of, options_of
 from berth_server.config.settings import Settings
 from tools.reference.markdown import code, table

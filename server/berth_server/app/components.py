@@ -1,45 +1,27 @@
-"""Turns the settings into the components that need no cluster: kinds, group resources, engines and metrics.
+"""Builds from the settings those components of a server that need no cluster.
 
 A `Kind` is the adapter for one type of object that Berth schedules: Pods or Runs. An `Engine` runs the filter and score
 plugins of one profile for one Kind.
 
 Many defaults depend on the cluster. A cluster from files is only a simulation, so it has most features on. On a real
 cluster, the configuration file must turn them on.
-
-JOINED plugins (profiles_of, make_kinds_keep_plugin_metadata, profiles_in, filter_warnings, custom_plugin_names, reads_in, observe_plugins):
-Builds the profiles with the custom plugins that they name, and connects those plugins to the metrics and the log.
-
-A profile of the configuration file becomes one `Profile` for each kind, because Pods and Runs have different plugins.
-
-A custom plugin is created several times: once to learn which labels and annotations decoding must keep for it, and
-again for each kind of each profile, so that no two of them share an instance.
-
-JOINED traced (TracedEngine):
-A scheduling engine that opens a trace span for each phase of a decision: prefilter, filter and score.
-
-The normal engine caches results for Pods or Runs with equal scheduling inputs, and updates the cached filter results
-and scores in one step. This engine bypasses that cache so that the phases are separate. Both engines choose the same
-Node or Runtime Pod, so tracing is slower but changes no decision.
 """
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-import numpy as np
-from typing_extensions import override
-
 from berth.plugins import Reads
 from berth_server.app.errors import StartError
+from berth_server.app.traced import TracedEngine
 from berth_server.config.file import NEWEST, OFF, Config, PreemptionConfig, ProfileConfig
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.framework.contracts import PluginObserver, QueueOrder
 from berth_server.framework.custom.adapters import Adapter
 from berth_server.framework.custom.calls import problem_of
 from berth_server.framework.custom.loading import load
-from berth_server.framework.cycle import Cycle
 from berth_server.framework.enabled_plugins import ProfileError
-from berth_server.framework.engine import Choice, Engine, Engines
+from berth_server.framework.engine import Engine, Engines
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.metadata import KeptMetadata
@@ -127,6 +109,18 @@ def router_of(config: Config) -> Router:
     return Router(config.pods.routing, scheduler_name=config.pods.scheduler_names[0])
 
 
+def make_kinds_keep_plugin_metadata(config: Config, kinds: Sequence[Kind]) -> None:
+    """Make each kind keep the labels and annotations that a custom plugin reads. Raises ProfileError.
+
+    Decoding drops most others, to save memory. This loads the plugins, to ask them what they read.
+    """
+    plugins: list[Adapter] = []
+    for profile in config.profiles:
+        plugins += _load_custom_plugins(profile, kinds)
+    for kind in kinds:
+        kind.decoding.kept = KeptMetadata(plugin.reads for plugin in plugins if kind.name in plugin.kinds)
+
+
 def preemption_of(settings: Settings, config: Config) -> PreemptionConfig:
     """Return the settings of preemption. Unless the file says otherwise, only `--play` has it on."""
     is_enabled = config.preemption.enabled
@@ -155,6 +149,9 @@ def _version_to_watch(version: str) -> str:
     return _NOT_WATCHED if version == OFF else version
 
 
+# --- engines and their profiles -----------------------------------------------------------------------------------
+
+
 def engines_of(config: Config, kinds: Kinds, tracer: Tracer | None = None) -> Engines:
     """Build the engines, by profile name and then by kind. Raises StartError."""
     try:
@@ -174,29 +171,12 @@ def _build_engine(profile: Profile, tracer: Tracer | None) -> Engine:
     return TracedEngine(profile, tracer)
 
 
-def build_metrics(registry: "CollectorRegistry | None", kinds: Kinds, engines: Engines) -> Metrics:
-    """Build the metrics, with a series for each watched resource and each rejection reason of a filter plugin."""
-    rejections: set[tuple[str, str]] = set()  # pairs of a plugin and a reason
-    for profile in profiles_in(engines):
-        rejections.update(profile.reasons)
-    resource_labels = {kind: _resource_label(kind, followed.api) for kind, followed in kinds.followed.items()}
-    plugin_names = custom_plugin_names(engines)
-    return Metrics(
-        registry,
-        rejections=sorted(rejections),
-        resources=resource_labels,
-        plugins=sorted(plugin_names),
-        wait_reasons=WAIT_REASONS,
-    )
-
-
-def _resource_label(kind: str, api: Api) -> str:
-    # Three resources have the plural `podgroups`, so those of other projects are labelled with their API group too.
-    return api.resource if kind in FOREIGN_KINDS else api.plural
-
-
 def profiles_of(config: Config, kinds: Sequence[Kind]) -> dict[str, dict[str, Profile]]:
-    """Build the profiles with their custom plugins, by profile name and then by kind. Raises ProfileError."""
+    """Build the profiles with their custom plugins, by profile name and then by kind. Raises ProfileError.
+
+    A profile of the configuration file becomes one `Profile` for each kind, because Pods and Runs have different
+    plugins.
+    """
     profiles = {profile.name: _build_for_each_kind(profile, kinds) for profile in config.profiles}
 
     # All profiles share one queue, so only the first may have a plugin that orders it.
@@ -239,24 +219,16 @@ def _with_profile_settings(profile: Profile, config: ProfileConfig) -> Profile:
 
 
 def _load_custom_plugins(config: ProfileConfig, kinds: Sequence[Kind]) -> list[Adapter]:
-    """Import and create the custom plugins that a profile names. Raises ProfileError."""
+    """Import and create the custom plugins that a profile names. Raises ProfileError.
+
+    A custom plugin is created several times: once to learn which labels and annotations decoding must keep for it, and
+    again for each kind of each profile, so that no two of them share an instance.
+    """
     return load(config.plugins, _built_in_names(kinds))
 
 
 def _built_in_names(kinds: Sequence[Kind]) -> list[str]:
     return [factory.NAME for kind in kinds for factory in kind.plugins]  # type: ignore[attr-defined]  # a plugin class
-
-
-def make_kinds_keep_plugin_metadata(config: Config, kinds: Sequence[Kind]) -> None:
-    """Make each kind keep the labels and annotations that a custom plugin reads. Raises ProfileError.
-
-    Decoding drops most others, to save memory. This loads the plugins, to ask them what they read.
-    """
-    plugins: list[Adapter] = []
-    for profile in config.profiles:
-        plugins += _load_custom_plugins(profile, kinds)
-    for kind in kinds:
-        kind.decoding.kept = KeptMetadata(plugin.reads for plugin in plugins if kind.name in plugin.kinds)
 
 
 def profiles_in(engines: Engines) -> list[Profile]:
@@ -288,6 +260,30 @@ def reads_in(engines: Engines) -> list[tuple[str, Reads]]:
     return list(dict.fromkeys(pairs))
 
 
+# --- metrics ------------------------------------------------------------------------------------------------------
+
+
+def build_metrics(registry: "CollectorRegistry | None", kinds: Kinds, engines: Engines) -> Metrics:
+    """Build the metrics, with a series for each watched resource and each rejection reason of a filter plugin."""
+    rejections: set[tuple[str, str]] = set()  # pairs of a plugin and a reason
+    for profile in profiles_in(engines):
+        rejections.update(profile.reasons)
+    resource_labels = {kind: _resource_label(kind, followed.api) for kind, followed in kinds.followed.items()}
+    plugin_names = custom_plugin_names(engines)
+    return Metrics(
+        registry,
+        rejections=sorted(rejections),
+        resources=resource_labels,
+        plugins=sorted(plugin_names),
+        wait_reasons=WAIT_REASONS,
+    )
+
+
+def _resource_label(kind: str, api: Api) -> str:
+    # Three resources have the plural `podgroups`, so those of other projects are labelled with their API group too.
+    return api.resource if kind in FOREIGN_KINDS else api.plural
+
+
 def observe_plugins(engines: Engines, metrics: Metrics, log: Log) -> None:
     """Report the running time and the failures of the custom plugins from now on."""
     observers = {name: _Observer(name, metrics, log) for name in custom_plugin_names(engines)}
@@ -315,23 +311,3 @@ class _Observer(PluginObserver):
         if problem != self._logged_problem:
             self._logged_problem = problem
             self._log.exception("a plugin failed", plugin=self._name, problem=problem)
-
-
-class TracedEngine(Engine):
-    """An Engine whose `decide` is traced."""
-
-    def __init__(self, profile: Profile, tracer: Tracer) -> None:
-        super().__init__(profile)
-        self._tracer = tracer
-
-    @override
-    def decide(self, cycle: Cycle) -> Choice:
-        with self._tracer.span("prefilter"):
-            _ = cycle.cycle_state  # the first read runs the PreFilters
-        with self._tracer.span("filter"):
-            codes = cycle.filter()
-        with self._tracer.span("score"):
-            row = cycle.choose(codes)  # the index of the best feasible candidate, or -1 if there is none
-        # `codes` has a number for each candidate: 0 if it is feasible, or else the reason why it is not. Count the
-        # candidates with each number.
-        return Choice(row, np.bincount(codes, minlength=1).tolist())

@@ -1,21 +1,7 @@
 """`berth-server doctor`: checks whether a server with the given flags would work on its cluster.
 
-It changes nothing. It prints the problems first, each with a remedy, and then a few lines on what is fine. This module
+It changes nothing. It prints the problems first, each with a remedy, and then a few lines on what is fine. `examine`
 runs the checks in order. A `Checkup` makes their queries to the API server.
-
-JOINED check_apis (ApiChecks):
-The checks of `berth-server doctor` on the API: whether the cluster serves each resource, and Berth has each right.
-
-`kinds.followed` has the resources that the server would list and watch, by kind. A *limitation* is a phrase that says
-what Berth cannot do without a resource or a right. With a limitation, the lack is only a warning.
-
-JOINED check_leases (LeaseChecks):
-The checks of `berth-server doctor` on Leases: Berth's own, and those of the schedulers that Berth replaces.
-
-A scheduler that still renews its Lease is running, and competes with Berth for the same Pods or Runs.
-
-JOINED check_host (check_certificates, check_clock, check_memory):
-The checks of `berth-server doctor` on the machine where it runs: certificates, the clock and the memory limit.
 """
 
 import asyncio
@@ -59,24 +45,6 @@ from berth_server.observability.memory import memory_limit
 _PRINT_ORDER: Final = (State.FAILED, State.WARNING, State.OK)
 _SUMMARY_BY_CHECK: Final = {"rights": "rights that Berth needs and has", "served": "APIs that are served"}
 """The checks with many findings. Their passed findings are printed as one count, after this text."""
-
-_NO_WORKLOAD_API: Final = Finding(
-    "gangs",
-    State.OK,
-    "the Workload API is off: without the gate GenericWorkload, the API server drops spec.schedulingGroup of Pods",
-    f"Such Pods are bound one by one. Declare gangs with the label {LABEL} and the annotation {MIN_COUNT}.",
-)
-
-MAX_SKEW_SECONDS: Final = 10.0
-"""The tolerated clock skew. Berth rejects heartbeats that are more than 30 s off from its own clock."""
-EXPIRES_SOON_DAYS: Final = 14
-"""A certificate that expires within this many days gets a warning."""
-_BASE_BYTES: Final = 160 * 2**20
-_BYTES_FOR_EACH_POD: Final = 11 * 2**10
-"""The memory for one Pod, with its share of Nodes, volumes and controllers.
-
-This figure and _BASE_BYTES follow from docs/reference/performance.md.
-"""
 
 
 def doctor(settings: Settings, config: Config) -> None:
@@ -173,8 +141,24 @@ async def _check_objects(
         yield finding
 
 
+# --- served resources and rights ----------------------------------------------------------------------------------
+
+_NO_WORKLOAD_API: Final = Finding(
+    "gangs",
+    State.OK,
+    "the Workload API is off: without the gate GenericWorkload, the API server drops spec.schedulingGroup of Pods",
+    f"Such Pods are bound one by one. Declare gangs with the label {LABEL} and the annotation {MIN_COUNT}.",
+)
+
+
 class ApiChecks:
-    """Queries the API server. Call `check_resources` first: the other methods use what it has found."""
+    """Checks whether the cluster serves each resource, and whether Berth has each right.
+
+    Call `check_resources` first: the other methods use what it has found.
+
+    `kinds.followed` has the resources that the server would list and watch, by kind. A *limitation* is a phrase that
+    says what Berth cannot do without a resource or a right. With a limitation, the lack is only a warning.
+    """
 
     def __init__(self, kinds: Kinds, connection: Connection, checkup: Checkup) -> None:
         self._kinds = kinds
@@ -300,8 +284,15 @@ def _api_group(right: NeededRight) -> str:
     return right.api.group or '""'
 
 
+# --- Leases -------------------------------------------------------------------------------------------------------
+
+
 class LeaseChecks:
-    """Reads Leases from the API server. `own_namespace` has Berth's Lease, and `now` is in microseconds."""
+    """Checks Berth's own Lease, and those of the schedulers that Berth replaces.
+
+    A scheduler that still renews its Lease is running, and competes with Berth for the same Pods or Runs.
+    `own_namespace` has Berth's Lease, and `now` is in microseconds.
+    """
 
     def __init__(self, checkup: Checkup, own_namespace: str, now: int) -> None:
         self._checkup = checkup
@@ -376,6 +367,20 @@ class LeaseChecks:
         if renewed_at is None:
             return float("inf")
         return (self._now - renewed_at) / SECOND
+
+
+# --- the machine on which doctor runs -----------------------------------------------------------------------------
+
+MAX_SKEW_SECONDS: Final = 10.0
+"""The tolerated clock skew. Berth rejects heartbeats that are more than 30 s off from its own clock."""
+EXPIRES_SOON_DAYS: Final = 14
+"""A certificate that expires within this many days gets a warning."""
+_BASE_BYTES: Final = 160 * 2**20
+_BYTES_FOR_EACH_POD: Final = 11 * 2**10
+"""The memory for one Pod, with its share of Nodes, volumes and controllers.
+
+This figure and _BASE_BYTES follow from docs/reference/performance.md.
+"""
 
 
 def check_certificates(settings: Settings) -> Iterator[Finding]:

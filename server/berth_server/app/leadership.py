@@ -1,4 +1,4 @@
-"""Promotes a replica to leader once it has the Lease, and releases the Lease at shutdown.
+"""Makes a replica the leader for as long as it has the Lease.
 
 `kube.election` decides which replica holds the Lease. Holding it is not enough to lead: the replica first waits until
 its watches show the previous leader's writes, and restores what that leader kept for callers and waiting items.
@@ -11,17 +11,6 @@ The life of a replica:
    has held it since, because the lists then have every earlier write.
 4. It leads. If it loses the Lease, the process exits. At a normal shutdown it releases the Lease, unless one of its
    writes may still be applied behind the next leader's back.
-
-JOINED catch_up (WatchCatchUp):
-Makes a new leader wait until its watches show every write of the previous leader.
-
-A standby's watches may lag behind the API server. If it scheduled at once, it could give away capacity that the
-previous leader has just used. So it reads the latest resource version of each kind, and waits for the watch to reach
-that version. If the watch is too slow, the kind is listed again.
-
-A resource version also counts the writes to other kinds. Say the API server is at version 900, and the last change of a
-Node was at 700. The watch of Nodes then stays at 700 although it misses nothing. If a new list of the kind would be
-slow, the leader therefore first asks for the version of the kind's last change, and waits only for that.
 """
 
 import asyncio
@@ -41,16 +30,6 @@ from berth_server.state.reservation_records import State
 
 Lead = Callable[[], Awaitable[None]]
 """Starts the work that only a leader does, such as the driver."""
-
-PATIENCE_SECONDS: Final = 1.0
-"""The longest that a new leader waits for a watch to catch up before it lists the resource again."""
-_LAST_CHANGE_SECONDS: Final = 1.0
-"""About how long a call of `ReadLastChange` takes."""
-_EMPTY_LIST_SECONDS: Final = 0.2
-_LISTED_PER_SECOND: Final = 5000
-"""With _EMPTY_LIST_SECONDS, an estimate of how long it takes to list a number of objects."""
-_RETRY_SECONDS: Final = 0.5
-"""The pause after a failed read of the latest resource version."""
 
 ReadNewestVersion = Callable[[str], Awaitable[int]]
 """Returns the API server's current resource version for a kind. Raises a KubeError."""
@@ -194,8 +173,30 @@ def _count_open_writes(service: PlacementService) -> int:
     return count
 
 
+# --- catching up with the previous leader's writes ----------------------------------------------------------------
+
+PATIENCE_SECONDS: Final = 1.0
+"""The longest that a new leader waits for a watch to catch up before it lists the resource again."""
+_LAST_CHANGE_SECONDS: Final = 1.0
+"""About how long a call of `ReadLastChange` takes."""
+_EMPTY_LIST_SECONDS: Final = 0.2
+_LISTED_PER_SECOND: Final = 5000
+"""With _EMPTY_LIST_SECONDS, an estimate of how long it takes to list a number of objects."""
+_RETRY_SECONDS: Final = 0.5
+"""The pause after a failed read of the latest resource version."""
+
+
 class WatchCatchUp:
-    """Brings the watches of a replica up to date with the API server."""
+    """Brings the watches of a replica up to date with the API server.
+
+    A standby's watches may lag behind the API server. If it scheduled at once, it could give away capacity that the
+    previous leader has just used. So it reads the latest resource version of each kind, and waits for the watch to
+    reach that version. If the watch is too slow, the kind is listed again.
+
+    A resource version also counts the writes to other kinds. Say the API server is at version 900, and the last change
+    of a Node was at 700. The watch of Nodes then stays at 700 although it misses nothing. If a new list of the kind
+    would be slow, the leader therefore first asks for the version of the kind's last change, and waits only for that.
+    """
 
     def __init__(self, newest: ReadNewestVersion, last_change: ReadLastChange | None, log: Log) -> None:
         self._request_newest_version = newest

@@ -1,17 +1,8 @@
-"""`berth-server serve`: builds the server, opens its listeners, loads the cluster, and runs until a signal arrives.
+"""`berth-server serve`: runs a server from its start to its shutdown.
 
-The listeners open first, but the server counts as synced only once the cluster is loaded. `running` has what follows:
-the background tasks and the graceful shutdown. The process exits immediately on a second signal, or on a signal that
-arrives before the server has started.
-
-JOINED running (RunningServer, drive_while_leader):
-Runs the background tasks of a server that has started, and shuts the server down gracefully.
-
-At shutdown the health service reports NOT_SERVING, the driver (the scheduling loop) stops taking work from the queue,
-binds in flight finish, the listeners close, the Lease is released, and the last Events are sent.
-
-JOINED loop_lag (measure_lag):
-Measures how late the event loop runs its timers. The renewal of the Lease is one of them.
+The listeners open first, but the server counts as synced only once the cluster is loaded. `RunningServer` has what
+follows: the background tasks and the graceful shutdown. The process exits immediately on a second signal, or on a
+signal that arrives before the server has started.
 """
 
 import asyncio
@@ -58,20 +49,6 @@ from berth_server.rpc.tls import Certificates, ListenerTlsError
 
 OPEN_FILES: Final = 65_536
 """The limit on open files that the server asks for, as far as the hard limit allows."""
-
-GRACE_SECONDS: Final = 25.0
-"""How long shutdown waits for gRPC calls. It is shorter than a Pod's default termination grace period of 30 s."""
-SHORT_GRACE_SECONDS: Final = 3.0
-"""The wait for the extender's calls, and for gRPC calls after the Lease was lost: callers must reach the new leader."""
-FRESH_SECONDS: Final = 60.0
-"""A leader whose cached cluster state is older than this is unhealthy. An idle watch renews about every 30 s."""
-_HEALTH_PERIOD_SECONDS: Final = 1.0
-
-_PERIOD_SECONDS: Final = 0.25
-"""The time between two timers. If the loop is blocked, the lag counts only from when the next timer was due.
-
-So a block of 1 s shows as a lag of 0.75 s to 1 s.
-"""
 
 
 def serve(settings: Settings, config: Config) -> None:
@@ -233,31 +210,23 @@ def _log_serving(
     log.info("serving", **fields)
 
 
-class _TaskStage:
-    """Background tasks that shutdown cancels together. A task that raises shuts down the whole server."""
+# --- running, and shutting down -----------------------------------------------------------------------------------
 
-    def __init__(self, stopping: Stopping, log: Log) -> None:
-        self._stopping = stopping
-        self._log = log
-        self._tasks: list[asyncio.Task[None]] = []
-
-    def start(self, name: str, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(work, name=name)
-        task.add_done_callback(self._stop_server_if_failed)
-        self._tasks.append(task)
-
-    async def cancel(self) -> None:
-        await cancel_and_wait(self._tasks)
-
-    def _stop_server_if_failed(self, task: asyncio.Task[None]) -> None:
-        if task.cancelled() or task.exception() is None:
-            return
-        self._log.error("a background task failed: shutting down", part=task.get_name(), exc_info=task.exception())
-        self._stopping.fail()
+GRACE_SECONDS: Final = 25.0
+"""How long shutdown waits for gRPC calls. It is shorter than a Pod's default termination grace period of 30 s."""
+SHORT_GRACE_SECONDS: Final = 3.0
+"""The wait for the extender's calls, and for gRPC calls after the Lease was lost: callers must reach the new leader."""
+FRESH_SECONDS: Final = 60.0
+"""A leader whose cached cluster state is older than this is unhealthy. An idle watch renews about every 30 s."""
+_HEALTH_PERIOD_SECONDS: Final = 1.0
 
 
 class RunningServer:
-    """A server whose listeners are open and whose cluster is loaded."""
+    """A server whose listeners are open and whose cluster is loaded.
+
+    At shutdown the health service reports NOT_SERVING, the driver (the scheduling loop) stops taking work from the
+    queue, binds in flight finish, the listeners close, the Lease is released, and the last Events are sent.
+    """
 
     def __init__(
         self,
@@ -391,6 +360,29 @@ class RunningServer:
         await self._rpc_server.stop(grace_seconds)
 
 
+class _TaskStage:
+    """Background tasks that shutdown cancels together. A task that raises shuts down the whole server."""
+
+    def __init__(self, stopping: Stopping, log: Log) -> None:
+        self._stopping = stopping
+        self._log = log
+        self._tasks: list[asyncio.Task[None]] = []
+
+    def start(self, name: str, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(work, name=name)
+        task.add_done_callback(self._stop_server_if_failed)
+        self._tasks.append(task)
+
+    async def cancel(self) -> None:
+        await cancel_and_wait(self._tasks)
+
+    def _stop_server_if_failed(self, task: asyncio.Task[None]) -> None:
+        if task.cancelled() or task.exception() is None:
+            return
+        self._log.error("a background task failed: shutting down", part=task.get_name(), exc_info=task.exception())
+        self._stopping.fail()
+
+
 async def drive_while_leader(driver: Driver) -> None:
     """Run the driver (the scheduling loop) until cancelled or until leadership is lost. Other errors propagate."""
     try:
@@ -400,8 +392,15 @@ async def drive_while_leader(driver: Driver) -> None:
             raise
 
 
+_PERIOD_SECONDS: Final = 0.25
+"""The time between two timers. If the loop is blocked, the lag counts only from when the next timer was due.
+
+So a block of 1 s shows as a lag of 0.75 s to 1 s.
+"""
+
+
 async def measure_lag(clock: Clock, metrics: Metrics) -> None:
-    """Observe the lag until cancelled."""
+    """Measure how late the event loop runs its timers, until cancelled. The renewal of the Lease is one of them."""
     while True:
         due = clock.monotonic() + _PERIOD_SECONDS
         await sleep(clock, _PERIOD_SECONDS)

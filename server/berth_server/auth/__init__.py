@@ -10,6 +10,5 @@ In the order in which a call meets them:
 - `audit`: logs each write that a caller requests.
 - `rights`: the RBAC verbs and resources.
 - `authorizing`, `authorizing_inspection`: check the rights that each call needs, and decide what to redact.
-- `item_redactor`: hides the other Pods and Runs that the caller may not list.
-- `redaction`: hides the candidates from a caller who may not list them.
+- `redaction`: hides the candidates, Pods and Runs that the caller may not list.
 """

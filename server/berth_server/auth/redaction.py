@@ -1,14 +1,11 @@
-"""Redacts results for a caller who may not list candidates.
+"""Hides the parts of a result that the caller has no right to see.
 
-Such a caller still sees where its own Pod or Run is placed, and how many candidates were rejected for each reason.
-These functions check no rights themselves. The names of other items, such as the victims of a preemption, depend on
-another right, and `item_redactor` hides them.
+The `redact_` functions hide the candidates from a caller who may not list them, and check no rights themselves. Such a
+caller still sees where its own Pod or Run is placed, and how many candidates were rejected for each reason.
 
-JOINED item_redactor (ItemRedactor):
-Hides the names of other tenants' Pods and Runs in an answer.
-
-An answer about the caller's own Pod may name other items, such as the victims of a preemption or a terminating Pod that
-is in the way. The caller sees such a name only if it may list the items of that namespace.
+`ItemRedactor` hides the Pods and Runs of other tenants. An answer about the caller's own Pod may name other items, such
+as the victims of a preemption or a terminating Pod that is in the way. The caller sees such a name only if it may list
+the items of that namespace.
 """
 
 from collections.abc import Container, Sequence
@@ -142,6 +139,9 @@ def _redact_group(answer: GroupResult) -> GroupResult:
 
 def _redact_member(answer: MemberResult) -> MemberResult:
     return answer if answer.diagnosis is None else replace(answer, diagnosis=redact_diagnosis(answer.diagnosis))
+
+
+# --- the items of other tenants -----------------------------------------------------------------------------------
 
 
 class ItemRedactor:

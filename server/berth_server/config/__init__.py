@@ -12,14 +12,10 @@ Settings:
 
 The configuration file:
 
-- `loading`: reads Berth's file, and that of kube-scheduler.
+- `loading`: parses Berth's file, and merges that of kube-scheduler into it.
 - `file`: the `Config`, which is the result.
-- `file_schema`, `file_parser`: the layout of Berth's file, and its parser.
-- `kinds`, `groups`, `queue`, `preemption`, `reservations`: one section each.
-- `values`: the types that the sections share.
-- `scheduler_file`, `scheduler_profile`: translate a KubeSchedulerConfiguration into profiles.
-- `kube_profile`: the schema of such a profile, and which plugins kube-scheduler would run for it.
-- `kube_profile_checks`: finds the errors in such a profile, and the parts that have no effect in Berth.
+- `scheduler_file`: translates a KubeSchedulerConfiguration into profiles.
+- `kube_profile`: interprets one profile of that file by kube-scheduler's rules.
 - `strict_yaml`: the YAML loader.
 - `faults`: `ConfigError`.
 """

@@ -1,24 +1,6 @@
-"""The parsed configuration file, as the rest of the server reads it: profiles of plugins, kinds, groups and more.
+"""The parsed configuration file, as the rest of the server reads it.
 
-`file_schema` has the layout of the YAML, and `file_parser` turns that into the `Config` here.
-
-JOINED kinds (RoutingConfig, PodsConfig):
-`kinds` in the configuration file: whether Berth watches Pods and Runs, and whether it schedules them.
-
-JOINED groups (GroupsConfig):
-`groups` in the configuration file: the API versions of PodGroups and CompositePodGroups that Berth watches.
-
-JOINED preemption (PreemptionConfig):
-`preemption` in the configuration file.
-
-JOINED queue (QueueConfig):
-`queue` in the configuration file: the policy of standing reservations.
-
-JOINED reservations (ReservationsConfig):
-`reservations` in the configuration file: how much one authenticated caller may hold without binding it.
-
-JOINED values (duration):
-Types of values that several sections of the configuration file share.
+`Config`, at the end, is the whole file, and the classes before it are its sections. `loading` builds it from the YAML.
 """
 
 from collections.abc import Mapping
@@ -31,24 +13,9 @@ from berth.durations import parse_duration
 from berth.manifests.schema import Text
 from berth_server.objects.frozen import Frozen
 
-DEFAULT_PROFILE: Final = "default"
 PLUGIN_GROUP: Final = "berth.plugins"
 """The entry-point group of the custom plugins."""
-
-Mode = Literal["off", "read", "schedule"]
-RunMode = Literal["auto", "schedule", "off"]
-DEFAULT_SCHEDULER_NAME: Final = "berth"
 KUBE_SCHEDULER_NAME: Final = "default-scheduler"
-KUBE_SCHEDULER_LEASE: Final = "kube-system/kube-scheduler"
-SchedulerName = Annotated[str, Meta(min_length=1, max_length=63, description="a name of 1 to 63 characters")]
-_SchedulerNames = Annotated[
-    tuple[SchedulerName, ...],
-    Meta(min_length=1, max_length=16, description="a list of 1 to 16 names of 1 to 63 characters"),
-]
-_Namespaces = Annotated[
-    tuple[Annotated[str, Meta(pattern=r"^[a-z0-9-]{1,63}$", description="the name of a namespace")], ...],
-    Meta(description="a list of namespaces"),
-]
 
 OFF: Final = "off"
 NEWEST: Final = "v1beta1"
@@ -56,10 +23,26 @@ PodGroupVersion = Literal["off", "v1beta1", "v1alpha3", "v1alpha2"]
 """v1alpha2 is the version of Kubernetes 1.36, which has no CompositePodGroup."""
 CompositeVersion = Literal["off", "v1beta1", "v1alpha3"]
 VERSIONS: Final = {"podGroup": get_args(PodGroupVersion), "compositePodGroup": get_args(CompositeVersion)}
-PARTIAL_TIMEOUT: Final = 300.0
 
 
-Count = Annotated[int, Meta(ge=1, le=1_000_000)]
+def duration(zero: str = "") -> Meta:
+    """Annotate seconds that the file gives as a duration. `zero` says what 0 means; without it, 0 is refused."""
+
+    def parse(raw: object) -> float:
+        seconds = parse_duration(str(raw))
+        if seconds is None or seconds < 0:
+            raise ValueError
+        if seconds == 0 and not zero:
+            raise ValueError
+        return seconds
+
+    description = "a duration such as 5m"
+    if zero:
+        description += f", or 0 for {zero}"
+    return Meta(description=description, extra={"parse": parse})
+
+
+# --- profiles -----------------------------------------------------------------------------------------------------
 
 
 class PluginConfig(Frozen):
@@ -109,6 +92,25 @@ class SchedulerImport(Frozen):
     """Defaults for flags, by their keys in Berth's own file, which overrides them."""
 
 
+# --- the other sections -------------------------------------------------------------------------------------------
+
+Mode = Literal["off", "read", "schedule"]
+DEFAULT_SCHEDULER_NAME: Final = "berth"
+SchedulerName = Annotated[str, Meta(min_length=1, max_length=63, description="a name of 1 to 63 characters")]
+_SchedulerNames = Annotated[
+    tuple[SchedulerName, ...],
+    Meta(min_length=1, max_length=16, description="a list of 1 to 16 names of 1 to 63 characters"),
+]
+_Namespaces = Annotated[
+    tuple[Annotated[str, Meta(pattern=r"^[a-z0-9-]{1,63}$", description="the name of a namespace")], ...],
+    Meta(description="a list of namespaces"),
+]
+PARTIAL_TIMEOUT: Final = 300.0
+
+
+Count = Annotated[int, Meta(ge=1, le=1_000_000)]
+
+
 class CertificateUser(Frozen):
     """The Kubernetes user that a name in a client certificate maps to."""
 
@@ -151,25 +153,8 @@ class PodsConfig(Frozen):
     """Which Pods an admission policy gives to Berth. This only describes the policy; the chart creates it."""
 
 
-def duration(zero: str = "") -> Meta:
-    """Annotate seconds that the file gives as a duration. `zero` says what 0 means; without it, 0 is refused."""
-
-    def parse(raw: object) -> float:
-        seconds = parse_duration(str(raw))
-        if seconds is None or seconds < 0:
-            raise ValueError
-        if seconds == 0 and not zero:
-            raise ValueError
-        return seconds
-
-    description = "a duration such as 5m"
-    if zero:
-        description += f", or 0 for {zero}"
-    return Meta(description=description, extra={"parse": parse})
-
-
 class GroupsConfig(Frozen):
-    """Durations are in seconds."""
+    """`groups` in the configuration file. Durations are in seconds."""
 
     pod_group: PodGroupVersion | None = None
     """The API version of PodGroups. The default is `v1beta1` for a cluster from files, and `off` for a real one."""
@@ -182,7 +167,7 @@ class GroupsConfig(Frozen):
 
 
 class QueueConfig(Frozen):
-    """Durations are in seconds."""
+    """`queue` in the configuration file: the policy of standing reservations. Durations are in seconds."""
 
     reserve_after: Annotated[float, duration(zero="never")] = 300.0
     """How long an item or group waits before its standing reservation blocks others. 0 also turns steering off."""
@@ -193,7 +178,7 @@ class QueueConfig(Frozen):
 
 
 class PreemptionConfig(Frozen):
-    """Durations are in seconds."""
+    """`preemption` in the configuration file. Durations are in seconds."""
 
     enabled: bool | None = None
     """Whether Berth evicts. By default it does so only with `--play`."""
@@ -216,12 +201,22 @@ class PreemptionConfig(Frozen):
 
 
 class ReservationsConfig(Frozen):
-    """What a caller waits for in the queue counts as held."""
+    """`reservations` in the configuration file: how much one authenticated caller may hold without binding it.
+
+    What a caller waits for in the queue counts as held.
+    """
 
     max_per_caller: Count = 64
     """The most reservations of one caller. Those of a group count as one."""
     max_percent_of_pool: Annotated[int, Meta(ge=1, le=100)] = 25
     """The most that one caller may hold of each resource of a pool. Its first reservation there is always allowed."""
+
+
+# --- the whole file -----------------------------------------------------------------------------------------------
+
+DEFAULT_PROFILE: Final = "default"
+RunMode = Literal["auto", "schedule", "off"]
+KUBE_SCHEDULER_LEASE: Final = "kube-system/kube-scheduler"
 
 
 class Config(Frozen):

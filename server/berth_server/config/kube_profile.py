@@ -1,10 +1,7 @@
-"""One profile of a KubeSchedulerConfiguration, and which plugins kube-scheduler would run for it.
+"""One profile of a KubeSchedulerConfiguration, interpreted by the rules of kube-scheduler.
 
 A profile lists only its differences from the defaults. So this module also has kube-scheduler's default plugins, with
 the extension points at which they run.
-
-JOINED kube_profile_checks (find_profile_errors, find_profile_warnings):
-Checks one profile of a KubeSchedulerConfiguration.
 
 A mistake in the profile is an error, such as a plugin that is listed twice. What is valid but has no effect in Berth is
 a warning, such as turning off DefaultBinder. `path` is the profile's location in the file, with which each message
@@ -25,22 +22,6 @@ _MULTI_POINT: Final = "multiPoint"
 _FILTER: Final = ("preFilter", "filter")
 _SCORE: Final = ("preScore", "score")
 _RESERVE: Final = ("reserve", "preBind")
-EXTENSION_POINTS: Final = (
-    _MULTI_POINT,
-    "preEnqueue",
-    "queueSort",
-    *_FILTER,
-    "postFilter",
-    *_SCORE,
-    *_RESERVE,
-    "permit",
-    "bind",
-    "postBind",
-    "placementGenerate",
-    "placementScore",
-    "placementFeasible",
-    "podGroupPostFilter",
-)
 POINTS_BY_PLUGIN: Final = {
     "NodeName": ("filter",),
     "NodeUnschedulable": ("filter",),
@@ -71,8 +52,6 @@ ALWAYS_ON_PLUGINS: Final = (
     "PodGroupPodsCount",
 )
 """The default plugins whose work is built into Berth, so that a profile cannot turn them off."""
-COSCHEDULING: Final = "Coscheduling"
-"""The plugin of scheduler-plugins. Berth always honours its PodGroups, and needs none of its timeouts."""
 _RETIRED_PLUGINS: Final = ("AzureDiskLimits", "CinderLimits", "EBSLimits", "GCEPDLimits")
 """Plugins that the files of older kube-schedulers list. NodeVolumeLimits has taken over their work."""
 IN_TREE_PLUGINS: Final = frozenset(
@@ -149,6 +128,28 @@ class KubeProfile(Frozen):
 
     def _plugins_at(self, point: str) -> _PluginSet:
         return self.plugins.get(point) or _PluginSet()
+
+
+# --- validation ---------------------------------------------------------------------------------------------------
+
+EXTENSION_POINTS: Final = (
+    _MULTI_POINT,
+    "preEnqueue",
+    "queueSort",
+    *_FILTER,
+    "postFilter",
+    *_SCORE,
+    *_RESERVE,
+    "permit",
+    "bind",
+    "postBind",
+    "placementGenerate",
+    "placementScore",
+    "placementFeasible",
+    "podGroupPostFilter",
+)
+COSCHEDULING: Final = "Coscheduling"
+"""The plugin of scheduler-plugins. Berth always honours its PodGroups, and needs none of its timeouts."""
 
 
 def find_profile_errors(profile: KubeProfile, path: str) -> Iterator[str]:

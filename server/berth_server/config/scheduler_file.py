@@ -1,18 +1,9 @@
-"""Reads kube-scheduler's KubeSchedulerConfiguration, for `--scheduler-config`, and turns it into Berth's profiles.
+"""Translates the KubeSchedulerConfiguration of `--scheduler-config` into Berth's profiles.
 
-The file may also be a ConfigMap that contains the configuration. `scheduler_profile` translates each profile.
+The file may also be a ConfigMap that contains the configuration.
 
 Like kube-scheduler, the parser refuses unknown keys: a misspelled `pluginConfig` would silently change every placement.
 A field of type `Any` below is a key that is accepted but not used.
-
-JOINED scheduler_profile (translate_profile):
-Translates one profile of kube-scheduler: which plugins run at which extension points, and with what arguments.
-
-kube-scheduler turns a plugin on or off at each extension point, such as preFilter, filter and reserve. A plugin in
-Berth has only two switches, `filter` and `score`. For example, `score: {disabled: [{name: ImageLocality}]}` becomes a
-`PluginConfig` for ImageLocality with `score=False`.
-
-An enabled plugin that Berth lacks goes to `ProfileConfig.unsupported`.
 """
 
 import re
@@ -64,80 +55,6 @@ _SKIPPED: Final = (
     "podMaxBackoffSeconds",
 )
 """Top-level keys that are accepted and ignored. Most tune the process; Berth always scores all Nodes."""
-_LeaseTime = Annotated[float, duration(zero="the default")]
-
-_SKIPPED_ARGUMENTS: Final = {
-    "VolumeBinding": ("bindTimeoutSeconds",),
-    "DynamicResources": ("filterTimeout",),
-}
-"""By plugin, the arguments that are accepted and ignored."""
-
-
-class _ManagedResource(Frozen):
-    name: Text
-    ignored_by_scheduler: bool = False
-
-
-class _Extender(Frozen):
-    url_prefix: str = ""
-    managed_resources: tuple[_ManagedResource, ...] = ()
-    filter_verb: Any = None
-    preempt_verb: Any = None
-    prioritize_verb: Any = None
-    bind_verb: Any = None
-    weight: Any = None
-    enable_https: Any = None
-    tls_config: Any = None
-    http_timeout: Any = None
-    node_cache_capable: Any = None
-    ignorable: Any = None
-
-
-class _LeaderElection(Frozen):
-    resource_namespace: str = ""
-    resource_name: str = ""
-    resource_lock: Any = None
-    leader_elect: Any = None
-    lease_duration: _LeaseTime = 0.0
-    renew_deadline: _LeaseTime = 0.0
-    retry_period: _LeaseTime = 0.0
-
-    def lease(self) -> str:
-        """Return the Lease of kube-scheduler, as namespace/name."""
-        default_namespace, default_name = KUBE_SCHEDULER_LEASE.split("/")
-        namespace = self.resource_namespace or default_namespace
-        name = self.resource_name or default_name
-        return f"{namespace}/{name}"
-
-    def settings(self) -> dict[str, str]:
-        """Return the times that are set, as Berth's own file would give them."""
-        times = {
-            "leaseDuration": self.lease_duration,
-            "renewDeadline": self.renew_deadline,
-            "retryPeriod": self.retry_period,
-        }
-        return {key: f"{seconds:.9f}s" for key, seconds in times.items() if seconds}
-
-
-class _Configuration(Frozen):
-    profiles: tuple[KubeProfile, ...] = ()
-    extenders: tuple[_Extender, ...] = ()
-    leader_election: _LeaderElection = msgspec.field(default_factory=_LeaderElection)
-
-
-class _LocatedDocument(NamedTuple):
-    """A YAML document, and its location for messages, such as `file.yaml: data.config`."""
-
-    where: str
-    data: Any
-
-
-def is_scheduler_config(text: str) -> bool:
-    """Whether `text` has a KubeSchedulerConfiguration, valid or not."""
-    try:
-        return _KIND in text and bool(_find_configurations(source="", text=text))
-    except ConfigError:
-        return False
 
 
 def parse_scheduler_config(text: str, source: str) -> SchedulerImport:
@@ -158,7 +75,15 @@ def parse_scheduler_config(text: str, source: str) -> SchedulerImport:
     return _translate_file(file, where)
 
 
-def _translate_file(file: _Configuration, where: str) -> SchedulerImport:
+def is_scheduler_config(text: str) -> bool:
+    """Whether `text` has a KubeSchedulerConfiguration, valid or not."""
+    try:
+        return _KIND in text and bool(_find_configurations(source="", text=text))
+    except ConfigError:
+        return False
+
+
+def _translate_file(file: "_Configuration", where: str) -> SchedulerImport:
     """Translate all profiles, and the settings of leader election. `where` is the file's location, for messages."""
     kube_profiles = _profiles_with_defaults(file)
     extender_resources = _resources_ignored_by_scheduler(file.extenders)
@@ -182,7 +107,7 @@ def _translate_file(file: _Configuration, where: str) -> SchedulerImport:
     return SchedulerImport(tuple(profiles), election.lease(), tuple(warnings), election.settings())
 
 
-def _profiles_with_defaults(file: _Configuration) -> tuple[KubeProfile, ...]:
+def _profiles_with_defaults(file: "_Configuration") -> tuple[KubeProfile, ...]:
     """As in kube-scheduler, a file needs no profile, and a single profile needs no name."""
     profiles = file.profiles or (KubeProfile(),)
     if len(profiles) == 1 and profiles[0].scheduler_name is None:
@@ -197,17 +122,27 @@ def _find_name_errors(name: str | None, earlier_profiles: Sequence[KubeProfile],
         yield f"{path}.schedulerName: {name!r} already has a profile; rename one"
 
 
-def _resources_ignored_by_scheduler(extenders: Sequence[_Extender]) -> list[str]:
+def _resources_ignored_by_scheduler(extenders: "Sequence[_Extender]") -> list[str]:
     names = []
     for extender in extenders:
         names += [resource.name for resource in extender.managed_resources if resource.ignored_by_scheduler]
     return names
 
 
-def _title_of_extender(extender: _Extender) -> str:
+def _title_of_extender(extender: "_Extender") -> str:
     """The title appears in answers, so it leaves out a password in the URL."""
     url = re.sub(r"//[^/]*@", "//", extender.url_prefix)
     return f"Extender {url}"
+
+
+# --- finding the configuration in a file --------------------------------------------------------------------------
+
+
+class _LocatedDocument(NamedTuple):
+    """A YAML document, and its location for messages, such as `file.yaml: data.config`."""
+
+    where: str
+    data: Any
 
 
 def _find_configurations(source: str, text: str) -> list[_LocatedDocument]:
@@ -243,15 +178,25 @@ def _config_map_entries(where: str, document: Any) -> Iterator[tuple[str, str]]:
                 yield from _config_map_entries(f"{where}: items[{index}]", item)
 
 
-def _key_of(name: str) -> str:
-    """Return the key in the file for the name of a field."""
-    return "enableHTTPS" if name == "enable_https" else camel_case(name)
+# --- translating one profile --------------------------------------------------------------------------------------
+
+_SKIPPED_ARGUMENTS: Final = {
+    "VolumeBinding": ("bindTimeoutSeconds",),
+    "DynamicResources": ("filterTimeout",),
+}
+"""By plugin, the arguments that are accepted and ignored."""
 
 
 def translate_profile(profile: KubeProfile, path: str, extender_resources: Sequence[str]) -> ProfileConfig:
     """Return Berth's equivalent of the profile. `path` is its location in the file, for messages.
 
     `extender_resources` are the resources that extenders manage, and that the scheduler must ignore.
+
+    kube-scheduler turns a plugin on or off at each extension point, such as preFilter, filter and reserve. A plugin in
+    Berth has only two switches, `filter` and `score`. For example, `score: {disabled: [{name: ImageLocality}]}` becomes
+    a `PluginConfig` for ImageLocality with `score=False`.
+
+    An enabled plugin that Berth lacks goes to `ProfileConfig.unsupported`.
     """
     out_of_tree = profile.out_of_tree_plugins()
     # A plugin that was ported to Berth under its old name runs, so that the file need not change.
@@ -345,3 +290,65 @@ def _index_in_plugin_config(profile: KubeProfile, name: str) -> int | None:
         if entry.name == name:
             return index
     return None
+
+
+# --- the schema of the file ---------------------------------------------------------------------------------------
+
+_LeaseTime = Annotated[float, duration(zero="the default")]
+
+
+class _ManagedResource(Frozen):
+    name: Text
+    ignored_by_scheduler: bool = False
+
+
+class _Extender(Frozen):
+    url_prefix: str = ""
+    managed_resources: tuple[_ManagedResource, ...] = ()
+    filter_verb: Any = None
+    preempt_verb: Any = None
+    prioritize_verb: Any = None
+    bind_verb: Any = None
+    weight: Any = None
+    enable_https: Any = None
+    tls_config: Any = None
+    http_timeout: Any = None
+    node_cache_capable: Any = None
+    ignorable: Any = None
+
+
+class _LeaderElection(Frozen):
+    resource_namespace: str = ""
+    resource_name: str = ""
+    resource_lock: Any = None
+    leader_elect: Any = None
+    lease_duration: _LeaseTime = 0.0
+    renew_deadline: _LeaseTime = 0.0
+    retry_period: _LeaseTime = 0.0
+
+    def lease(self) -> str:
+        """Return the Lease of kube-scheduler, as namespace/name."""
+        default_namespace, default_name = KUBE_SCHEDULER_LEASE.split("/")
+        namespace = self.resource_namespace or default_namespace
+        name = self.resource_name or default_name
+        return f"{namespace}/{name}"
+
+    def settings(self) -> dict[str, str]:
+        """Return the times that are set, as Berth's own file would give them."""
+        times = {
+            "leaseDuration": self.lease_duration,
+            "renewDeadline": self.renew_deadline,
+            "retryPeriod": self.retry_period,
+        }
+        return {key: f"{seconds:.9f}s" for key, seconds in times.items() if seconds}
+
+
+class _Configuration(Frozen):
+    profiles: tuple[KubeProfile, ...] = ()
+    extenders: tuple[_Extender, ...] = ()
+    leader_election: _LeaderElection = msgspec.field(default_factory=_LeaderElection)
+
+
+def _key_of(name: str) -> str:
+    """Return the key in the file for the name of a field."""
+    return "enableHTTPS" if name == "enable_https" else camel_case(name)

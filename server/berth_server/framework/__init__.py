@@ -6,8 +6,7 @@ rejection. docs/design/state.md has the design. In reading order:
 
 What a plugin implements:
 
-- `contracts`: the extension points, such as Filter and Score.
-- `binding`: Reserve and PreBind, for volumes and devices.
+- `contracts`: the extension points, such as Filter, Score and Reserve.
 - `fast_paths`: optional protocols that make a plugin faster.
 - `standing`: the filter for standing reservations, which Pods and Runs share.
 - `custom/`: adapts the plugins that users write. `metadata` keeps the labels and annotations that they read.
@@ -15,19 +14,17 @@ What a plugin implements:
 One decision:
 
 - `profile`: the configured plugins, with their order and weights.
-- `enabled_plugins`: applies the config file to the plugins. `protocol_checks` finds the protocols that each implements.
+- `enabled_plugins`: applies the config file to the plugins.
 - `engine`: the entry point, which chooses a candidate for an item.
 - `cycle`: filters and scores all rows. `cycle_state` is its PreFilter phase.
-- `choice`: the rules that override the scores. `steering` is the one for waiting gangs, and `new_nodes` finds the
-  Nodes that were added for them.
+- `choice`: the rules that override the scores. `steering` is the one for waiting gangs.
 - `recheck`: whether a candidate that was chosen earlier still fits.
 
 The class cache, which lets equal items share results:
 
-- `classes`: finds an item's cached results, and bounds their number.
+- `classes`: finds an item's cached results, and picks the best row from them.
 - `cached_class`: the results of one class, and how they are brought up to date.
-- `class_decision`: picks the best row from these results.
-- `scored`: the cached total scores of one class. `raw_scores` keeps the scores behind them.
+- `scored`: the cached total scores of one class.
 - `merged_codes`: combines the results of filters that run at different times.
 - `by_row`: evaluates a few changed rows without numpy.
 
@@ -35,8 +32,7 @@ What differs between Pods and Runs:
 
 - `kind`: the parts of a `Kind`. `kinds` is the registry of the enabled ones.
 - `eligibility`: the reasons why an item cannot be scheduled now.
-- `advice`: the part that explains why an item waits. `plain_advice` is its default.
-- `simulation`: the part that only simulations use.
+- `advice`: the part that explains why an item waits.
 
 A *row* is a candidate, by its index in the pool. A *code* is a row's filter result: 0 if the row is feasible, or else
 the number of the reason for its first rejection.

@@ -1,14 +1,8 @@
-"""The part of a Kind that says why an item waits, and proposes changes that might let it fit.
+"""`KindAdvice`: the part of a Kind that explains why an item waits.
 
-`berth why` shows both. A kind only proposes, for example "add a toleration" or "add two Nodes". `inspection.remedies`
-then simulates each proposal, and reports those that help. A row is one candidate of the item's pool.
-
-JOINED plain_advice (PlainAdvice, in_words):
-The default advice of a Kind: it names why an item does not fit, and proposes no remedy.
-
-It suits a kind whose candidates are all meant for its items, as Runtime Pods are for Runs. It picks the candidate (a
-row of the pool) that comes nearest to fitting, and lists all rejections of that candidate, for example
-`stale heartbeat; insufficient cpu`. `verdicts` has every filter's code for every row, and 0 means no rejection.
+It names the cause, and proposes changes that might let the item fit. `berth why` shows both. A kind only proposes, for
+example "add a toleration" or "add two Nodes". `inspection.remedies` then simulates each proposal, and reports those
+that help. A row is one candidate of the item's pool.
 """
 
 import re
@@ -30,8 +24,6 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import Rows
-
-_WORD_START: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
 
 class Proposal(Frozen):
@@ -101,28 +93,19 @@ class KindAdvice(Protocol):
         return ()
 
 
-class _Distance(NamedTuple):
-    """How far a row is from fitting the item. As a sort key, it puts the nearest row first."""
+# --- the default advice -------------------------------------------------------------------------------------------
 
-    lacking_resources: float
-    """The number of resources that the row lacks. It is infinite if the row is not rejected for its capacity."""
-    missing_fractions: float
-    """The sum of the missing parts of the requests: 0.25 if 3 of 4 CPUs are free."""
-    row: int
-
-
-class _RejectionPhrases(NamedTuple):
-    """Two ways to describe one rejection."""
-
-    general: str
-    """A phrase that many items can share."""
-    specific: str
-    """The phrase for this item."""
+_WORD_START: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
 
 @dataclass(frozen=True)
 class PlainAdvice(KindAdvice):
-    """Gives as the cause all rejections of the candidate that the fewest filters reject."""
+    """The default advice of a Kind: it names why an item does not fit, and proposes no remedy.
+
+    It suits a kind whose candidates are all meant for its items, as Runtime Pods are for Runs. It picks the candidate
+    (a row of the pool) that comes nearest to fitting, and lists all rejections of that candidate, for example `stale
+    heartbeat; insufficient cpu`. `verdicts` has every filter's code for every row, and 0 means no rejection.
+    """
 
     reasons_without_detail: Sequence[str] = ()
     """The reasons whose details are left out, because they change all the time, as the age of a heartbeat does."""
@@ -146,6 +129,16 @@ def in_words(reason: str) -> str:
 def _rejections_of(verdicts: Codes, row: int) -> list[int]:
     """Return the codes of all rejections of a row, in the order of the filters."""
     return [code for code in verdicts[:, row].tolist() if code != FEASIBLE]
+
+
+class _Distance(NamedTuple):
+    """How far a row is from fitting the item. As a sort key, it puts the nearest row first."""
+
+    lacking_resources: float
+    """The number of resources that the row lacks. It is infinite if the row is not rejected for its capacity."""
+    missing_fractions: float
+    """The sum of the missing parts of the requests: 0.25 if 3 of 4 CPUs are free."""
+    row: int
 
 
 def _nearest_row(cycle: Cycle, verdicts: Codes) -> int:
@@ -186,6 +179,15 @@ def _nearest_misses(cycle: Cycle, rows: Rows, codes: list[int]) -> list[Nearest]
         if miss is not None and miss.row > NO_ROW:
             misses.append(miss)
     return misses
+
+
+class _RejectionPhrases(NamedTuple):
+    """Two ways to describe one rejection."""
+
+    general: str
+    """A phrase that many items can share."""
+    specific: str
+    """The phrase for this item."""
 
 
 def _describe_rejection(cycle: Cycle, row: int, code: int, reasons_without_detail: Sequence[str]) -> _RejectionPhrases:

@@ -16,21 +16,6 @@ plugins on all rows. An item that only one row can take, such as a DaemonSet's P
 What was prepared on the way is left in `cycle.cycle_state`, so that the caller need not run PreFilter again.
 
 The cache is bounded, and every entry can be rebuilt from the current state of the pool.
-
-JOINED class_decision (decide_from_class, set_cycle_state, decide_on_only_row):
-Picks the best row for an item from the cached results of its class, without filtering and scoring all rows again.
-
-A class of Pods has the total score of each row. A class of Runs has the arrays of `ArgmaxScore.measure` instead, from
-which a plugin such as LeastLoaded finds its best row. There are four cases:
-
-- Measures, and other scores apply too: the cycle computes those scores, and combines them with the measures.
-- Measures alone: the ArgmaxScore picks the row.
-- Totals, and a volatile plugin applies, such as inter-pod affinity. It cannot be cached, because its result on one row
-  depends on other rows. So it runs for each item, on top of the cached results.
-- Totals alone: the highest total wins.
-
-With totals, steering away from the rows that a waiting gang wants is applied here too, and `cycle.is_steered` tells
-`framework.choice` not to repeat it. `decide_on_only_row` serves an item that needs no class, because it has no choice.
 """
 
 from collections import OrderedDict
@@ -65,8 +50,6 @@ lookup compares the item with the class in each cell of the item's bucket.
 
 _PreparedByPlugin = dict[str, Prepared | None]
 """The PreFilter result of some plugins, by name. None means that the plugin skips the item."""
-
-_TOTAL_OF_REJECTED_ROW: Final = -1
 
 RowAndCounts = tuple[int, Sequence[int]]
 """The best row, or NO_ROW if none is feasible, and the number of rows with each code."""
@@ -240,10 +223,27 @@ def _leave_only_one_row(codes: Codes) -> bool:
     return len(codes) > 1 and bool(np.count_nonzero(codes) == len(codes) - 1)
 
 
+# --- picking the best row -----------------------------------------------------------------------------------------
+
+_TOTAL_OF_REJECTED_ROW: Final = -1
+
+
 def decide_from_class(cycle: Cycle, cached: CachedClass, volatile: Mapping[str, Prepared]) -> RowAndCounts:
     """Pick a row from a class that is up to date.
 
     `volatile` has the prepared values of the volatile plugins. It is empty if none of them applies to the item.
+
+    A class of Pods has the total score of each row. A class of Runs has the arrays of `ArgmaxScore.measure` instead,
+    from which a plugin such as LeastLoaded finds its best row. There are four cases:
+
+    - Measures, and other scores apply too: the cycle computes those scores, and combines them with the measures.
+    - Measures alone: the ArgmaxScore picks the row.
+    - Totals, and a volatile plugin applies, such as inter-pod affinity. It cannot be cached, because its result on one
+      row depends on other rows. So it runs for each item, on top of the cached results.
+    - Totals alone: the highest total wins.
+
+    With totals, steering away from the rows that a waiting gang wants is applied here too, and `cycle.is_steered` tells
+    `framework.choice` not to repeat it.
     """
     if cached.cycle_state.argmax_beside_others is not None:
         # The other scores may depend on where other items are, so the cycle prepares them afresh.

@@ -7,20 +7,11 @@ value per row. Plugins do no I/O and do not modify their arguments.
 2. PreFilter: `Plugin.prepare` computes the plugin's `Prepared` value for one cycle. None skips the plugin.
 3. Filter: `Filter.filter` rejects candidates. If none is left, `placement.cycle.post_filter` may preempt.
 4. Score: `Score.score` and `Score.normalize` rank the feasible candidates.
-5. Reserve and Unreserve: `state.reservations` holds the capacity, and the assumptions of `binding.Reserve` plugins.
-6. PreBind: `binding.Reserve.pre_bind` has the item's claims written, and waits for them.
+5. Reserve and Unreserve: `state.reservations` holds the capacity, and the assumptions of `Reserve` plugins.
+6. PreBind: `Reserve.pre_bind` has the item's claims written, and waits for them.
 7. Bind: `KindWrites.assignment` builds the API request that assigns the item to the chosen candidate.
 
 A plugin implements `Filter`, `Score` or both. The other protocols here are optional, and `profile` detects them.
-
-JOINED binding (Send, Await, Fail, Reserve, Releaser):
-The Reserve and PreBind extension points, for plugins that choose volumes or devices for an item's claims.
-
-Such a choice, for example "claim data gets volume pv-3", is an *assumption* until the watch shows it.
-
-Reserve runs in the same atomic step as the reservation of capacity, and its assumptions end with that reservation.
-PreBind then brings the cluster in line with the assumptions. Neither does I/O: PreBind returns its next step as a value
-(`Send`, `Await` or `Fail`), and `placement.binding.pre_bind` carries the step out and calls it again.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
@@ -57,29 +48,6 @@ AN_OBJECT = "an object"
 """In `Plugin.ARGUMENTS`, this accepted value stands for any mapping."""
 
 
-class Lack(Frozen):
-    """One resource that a candidate has too little of. The item `needs` more than is `free`, both in whole units."""
-
-    resource: str
-    needs: int
-    free: int
-
-
-class Nearest(Frozen):
-    """The rejected candidate that comes closest to fitting the item."""
-
-    row: int
-    """The candidate's row, or NO_ROW if no candidate is closer than the others."""
-    note: str = ""
-    """The explanation, if the rejection is not about capacity."""
-    lacks: tuple[Lack, ...] = ()
-    """The missing capacity. `placement.cycle.diagnosis` formats it."""
-    missing_kind: str = ""
-    """The kind of a required object that does not exist, if the reason does not name that kind."""
-    error: str = ""
-    """A mistake in what the item asks for. Equivalent items share this text, so it must not name the item."""
-
-
 class Plugin(Protocol):
     """The interface common to filters and scores."""
 
@@ -101,6 +69,32 @@ class Plugin(Protocol):
         On the same view, items with equal class keys must get equal results from the plugin.
         """
         ...
+
+
+# --- Filter -------------------------------------------------------------------------------------------------------
+
+
+class Lack(Frozen):
+    """One resource that a candidate has too little of. The item `needs` more than is `free`, both in whole units."""
+
+    resource: str
+    needs: int
+    free: int
+
+
+class Nearest(Frozen):
+    """The rejected candidate that comes closest to fitting the item."""
+
+    row: int
+    """The candidate's row, or NO_ROW if no candidate is closer than the others."""
+    note: str = ""
+    """The explanation, if the rejection is not about capacity."""
+    lacks: tuple[Lack, ...] = ()
+    """The missing capacity. `placement.cycle.diagnosis` formats it."""
+    missing_kind: str = ""
+    """The kind of a required object that does not exist, if the reason does not name that kind."""
+    error: str = ""
+    """A mistake in what the item asks for. Equivalent items share this text, so it must not name the item."""
 
 
 @runtime_checkable
@@ -196,6 +190,31 @@ class Configurable(Protocol):
 
 
 @runtime_checkable
+class WarmsUp(Protocol):
+    """A filter whose caches take so long to fill that doing it within a cycle would block the event loop.
+
+    Each method returns short steps. The caller may await between two steps, which makes a view invalid, so each step
+    calls `current_view` for a new one.
+    """
+
+    def build_indexes(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
+        """Fill the caches that this item needs and that other items share. Their cost is not charged to this item."""
+        ...
+
+    def build_all_indexes(self, current_view: Callable[[], View]) -> Iterable[None]:
+        """Fill the shared caches that any item may need."""
+        ...
+
+    def warm_up(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
+        """Fill the caches that only this item needs."""
+        del item, current_view
+        return ()
+
+
+# --- Score --------------------------------------------------------------------------------------------------------
+
+
+@runtime_checkable
 class Score(Plugin, Protocol):
     """A plugin that ranks the feasible candidates."""
 
@@ -225,6 +244,102 @@ class PreferenceScore(Protocol):
     def preference(self, prepared: Prepared, item: Item, view: View, rows: Rows) -> Int64s:
         """Return how well each of the feasible `rows` meets that preference. Higher is better."""
         ...
+
+
+# --- Reserve and PreBind ------------------------------------------------------------------------------------------
+
+
+class Send(Frozen):
+    """Writes to send in order. PreBind is called again once the view shows their results, or shows a conflict.
+
+    A later write to the same object gets the UID and version that the earlier one returned. A StatusPatch changes the
+    item itself.
+    """
+
+    writes: Sequence[ObjectWrite | StatusPatch]
+
+
+class Await(Frozen):
+    """Another component has to act. PreBind is called again when one of `uids` changes, and every second."""
+
+    message: str
+    """What the item waits for, as a noun phrase: `PersistentVolumeClaim data to be provisioned`."""
+    uids: Sequence[str] = ()
+    """The UIDs of related objects."""
+    devices: Sequence[DeviceName] = ()
+    """The devices that are at fault if the wait times out."""
+    timeout: float = 0.0
+    """The plugin's own limit for this wait, in seconds. PreBind does not give up earlier."""
+
+
+class Fail(Frozen):
+    """The assumptions cannot come true. The reservation ends, and the item is retried after its backoff."""
+
+    message: str
+    is_refusal: bool = False
+    """Whether the candidate or its devices are at fault, so that the next attempt should prefer others."""
+    devices: Sequence[DeviceName] = ()
+    """The devices at fault."""
+
+
+PreBindStep = Send | Await | Fail | None
+"""None means that the item may be bound."""
+
+
+@runtime_checkable
+class Reserve(Filter, Protocol):
+    """A filter that also chooses what the item's claims get, and has those choices written before the bind.
+
+    It must not be ROW_LOCAL, because one item's assumptions affect other candidates.
+
+    Such a choice, for example "claim data gets volume pv-3", is an *assumption* until the watch shows it.
+
+    Reserve runs in the same atomic step as the reservation of capacity, and its assumptions end with that reservation.
+    PreBind then brings the cluster in line with the assumptions. Neither does I/O: PreBind returns its next step as a
+    value (`Send`, `Await` or `Fail`), and `placement.binding` carries the step out and calls it again.
+    """
+
+    def reserve(self, prepared: Prepared, view: View, row: int) -> Assumptions:
+        """Return the assumptions for a feasible row. Equal inputs must give equal results.
+
+        If `view.assumed` has another item's assumption for a claim that this item shares, return that assumption too,
+        so that it lasts as long as this reservation. Without any assumption, PreBind is skipped.
+        """
+        ...
+
+    def pre_bind(self, item: Item, candidate: Candidate, assumed: Assumptions, view: View, wall: int) -> PreBindStep:
+        """Compare this plugin's assumptions with the view, and return the next step. `wall` is in microseconds.
+
+        The result must depend only on the arguments, because the call is repeated, and because another item that shares
+        a claim may have sent the writes. No write is sent to an object until the view shows the previous one.
+        """
+        ...
+
+    def roll_back(self, item: Item, assumed: Assumptions, view: View) -> Sequence[ObjectWrite]:
+        """Return the writes that clean up after PreBind if the item was not bound. They are tried once."""
+        ...
+
+
+@runtime_checkable
+class Releaser(Reserve, Protocol):
+    """A Reserve plugin that can undo earlier writes which now keep an item from fitting.
+
+    For example, a claim's devices were allocated on a Node on which the Pod no longer fits.
+    """
+
+    def may_release(self, item: Item) -> bool:
+        """Whether `release` may have something to do for the item. If not, the caller need not run a cycle for it."""
+        ...
+
+    def release(self, prepared: Prepared, view: View, reached: Callable[[], Rows]) -> Sequence[ObjectWrite]:
+        """Return writes to one claim, to try once, after an attempt found no place for the item or its group.
+
+        `reached` computes the rows that pass the earlier filters.
+        """
+        ...
+
+
+# --- custom plugins -----------------------------------------------------------------------------------------------
 
 
 class PluginObserver:
@@ -278,6 +393,9 @@ class QueueOrder(Protocol):
         ...
 
 
+# --- errors -------------------------------------------------------------------------------------------------------
+
+
 class ArgumentError(ValueError):
     """A plugin rejects an argument. The message starts with the argument's name."""
 
@@ -297,109 +415,3 @@ class CustomPluginError(PluginError):
     def on(self, candidate: str) -> "CustomPluginError":
         """Return the error with the name of the candidate on which the plugin failed."""
         return CustomPluginError(self.plugin, f"{self.problem} (on {candidate})")
-
-
-@runtime_checkable
-class WarmsUp(Protocol):
-    """A filter whose caches take so long to fill that doing it within a cycle would block the event loop.
-
-    Each method returns short steps. The caller may await between two steps, which makes a view invalid, so each step
-    calls `current_view` for a new one.
-    """
-
-    def build_indexes(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
-        """Fill the caches that this item needs and that other items share. Their cost is not charged to this item."""
-        ...
-
-    def build_all_indexes(self, current_view: Callable[[], View]) -> Iterable[None]:
-        """Fill the shared caches that any item may need."""
-        ...
-
-    def warm_up(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:
-        """Fill the caches that only this item needs."""
-        del item, current_view
-        return ()
-
-
-class Send(Frozen):
-    """Writes to send in order. PreBind is called again once the view shows their results, or shows a conflict.
-
-    A later write to the same object gets the UID and version that the earlier one returned. A StatusPatch changes the
-    item itself.
-    """
-
-    writes: Sequence[ObjectWrite | StatusPatch]
-
-
-class Await(Frozen):
-    """Another component has to act. PreBind is called again when one of `uids` changes, and every second."""
-
-    message: str
-    """What the item waits for, as a noun phrase: `PersistentVolumeClaim data to be provisioned`."""
-    uids: Sequence[str] = ()
-    """The UIDs of related objects."""
-    devices: Sequence[DeviceName] = ()
-    """The devices that are at fault if the wait times out."""
-    timeout: float = 0.0
-    """The plugin's own limit for this wait, in seconds. PreBind does not give up earlier."""
-
-
-class Fail(Frozen):
-    """The assumptions cannot come true. The reservation ends, and the item is retried after its backoff."""
-
-    message: str
-    is_refusal: bool = False
-    """Whether the candidate or its devices are at fault, so that the next attempt should prefer others."""
-    devices: Sequence[DeviceName] = ()
-    """The devices at fault."""
-
-
-PreBindStep = Send | Await | Fail | None
-"""None means that the item may be bound."""
-
-
-@runtime_checkable
-class Reserve(Filter, Protocol):
-    """A filter that also chooses what the item's claims get, and has those choices written before the bind.
-
-    It must not be ROW_LOCAL, because one item's assumptions affect other candidates.
-    """
-
-    def reserve(self, prepared: Prepared, view: View, row: int) -> Assumptions:
-        """Return the assumptions for a feasible row. Equal inputs must give equal results.
-
-        If `view.assumed` has another item's assumption for a claim that this item shares, return that assumption too,
-        so that it lasts as long as this reservation. Without any assumption, PreBind is skipped.
-        """
-        ...
-
-    def pre_bind(self, item: Item, candidate: Candidate, assumed: Assumptions, view: View, wall: int) -> PreBindStep:
-        """Compare this plugin's assumptions with the view, and return the next step. `wall` is in microseconds.
-
-        The result must depend only on the arguments, because the call is repeated, and because another item that shares
-        a claim may have sent the writes. No write is sent to an object until the view shows the previous one.
-        """
-        ...
-
-    def roll_back(self, item: Item, assumed: Assumptions, view: View) -> Sequence[ObjectWrite]:
-        """Return the writes that clean up after PreBind if the item was not bound. They are tried once."""
-        ...
-
-
-@runtime_checkable
-class Releaser(Reserve, Protocol):
-    """A Reserve plugin that can undo earlier writes which now keep an item from fitting.
-
-    For example, a claim's devices were allocated on a Node on which the Pod no longer fits.
-    """
-
-    def may_release(self, item: Item) -> bool:
-        """Whether `release` may have something to do for the item. If not, the caller need not run a cycle for it."""
-        ...
-
-    def release(self, prepared: Prepared, view: View, reached: Callable[[], Rows]) -> Sequence[ObjectWrite]:
-        """Return writes to one claim, to try once, after an attempt found no place for the item or its group.
-
-        `reached` computes the rows that pass the earlier filters.
-        """
-        ...

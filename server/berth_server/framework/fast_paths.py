@@ -7,12 +7,6 @@ own data. The protocols serve three users:
   `IncrementalScore`, `RowFilter`, `RowScore`, `Fixed`, `Skippable`, `ArgmaxScore` and `RowArgmaxScore`.
 - The placement of groups, which places many equal members: `Excluding`, `Repeatable` and `Comparable`.
 - The queue, which lets equivalent items wait together: `Alike`.
-
-JOINED protocol_checks (implements, implementers_by_name):
-Finds out which of the optional protocols a plugin implements.
-
-`isinstance` with a Protocol is so slow that it would take most of the time of building a profile. So each plugin class
-is tested only once for each protocol.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
@@ -28,10 +22,7 @@ from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
-_P = TypeVar("_P")
-_members_of: Final = cache(get_protocol_members)
-_RESULTS: Final[dict[tuple[type, object], bool]] = {}
-"""The results of `implements`, by (the plugin's class, the protocol)."""
+# --- for the class cache ------------------------------------------------------------------------------------------
 
 
 @runtime_checkable
@@ -94,6 +85,50 @@ class Skippable(Filter, Protocol):
 
 
 @runtime_checkable
+class ArgmaxScore(Score, Protocol):
+    """A row-local Score that can find its best row without ranking all rows, and can be updated one row at a time.
+
+    LeastLoaded, for Runs, is one. Its *measures* are the values from which the ranking follows, and the method `leader`
+    returns the row with the highest score. Among tied rows, the candidate whose name sorts first wins.
+    """
+
+    def measure(
+        self, prepared: Prepared, view: View, rows: Rows | slice, feasible: NDArray[np.bool_]
+    ) -> Sequence[NDArray[Any]]:
+        """Return the arrays that `leader` compares, each with one value per entry of `rows`.
+
+        `feasible` tells which entries of `rows` passed the filters.
+        """
+        ...
+
+    def leader(self, prepared: Prepared, view: View, measures: Sequence[NDArray[Any]]) -> int:
+        """Return the best feasible row, or -1 if there is none. `measures` cover all rows."""
+        ...
+
+    def leader_beside(
+        self, prepared: Prepared, view: View, measures: Sequence[NDArray[Any]], others: Int64s, weight: int
+    ) -> int | None:
+        """Return the first position that maximizes `score * weight + others`, or None if that needs a full ranking.
+
+        `measures` cover only the feasible rows. `others` holds each row's weighted sum of the other plugins' scores,
+        and is never negative.
+        """
+        ...
+
+
+@runtime_checkable
+class RowArgmaxScore(ArgmaxScore, Protocol):
+    """An ArgmaxScore that can evaluate a single row with Python numbers."""
+
+    def measure_row(self, prepared: Prepared, view: View, row: int, code: int) -> Sequence[float]:
+        """Return the values that `measure` would return for the row. The row is feasible if `code` is 0."""
+        ...
+
+
+# --- for groups ---------------------------------------------------------------------------------------------------
+
+
+@runtime_checkable
 class Excluding(Protocol):
     """A Filter that keeps certain items apart, so that a group can rule out a topology domain by counting."""
 
@@ -130,50 +165,6 @@ class Repeatable(Filter, Protocol):
 
 
 @runtime_checkable
-class Alike(Filter, Protocol):
-    """A Filter that can report which parts of an item matter in the current view.
-
-    For example, an item's labels matter only when the affinity selector of another item matches them.
-    """
-
-    def signature(self, item: Item, view: View) -> Hashable:
-        """Return the class key without the parts that the filter does not read on this view."""
-        ...
-
-
-@runtime_checkable
-class ArgmaxScore(Score, Protocol):
-    """A row-local Score that can find its best row without ranking all rows, and can be updated one row at a time.
-
-    LeastLoaded, for Runs, is one. Its *measures* are the values from which the ranking follows, and the method `leader`
-    returns the row with the highest score. Among tied rows, the candidate whose name sorts first wins.
-    """
-
-    def measure(
-        self, prepared: Prepared, view: View, rows: Rows | slice, feasible: NDArray[np.bool_]
-    ) -> Sequence[NDArray[Any]]:
-        """Return the arrays that `leader` compares, each with one value per entry of `rows`.
-
-        `feasible` tells which entries of `rows` passed the filters.
-        """
-        ...
-
-    def leader(self, prepared: Prepared, view: View, measures: Sequence[NDArray[Any]]) -> int:
-        """Return the best feasible row, or -1 if there is none. `measures` cover all rows."""
-        ...
-
-    def leader_beside(
-        self, prepared: Prepared, view: View, measures: Sequence[NDArray[Any]], others: Int64s, weight: int
-    ) -> int | None:
-        """Return the first position that maximizes `score * weight + others`, or None if that needs a full ranking.
-
-        `measures` cover only the feasible rows. `others` holds each row's weighted sum of the other plugins' scores,
-        and is never negative.
-        """
-        ...
-
-
-@runtime_checkable
 class Comparable(ArgmaxScore, Protocol):
     """An ArgmaxScore that can express its order of the rows as integers.
 
@@ -189,17 +180,35 @@ class Comparable(ArgmaxScore, Protocol):
         ...
 
 
-@runtime_checkable
-class RowArgmaxScore(ArgmaxScore, Protocol):
-    """An ArgmaxScore that can evaluate a single row with Python numbers."""
+# --- for the queue ------------------------------------------------------------------------------------------------
 
-    def measure_row(self, prepared: Prepared, view: View, row: int, code: int) -> Sequence[float]:
-        """Return the values that `measure` would return for the row. The row is feasible if `code` is 0."""
+
+@runtime_checkable
+class Alike(Filter, Protocol):
+    """A Filter that can report which parts of an item matter in the current view.
+
+    For example, an item's labels matter only when the affinity selector of another item matches them.
+    """
+
+    def signature(self, item: Item, view: View) -> Hashable:
+        """Return the class key without the parts that the filter does not read on this view."""
         ...
 
 
+# --- detecting the protocols of a plugin --------------------------------------------------------------------------
+
+_P = TypeVar("_P")
+_members_of: Final = cache(get_protocol_members)
+_RESULTS: Final[dict[tuple[type, object], bool]] = {}
+"""The results of `implements`, by (the plugin's class, the protocol)."""
+
+
 def implements(plugin: object, protocol: Callable[..., _P]) -> TypeIs[_P]:
-    """Like `isinstance(plugin, protocol)`, but cached."""
+    """Like `isinstance(plugin, protocol)`, but cached.
+
+    `isinstance` with a Protocol is so slow that it would take most of the time of building a profile. So each plugin
+    class is tested only once for each protocol.
+    """
     key = (type(plugin), protocol)
     if key not in _RESULTS:
         _RESULTS[key] = _test_protocol(plugin, cast("type", protocol))

@@ -1,18 +1,12 @@
 """A Kind is the adapter between the scheduler and one kind of item, such as Runs or Pods.
 
-Reservations, the queue, the cycle, simulation and the API are written once, against the parts of `Kind` at the end of
-this file. The parts say how objects are read (`KindDecoding`), which items are scheduled (`KindEligibility`), what is
-written to the API server (`KindWrites`), and which words messages use (`Messages`). An implementation of a part derives
-from its protocol to get the defaults. A kind does no I/O, reads no clock and keeps no state.
+Reservations, the queue, the cycle, simulation and the API are written once, against the parts of `Kind`. The parts say
+how objects are read (`KindDecoding`), which items are scheduled (`KindEligibility`), what is written to the API server
+(`KindWrites`), and which words messages use (`Messages`). An implementation of a part derives from its protocol to get
+the defaults. A kind does no I/O, reads no clock and keeps no state.
 
 A method belongs here only if kinds answer it differently. A fact about an item is a property of `Item`, a step of a
 plugin is an extension point, and code that serves only Pods imports `kinds.pod`.
-
-JOINED simulation (KindSimulation):
-The part of a `Kind` that only simulations and questions about manifests use.
-
-A simulation asks, for example, what happens if a Node is drained or two Nodes are added. It must then imitate what the
-cluster would do: admit a manifest, recreate an evicted item, or start a new copy of a candidate (`replica`).
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -45,77 +39,22 @@ Seen = Item | Candidate | Related | None
 """The translation of a Kubernetes object, or None if the kind ignores the object."""
 
 
-class Hides(Enum):
-    """The result of `KindDecoding.substitute` if nothing can take the place of an undecodable object."""
+@dataclass(frozen=True, slots=True, eq=False)
+class Kind:
+    """One kind of item and its candidates."""
 
-    OBJECTS = "objects"
-    """Berth acts as if it could not list any object of this type, because the object could hold anything.
-
-    An example is a ResourceClaim that does not show which devices it has.
-    """
-
-
-class Messages(Frozen):
-    """The words that messages and metrics use for a kind."""
-
-    # The names of things. A "member" here is a candidate, as a member of its pool.
-    items: str
-    """The plural noun for the items."""
-    candidates: str
-    """The plural noun for the candidates, as in `0/12 runtime pods`."""
-    member: str
-    """What a candidate of `{pool}` is called, with an article: `a Runtime Pod of runtime gpu`."""
-    named_member: str
-    """Like `member`, for a candidate with a `{name}`: `Runtime Pod gpu-1 of runtime gpu in namespace data`."""
-    pool_metadata: Callable[[PoolKey], Mapping[str, str]]
-    """Returns the error metadata that identifies a pool."""
-    rights: str
-    """The RBAC name of the resource that Berth writes to assign an item, such as `pods/binding`."""
-
-    # Why an item does not fit.
-    none: str
-    """The reason to report when the pool has no candidates at all."""
-    unavailable: Sequence[str] = ("",)
-    """The reason for each value of `Candidate.unavailable`. Index 0 means available and is empty."""
-    follows_availability: bool = False
-    """Whether the messages of waiting items change at once when a candidate becomes unavailable or is removed."""
-    phrases: Mapping[str, str] = msgspec.field(default_factory=dict)
-    """The text that replaces a reason in messages. A reason without an entry is printed as it is."""
-    errors: frozenset[str] = frozenset()
-    """The reasons for which the status message also names the mistake in what the item asks for (`Nearest.error`)."""
-    remedies: Mapping[str, str] = msgspec.field(default_factory=dict)
-    """For each reason, a hint about what would help. Hints about capacity are computed from the missing amounts."""
-    culprit: Callable[[Item, View, Rows, str], Nearest | None] = lambda *_: None
-    """Given rows that were rejected for one reason, names the item's constraint that is at fault.
-
-    A result of None leaves the wording to the filter.
-    """
-
-    # Events and metrics.
-    scheduled: str = "assigned to {candidate}"
-    """The text of the Event `Scheduled`. It may also contain the item's `{namespace}` and `{name}`."""
-    wakeups: Mapping[ChangeKind, str] = msgspec.field(default_factory=dict)
-    """The wake-up metric's label value for each type of change that can add free capacity."""
-    causes: Mapping[ChangeKind, str] = msgspec.field(default_factory=dict)
-    """The activation metric's label value for each type of change that is not in `wakeups`."""
-
-    def describe(self, pool: PoolKey, name: str = "") -> str:
-        """Describe the candidate of the pool that has this name or, without a name, any candidate of the pool."""
-        return (self.named_member if name else self.member).format(pool=pool, name=name)
-
-
-class Share(Frozen):
-    """An item's contribution to the utilization of a topology domain, for one resource."""
-
-    resource: str
-    """The resource whose capacity the usage is divided by, such as cpu."""
-    use: str
-    """The name of the ledger's sum that counts as the usage of the other items.
-
-    For Runs it equals `resource`. For Pods it names a separate sum, with default requests for containers without any.
-    """
-    amount: int
-    """The item's own usage, in whole units."""
+    name: str
+    """The Kubernetes kind of its items, as in `Item.kind`."""
+    plugins: Sequence[Factory]
+    """The plugins, in the order in which filters run."""
+    decoding: "KindDecoding"
+    eligibility: "KindEligibility"
+    writes: "KindWrites"
+    messages: "Messages"
+    simulation: "KindSimulation"
+    advice: KindAdvice = field(default_factory=PlainAdvice)
+    schedulers: frozenset[str] = frozenset()
+    """The values of `Item.scheduler` that mean this server."""
 
 
 class KindDecoding(Protocol):
@@ -130,7 +69,7 @@ class KindDecoding(Protocol):
         """Translate a watched object. `before` is the previous version of the item with the same UID, if any."""
         ...
 
-    def substitute(self, remains: Remains, translated: Seen) -> Seen | Hides:
+    def substitute(self, remains: Remains, translated: Seen) -> "Seen | Hides":
         """Return what replaces an object that cannot be decoded, so that the capacity it holds does not look free.
 
         `translated` is the translation of the object's readable fields. If the result is None, the state keeps the last
@@ -141,6 +80,16 @@ class KindDecoding(Protocol):
     def is_assigned(self, resource: Resource, candidate: Candidate) -> bool:
         """Whether an object that was read from the API server shows its item assigned to this candidate."""
         ...
+
+
+class Hides(Enum):
+    """The result of `KindDecoding.substitute` if nothing can take the place of an undecodable object."""
+
+    OBJECTS = "objects"
+    """Berth acts as if it could not list any object of this type, because the object could hold anything.
+
+    An example is a ResourceClaim that does not show which devices it has.
+    """
 
 
 class KindEligibility(Protocol):
@@ -197,7 +146,7 @@ class KindEligibility(Protocol):
         """Whether the item's placement stays valid no matter where later items are placed."""
         ...
 
-    def shares(self, item: Item) -> Sequence[Share]:
+    def shares(self, item: Item) -> "Sequence[Share]":
         """Return the item's usage of each resource that counts in a topology domain's score. All weigh the same."""
         return [Share(resource, resource, amount) for resource, amount in item.requests]
 
@@ -216,6 +165,20 @@ class KindEligibility(Protocol):
     def can_evict(self, item: Item) -> bool:
         """Whether an assigned item can be a victim."""
         return False
+
+
+class Share(Frozen):
+    """An item's contribution to the utilization of a topology domain, for one resource."""
+
+    resource: str
+    """The resource whose capacity the usage is divided by, such as cpu."""
+    use: str
+    """The name of the ledger's sum that counts as the usage of the other items.
+
+    For Runs it equals `resource`. For Pods it names a separate sum, with default requests for containers without any.
+    """
+    amount: int
+    """The item's own usage, in whole units."""
 
 
 class KindWrites(Protocol):
@@ -271,8 +234,61 @@ class KindWrites(Protocol):
         ...
 
 
+class Messages(Frozen):
+    """The words that messages and metrics use for a kind."""
+
+    # The names of things. A "member" here is a candidate, as a member of its pool.
+    items: str
+    """The plural noun for the items."""
+    candidates: str
+    """The plural noun for the candidates, as in `0/12 runtime pods`."""
+    member: str
+    """What a candidate of `{pool}` is called, with an article: `a Runtime Pod of runtime gpu`."""
+    named_member: str
+    """Like `member`, for a candidate with a `{name}`: `Runtime Pod gpu-1 of runtime gpu in namespace data`."""
+    pool_metadata: Callable[[PoolKey], Mapping[str, str]]
+    """Returns the error metadata that identifies a pool."""
+    rights: str
+    """The RBAC name of the resource that Berth writes to assign an item, such as `pods/binding`."""
+
+    # Why an item does not fit.
+    none: str
+    """The reason to report when the pool has no candidates at all."""
+    unavailable: Sequence[str] = ("",)
+    """The reason for each value of `Candidate.unavailable`. Index 0 means available and is empty."""
+    follows_availability: bool = False
+    """Whether the messages of waiting items change at once when a candidate becomes unavailable or is removed."""
+    phrases: Mapping[str, str] = msgspec.field(default_factory=dict)
+    """The text that replaces a reason in messages. A reason without an entry is printed as it is."""
+    errors: frozenset[str] = frozenset()
+    """The reasons for which the status message also names the mistake in what the item asks for (`Nearest.error`)."""
+    remedies: Mapping[str, str] = msgspec.field(default_factory=dict)
+    """For each reason, a hint about what would help. Hints about capacity are computed from the missing amounts."""
+    culprit: Callable[[Item, View, Rows, str], Nearest | None] = lambda *_: None
+    """Given rows that were rejected for one reason, names the item's constraint that is at fault.
+
+    A result of None leaves the wording to the filter.
+    """
+
+    # Events and metrics.
+    scheduled: str = "assigned to {candidate}"
+    """The text of the Event `Scheduled`. It may also contain the item's `{namespace}` and `{name}`."""
+    wakeups: Mapping[ChangeKind, str] = msgspec.field(default_factory=dict)
+    """The wake-up metric's label value for each type of change that can add free capacity."""
+    causes: Mapping[ChangeKind, str] = msgspec.field(default_factory=dict)
+    """The activation metric's label value for each type of change that is not in `wakeups`."""
+
+    def describe(self, pool: PoolKey, name: str = "") -> str:
+        """Describe the candidate of the pool that has this name or, without a name, any candidate of the pool."""
+        return (self.named_member if name else self.member).format(pool=pool, name=name)
+
+
 class KindSimulation(Protocol):
-    """How manifests become objects, and how a simulation changes candidates."""
+    """The part of a `Kind` that only simulations and questions about manifests use.
+
+    A simulation asks, for example, what happens if a Node is drained or two Nodes are added. It must then imitate what
+    the cluster would do: admit a manifest, recreate an evicted item, or start a new copy of a candidate (`replica`).
+    """
 
     def admit(
         self, resource: str, manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Indexes
@@ -314,21 +330,3 @@ class KindSimulation(Protocol):
     def units(self, resource: str, quantity: str) -> int | None:
         """Parse a quantity into units (the inverse of `berth.amounts.of_item`). Return None if it is invalid."""
         ...
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class Kind:
-    """One kind of item and its candidates."""
-
-    name: str
-    """The Kubernetes kind of its items, as in `Item.kind`."""
-    plugins: Sequence[Factory]
-    """The plugins, in the order in which filters run."""
-    decoding: KindDecoding
-    eligibility: KindEligibility
-    writes: KindWrites
-    messages: Messages
-    simulation: KindSimulation
-    advice: KindAdvice = field(default_factory=PlainAdvice)
-    schedulers: frozenset[str] = frozenset()
-    """The values of `Item.scheduler` that mean this server."""

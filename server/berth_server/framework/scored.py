@@ -1,4 +1,4 @@
-"""The cached total scores of one class of equal items, and their update when rows change.
+"""Keeps the total scores of one class of equal items up to date as rows change.
 
 Placing a replica changes one Node, so the next replica needs new results only for that Node. `framework.cached_class`
 builds a `CachedTotals` once, and calls `patch` with the changed rows before each later decision.
@@ -9,13 +9,6 @@ builds a `CachedTotals` once, and calls `patch` with the changed rows before eac
 Some scores are normalized by the smallest and the largest raw score among the feasible rows. If the only Node with the
 largest raw score becomes full, every other Node's score changes. So the totals of all rows are computed again when one
 of these bounds may have moved, and only then.
-
-JOINED raw_scores (RawScores, score_all_rows):
-Keeps the unnormalized scores of all rows, so that the class cache can normalize them again without scoring again.
-
-The *bounds* of a plugin are its smallest and largest raw score among the feasible rows. A *scaled* score is normalized
-by its bounds, so its value on one row depends on which other rows are feasible. The raw scores of any other plugin are
-already final.
 """
 
 from collections.abc import Container, Sequence
@@ -49,8 +42,59 @@ ActiveScore = tuple[IncrementalScore, int, Prepared]
 """A score plugin that applies to the class, its weight, and its prepared value."""
 Bounds = tuple[int, int]
 """The smallest and the largest raw score."""
-_NO_BOUNDS: Final = (0, 0)
-"""The placeholder for a score that is not scaled, or that has no bounds because no row is feasible."""
+
+
+def filter_and_score_all_rows(
+    profile: Profile, cycle_state: CycleState, view: View, fixed_codes: Codes
+) -> "tuple[CachedTotals, Codes] | None":
+    """Filter and score all rows, and return the totals and the codes. `fixed_codes` comes from `fixed_filter_codes`.
+
+    Return None if the results cannot be cached, because a plugin's result for one row depends on other rows.
+    """
+    if not cycle_state.is_cacheable(profile):
+        return None
+    scores = _incremental_scores(profile, cycle_state)
+    if scores is None:
+        return None
+
+    moving_filters = _moving_filters(profile, cycle_state)
+    # Patches write into the codes. Without the copy, those could be `fixed_codes` or a plugin's own array.
+    codes = merge_codes(moving_filters, view, ALL, fixed_codes, profile.custom).copy()
+
+    fixed = [(score, weight, prepared) for score, weight, prepared in scores if score.FIXED]
+    moving = [(score, weight, prepared) for score, weight, prepared in scores if not score.FIXED]
+    fixed_scores = score_all_rows(fixed, view, codes, custom=())
+    moving_scores = score_all_rows(moving, view, codes, profile.custom)
+    moving_scores.raw_scores = [raw.copy() for raw in moving_scores.raw_scores]  # patches write into these too
+
+    result = CachedTotals(
+        fixed_codes=fixed_codes,
+        moving_filters=moving_filters,
+        fixed_scores=fixed_scores,
+        moving_scores=moving_scores,
+        totals=_compute_totals(fixed_scores, moving_scores, codes, previous=None),
+        row_filters=row_chain(profile, moving_filters),
+        row_scores=row_scores(profile, moving),
+        custom=profile.custom,
+    )
+    return result, codes
+
+
+def _incremental_scores(profile: Profile, cycle_state: CycleState) -> list[ActiveScore] | None:
+    """Return the scores that apply to the class, or None if one of them cannot be updated row by row."""
+    scores: list[ActiveScore] = []
+    for incremental_score, (_, weight, prepared) in zip(profile.incremental, cycle_state.scores, strict=True):
+        if prepared is None:
+            continue  # the score does not apply to the class
+        if incremental_score is None:
+            return None
+        scores.append((incremental_score, weight, prepared))
+    return scores
+
+
+def _moving_filters(profile: Profile, cycle_state: CycleState) -> list[ActiveFilter]:
+    filters = cycle_state.filters
+    return [(plugin, offset, prepared) for plugin, offset, prepared in filters if plugin.NAME not in profile.fixed]
 
 
 class _Totals(Mutable):
@@ -64,60 +108,6 @@ class _Totals(Mutable):
     """The weighted sum of all scores of each row, or _INFEASIBLE."""
 
 
-class RawScores(Mutable):
-    """Some score plugins with their raw scores. `scores`, `raw_scores` and every list of bounds have the same order."""
-
-    scores: list[ActiveScore]
-    raw_scores: list[Int64s]
-    """For each plugin, the raw score of every row."""
-    has_scaled_score: bool
-
-    def update(self, view: View, rows: Rows | slice, codes: Codes, custom: Container[str]) -> None:
-        """Score `rows` again. `codes` has their filter results, and `custom` the names of the custom plugins."""
-        for (plugin, _, prepared), raw_scores in zip(self.scores, self.raw_scores, strict=True):
-            raw_scores[rows] = _score_rows(plugin, prepared, view, rows, codes, custom)
-
-    def find_bounds(self, is_feasible: NDArray[np.bool_], feasible_count: int) -> list[Bounds]:
-        """Return the bounds of each score."""
-        are_all_feasible = feasible_count == len(is_feasible)
-        bounds: list[Bounds] = []
-        for (plugin, _, _), raw_scores in zip(self.scores, self.raw_scores, strict=True):
-            if plugin.SCALED and feasible_count > 0:
-                bounds.append(_bounds_of(raw_scores, is_feasible, are_all_feasible=are_all_feasible))
-            else:
-                bounds.append(_NO_BOUNDS)
-        return bounds
-
-    def may_move_bounds(self, bounds: Sequence[Bounds], row: int, *, is_now_feasible: bool) -> bool:
-        """Whether any of the bounds may change because `row` has become feasible, or has ceased to be.
-
-        If no row is feasible, `bounds` are still those of the last feasible row. A row that becomes feasible with the
-        same raw score then moves no bound.
-        """
-        for (plugin, _, _), raw_scores, (low, high) in zip(self.scores, self.raw_scores, bounds, strict=True):
-            if not plugin.SCALED:
-                continue
-            raw_score = raw_scores.item(row)
-            if is_now_feasible:
-                bounds_stay = low <= raw_score <= high
-            else:
-                # The row may have been the only one with an extreme raw score, unless all raw scores are equal.
-                are_all_equal = low == high
-                bounds_stay = are_all_equal or low < raw_score < high
-            if not bounds_stay:
-                return True
-        return False
-
-    def weighted_sum(self, bounds: Sequence[Bounds], rows: Rows | slice) -> Any:
-        """Normalize the raw scores of `rows`, and return each row's weighted sum, or 0 without any plugin."""
-        total = None
-        for (plugin, weight, _), raw_scores, (low, high) in zip(self.scores, self.raw_scores, bounds, strict=True):
-            normalized = guarded(plugin.NAME, plugin.scale, raw_scores[rows], low, high)
-            weighted = normalized if weight == 1 else normalized * weight
-            total = weighted if total is None else total + weighted
-        return 0 if total is None else total
-
-
 class CachedTotals(Mutable):
     """The total scores of a class, and all that is needed to update them.
 
@@ -127,8 +117,8 @@ class CachedTotals(Mutable):
     fixed_codes: Codes
     """The codes of the fixed filters alone. A patch starts from them, so that a row can become feasible again."""
     moving_filters: list[ActiveFilter]
-    fixed_scores: RawScores
-    moving_scores: RawScores
+    fixed_scores: "RawScores"
+    moving_scores: "RawScores"
     totals: _Totals
     row_filters: RowChain | None
     """The moving filters, if all of them can evaluate a single row without numpy."""
@@ -223,7 +213,7 @@ def _as_numpy_indexes(rows: Sequence[int]) -> list[Rows | slice]:
     return [slice(row, row + 1) for row in rows]
 
 
-def _compute_totals(fixed: RawScores, moving: RawScores, codes: Codes, previous: _Totals | None) -> _Totals:
+def _compute_totals(fixed: "RawScores", moving: "RawScores", codes: Codes, previous: _Totals | None) -> _Totals:
     """Find the bounds among the feasible rows, normalize every row's raw scores by them, and add up the scores."""
     is_feasible = codes == FEASIBLE
     feasible_count = int(np.count_nonzero(is_feasible))
@@ -243,57 +233,71 @@ def _compute_totals(fixed: RawScores, moving: RawScores, codes: Codes, previous:
     return _Totals(fixed_bounds, moving_bounds, fixed_sum, total)
 
 
-def filter_and_score_all_rows(
-    profile: Profile, cycle_state: CycleState, view: View, fixed_codes: Codes
-) -> tuple[CachedTotals, Codes] | None:
-    """Filter and score all rows, and return the totals and the codes. `fixed_codes` comes from `fixed_filter_codes`.
+# --- raw scores ---------------------------------------------------------------------------------------------------
 
-    Return None if the results cannot be cached, because a plugin's result for one row depends on other rows.
+_NO_BOUNDS: Final = (0, 0)
+"""The placeholder for a score that is not scaled, or that has no bounds because no row is feasible."""
+
+
+class RawScores(Mutable):
+    """The unnormalized scores of all rows, kept so that they can be normalized again without scoring again.
+
+    The *bounds* of a plugin are its smallest and largest raw score among the feasible rows. A *scaled* score is
+    normalized by its bounds, so its value on one row depends on which other rows are feasible. The raw scores of any
+    other plugin are already final.
+
+    `scores`, `raw_scores` and every list of bounds have the same order.
     """
-    if not cycle_state.is_cacheable(profile):
-        return None
-    scores = _incremental_scores(profile, cycle_state)
-    if scores is None:
-        return None
 
-    moving_filters = _moving_filters(profile, cycle_state)
-    # Patches write into the codes. Without the copy, those could be `fixed_codes` or a plugin's own array.
-    codes = merge_codes(moving_filters, view, ALL, fixed_codes, profile.custom).copy()
+    scores: list[ActiveScore]
+    raw_scores: list[Int64s]
+    """For each plugin, the raw score of every row."""
+    has_scaled_score: bool
 
-    fixed = [(score, weight, prepared) for score, weight, prepared in scores if score.FIXED]
-    moving = [(score, weight, prepared) for score, weight, prepared in scores if not score.FIXED]
-    fixed_scores = score_all_rows(fixed, view, codes, custom=())
-    moving_scores = score_all_rows(moving, view, codes, profile.custom)
-    moving_scores.raw_scores = [raw.copy() for raw in moving_scores.raw_scores]  # patches write into these too
+    def update(self, view: View, rows: Rows | slice, codes: Codes, custom: Container[str]) -> None:
+        """Score `rows` again. `codes` has their filter results, and `custom` the names of the custom plugins."""
+        for (plugin, _, prepared), raw_scores in zip(self.scores, self.raw_scores, strict=True):
+            raw_scores[rows] = _score_rows(plugin, prepared, view, rows, codes, custom)
 
-    result = CachedTotals(
-        fixed_codes=fixed_codes,
-        moving_filters=moving_filters,
-        fixed_scores=fixed_scores,
-        moving_scores=moving_scores,
-        totals=_compute_totals(fixed_scores, moving_scores, codes, previous=None),
-        row_filters=row_chain(profile, moving_filters),
-        row_scores=row_scores(profile, moving),
-        custom=profile.custom,
-    )
-    return result, codes
+    def find_bounds(self, is_feasible: NDArray[np.bool_], feasible_count: int) -> list[Bounds]:
+        """Return the bounds of each score."""
+        are_all_feasible = feasible_count == len(is_feasible)
+        bounds: list[Bounds] = []
+        for (plugin, _, _), raw_scores in zip(self.scores, self.raw_scores, strict=True):
+            if plugin.SCALED and feasible_count > 0:
+                bounds.append(_bounds_of(raw_scores, is_feasible, are_all_feasible=are_all_feasible))
+            else:
+                bounds.append(_NO_BOUNDS)
+        return bounds
 
+    def may_move_bounds(self, bounds: Sequence[Bounds], row: int, *, is_now_feasible: bool) -> bool:
+        """Whether any of the bounds may change because `row` has become feasible, or has ceased to be.
 
-def _incremental_scores(profile: Profile, cycle_state: CycleState) -> list[ActiveScore] | None:
-    """Return the scores that apply to the class, or None if one of them cannot be updated row by row."""
-    scores: list[ActiveScore] = []
-    for incremental_score, (_, weight, prepared) in zip(profile.incremental, cycle_state.scores, strict=True):
-        if prepared is None:
-            continue  # the score does not apply to the class
-        if incremental_score is None:
-            return None
-        scores.append((incremental_score, weight, prepared))
-    return scores
+        If no row is feasible, `bounds` are still those of the last feasible row. A row that becomes feasible with the
+        same raw score then moves no bound.
+        """
+        for (plugin, _, _), raw_scores, (low, high) in zip(self.scores, self.raw_scores, bounds, strict=True):
+            if not plugin.SCALED:
+                continue
+            raw_score = raw_scores.item(row)
+            if is_now_feasible:
+                bounds_stay = low <= raw_score <= high
+            else:
+                # The row may have been the only one with an extreme raw score, unless all raw scores are equal.
+                are_all_equal = low == high
+                bounds_stay = are_all_equal or low < raw_score < high
+            if not bounds_stay:
+                return True
+        return False
 
-
-def _moving_filters(profile: Profile, cycle_state: CycleState) -> list[ActiveFilter]:
-    filters = cycle_state.filters
-    return [(plugin, offset, prepared) for plugin, offset, prepared in filters if plugin.NAME not in profile.fixed]
+    def weighted_sum(self, bounds: Sequence[Bounds], rows: Rows | slice) -> Any:
+        """Normalize the raw scores of `rows`, and return each row's weighted sum, or 0 without any plugin."""
+        total = None
+        for (plugin, weight, _), raw_scores, (low, high) in zip(self.scores, self.raw_scores, bounds, strict=True):
+            normalized = guarded(plugin.NAME, plugin.scale, raw_scores[rows], low, high)
+            weighted = normalized if weight == 1 else normalized * weight
+            total = weighted if total is None else total + weighted
+        return 0 if total is None else total
 
 
 def score_all_rows(scores: list[ActiveScore], view: View, codes: Codes, custom: Container[str]) -> RawScores:

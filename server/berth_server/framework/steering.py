@@ -10,13 +10,6 @@ its own spec at least as well. So three replicas that prefer to be apart still g
 
 There is one exception, or else every Pod with a soft spread would take a Node that was added for the gang. An item that
 does not outrank the gang must avoid the gang's new Nodes, whatever it prefers, if it fits on a row without a cost.
-
-JOINED new_nodes (creation_times, find_new_rows):
-Finds the new Nodes on which the members of waiting gangs could run once those Nodes are complete.
-
-A Node often takes small Pods before it takes a member. For example, it is Ready some seconds before it reports its
-GPUs. So this module ignores start-up taints, and assumes that an extended resource which a new Node lacks will come.
-It reads no usage, so its result holds until a Node or a gang changes. `state.wanted` adds the usage.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -38,6 +31,56 @@ from berth_server.state.wanted import DISPLACES, NewRows, Wanted, requested_amou
 
 _RULED_OUT: Final = -1
 """The total of a row that must not be chosen. No real total is negative."""
+
+
+def ranking(cycle: Cycle, rows: Rows) -> Ranked:
+    """Score the feasible `rows`, and put those with a cost last. Raises PluginError."""
+    ranked = cycle.score(rows)
+    steering = steering_of(cycle)
+    if steering is None:
+        return ranked
+    return replace(ranked, costs=steering.costs_with_preferences(rows, ranked.total))
+
+
+def best_of_totals(cycle: Cycle, best: int, totals: Int64s) -> int:
+    """Return the row to choose in place of the top-scoring row `best`, for a caller that has all scores already.
+
+    `totals` has the total score of each row, which is negative if the row is infeasible.
+    """
+    steering = steering_of(cycle)
+    if steering is None or not steering.concerns(best):
+        return best
+
+    # Try without the conflicts first. They take a second PreFilter, and matter only if the choice is a wanted row.
+    row = _best_steered_row(steering, best, totals, capacity_only=True)
+    if not steering.concerns(row):
+        return row
+    return _best_steered_row(steering, best, totals, capacity_only=False)
+
+
+def _best_steered_row(steering: "Steering", best: int, totals: Int64s, *, capacity_only: bool) -> int:
+    if not steering.has_preferences:
+        return _best_row_of_lowest_cost(steering.costs(capacity_only=capacity_only), best, totals)
+    rows = np.flatnonzero(totals > _RULED_OUT)
+    costs = steering.costs_with_preferences(rows, totals[rows], capacity_only=capacity_only)
+    return Ranked(rows, (), totals[rows], costs).best()
+
+
+def _best_row_of_lowest_cost(costs: Int64s, best: int, totals: Int64s) -> int:
+    """Return the top-scoring feasible row of the lowest cost. That is `best` if no feasible row is cheaper."""
+    lower_costs = range(costs.item(best))
+    for cost in lower_costs:
+        totals_at_cost = np.where(costs == cost, totals, _RULED_OUT)
+        row = int(totals_at_cost.argmax())
+        if totals_at_cost.item(row) > _RULED_OUT:
+            return row
+    return best
+
+
+def steering_of(cycle: Cycle) -> "Steering | None":
+    """Return the steering of a cycle's item, or None if all rows are free of cost."""
+    wanted = cycle.view.wanted_by_others(cycle.item, cycle.profile.name, partial(find_new_rows, cycle))
+    return None if wanted is None else Steering(cycle, wanted)
 
 
 class Steering:
@@ -157,63 +200,17 @@ def _plans_to_use(standing: Standing, candidate_uid: str) -> bool:
     return any(uid == candidate_uid for _member, uid in standing.assignments)
 
 
-def steering_of(cycle: Cycle) -> Steering | None:
-    """Return the steering of a cycle's item, or None if all rows are free of cost."""
-    wanted = cycle.view.wanted_by_others(cycle.item, cycle.profile.name, partial(find_new_rows, cycle))
-    return None if wanted is None else Steering(cycle, wanted)
-
-
-def ranking(cycle: Cycle, rows: Rows) -> Ranked:
-    """Score the feasible `rows`, and put those with a cost last. Raises PluginError."""
-    ranked = cycle.score(rows)
-    steering = steering_of(cycle)
-    if steering is None:
-        return ranked
-    return replace(ranked, costs=steering.costs_with_preferences(rows, ranked.total))
-
-
-def best_of_totals(cycle: Cycle, best: int, totals: Int64s) -> int:
-    """Return the row to choose in place of the top-scoring row `best`, for a caller that has all scores already.
-
-    `totals` has the total score of each row, which is negative if the row is infeasible.
-    """
-    steering = steering_of(cycle)
-    if steering is None or not steering.concerns(best):
-        return best
-
-    # Try without the conflicts first. They take a second PreFilter, and matter only if the choice is a wanted row.
-    row = _best_steered_row(steering, best, totals, capacity_only=True)
-    if not steering.concerns(row):
-        return row
-    return _best_steered_row(steering, best, totals, capacity_only=False)
-
-
-def _best_steered_row(steering: Steering, best: int, totals: Int64s, *, capacity_only: bool) -> int:
-    if not steering.has_preferences:
-        return _best_row_of_lowest_cost(steering.costs(capacity_only=capacity_only), best, totals)
-    rows = np.flatnonzero(totals > _RULED_OUT)
-    costs = steering.costs_with_preferences(rows, totals[rows], capacity_only=capacity_only)
-    return Ranked(rows, (), totals[rows], costs).best()
-
-
-def _best_row_of_lowest_cost(costs: Int64s, best: int, totals: Int64s) -> int:
-    """Return the top-scoring feasible row of the lowest cost. That is `best` if no feasible row is cheaper."""
-    lower_costs = range(costs.item(best))
-    for cost in lower_costs:
-        totals_at_cost = np.where(costs == cost, totals, _RULED_OUT)
-        row = int(totals_at_cost.argmax())
-        if totals_at_cost.item(row) > _RULED_OUT:
-            return row
-    return best
-
-
-def creation_times(view: View) -> Int64s:
-    """Return `Candidate.created` for each row."""
-    return view.facet("created", lambda candidates: np.array([each.created for each in candidates], np.int64))
+# --- the new Nodes that a gang waits for --------------------------------------------------------------------------
 
 
 def find_new_rows(cycle: Cycle, gangs: Sequence[WaitingGang], items: Mapping[str, Item]) -> list[NewRows]:
-    """Return the new Nodes of each gang, in queue order. `cycle` is that of the item which is being steered."""
+    """Return the new Nodes of each gang, in queue order. `cycle` is that of the item which is being steered.
+
+    These are the Nodes on which its members could run once the Nodes are complete. A Node often takes small Pods before
+    it takes a member. For example, it is Ready some seconds before it reports its GPUs. So this function ignores
+    start-up taints, and assumes that an extended resource which a new Node lacks will come. It reads no usage, so its
+    result holds until a Node or a gang changes. `state.wanted` adds the usage.
+    """
     created = creation_times(cycle.view)
     newest = int(created.max(initial=0))
     gangs_with_new_nodes = [gang for gang in gangs if gang.new_after < newest]
@@ -258,3 +255,8 @@ def _accepts(cycle: Cycle, member: Item) -> NDArray[np.bool_]:
             if prepared is not None:
                 accepts &= guarded(name, plugin.filter, prepared, cycle.view, ALL) == FEASIBLE
     return accepts
+
+
+def creation_times(view: View) -> Int64s:
+    """Return `Candidate.created` for each row."""
+    return view.facet("created", lambda candidates: np.array([each.created for each in candidates], np.int64))

@@ -18,8 +18,7 @@ Reading from the API server:
 
 - `followed`: which resources are watched, and how.
 - `resources`: the structs that JSON is decoded into.
-- `decode`: the decoder. `nesting` and `repair` handle JSON that is too deep, or that only Go accepts.
-- `remains`: salvages an object that has fields of the wrong type.
+- `decode`: the decoder.
 - `quantity`, `timestamps`, `selectors`: parse single values.
 - `faults`: collects the errors in a spec.
 
@@ -48,10 +47,11 @@ Values that two layers share:
 
 Helpers:
 
-- `frozen`, `read_only`: the two ways to declare a record. `sensitive` marks the fields that a redacted dump hides.
+- `frozen`: the bases of records. `sensitive` marks the fields that a redacted dump hides.
 - `clock`: the injected clock.
 - `steps`: lets a long computation yield to the event loop.
 - `tasks`: keeps track of background tasks.
+- `token_bucket`: limits a rate.
 - `heap`: a priority queue whose keys can be removed.
 - `plural`: formats `2 Pods`.
 - `installed`: looks up installed packages.

@@ -4,15 +4,12 @@ A simulation or a dry run gets manifests, which have not passed admission as sto
 add requests to such a Pod, and a ResourceQuota may refuse it. Each `Kind` predicts that, and returns an `Admitted`.
 
 A caller can send any manifest, so this module also estimates memory, for the limits on what one simulation creates.
-
-JOINED priority_classes (PriorityClasses):
-Resolves the PriorityClass of a Pod or group, as the API server's Priority admission plugin does.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import replace
 from fractions import Fraction
-from typing import Any, Final
+from typing import Final
 
 from berth_server.objects.frozen import Frozen
 
@@ -22,10 +19,6 @@ SMALLEST_OBJECT: Final = 1024
 """The fewest bytes that one object counts toward a memory limit."""
 _SMALLEST_VALUE: Final = 32
 """The fewest bytes that one JSON value counts. The number of values is estimated from the commas."""
-
-SYSTEM_CLASSES: Final = {"system-node-critical": 2_000_001_000, "system-cluster-critical": 2_000_000_000}
-"""The PriorityClasses that every cluster has."""
-_POLICIES: Final = ("Never", "PreemptLowerPriority")
 
 
 def size_of(content: bytes) -> int:
@@ -108,47 +101,3 @@ class Admitted(Frozen):
         for part in parts:
             whole = replace(whole, refusal=whole.refusal or part.refusal, charges=whole.charges + part.charges)
         return whole
-
-
-class PriorityClasses:
-    """The system classes and the valid ones among `manifests`, which are indexed by name."""
-
-    def __init__(self, manifests: Mapping[str, Mapping[str, Any]]) -> None:
-        system_classes = {name: {"value": value} for name, value in SYSTEM_CLASSES.items()}
-        all_classes = {**system_classes, **manifests}
-        self._valid = {name: body for name, body in all_classes.items() if _is_int32(body.get("value"))}
-        self.default = _name_of_default_class(self._valid)
-        """The name of the class with `globalDefault`. If there are several, the lowest priority wins."""
-
-    def needed_by(self, spec: Mapping[str, Any]) -> str | None:
-        """Return the name of the class that gives a spec its priority.
-
-        Return None if the spec already has a `priority`, or if it names no class and there is no default class.
-        """
-        if spec.get("priority") is not None:
-            return None
-        name = spec.get("priorityClassName") or self.default
-        return name if isinstance(name, str) else None
-
-    def fields(self, name: str) -> dict[str, Any] | None:
-        """Return the fields that a class sets in a spec, or None if there is no such class."""
-        priority_class = self._valid.get(name)
-        if priority_class is None:
-            return None
-        fields = {"priorityClassName": name, "priority": priority_class["value"]}
-        policy = priority_class.get("preemptionPolicy")
-        if policy in _POLICIES:
-            fields["preemptionPolicy"] = policy
-        return fields
-
-
-def _name_of_default_class(classes: Mapping[str, Mapping[str, Any]]) -> str | None:
-    defaults = [(body["value"], name) for name, body in classes.items() if body.get("globalDefault")]
-    if not defaults:
-        return None
-    _lowest_priority, name = min(defaults)
-    return name
-
-
-def _is_int32(value: object) -> bool:
-    return type(value) is int and -(2**31) <= value < 2**31

@@ -1,37 +1,10 @@
-"""Decodes JSON into structs, and reports all malformed input as `DecodeError`.
+"""Decodes the JSON of Kubernetes objects into structs. All malformed input is reported as `DecodeError`.
 
 Nothing that the state keeps of a decoded struct refers to its input buffer. This module checks only the shape of an
 object. An invalid spec still decodes, and the adapter for Pods or Runs reports the error later.
 
 One bad object must not hide the capacity that it uses. If an object from the API server has a field of the wrong type,
 the error therefore carries its `Remains`: the object decoded without that field.
-
-JOINED repair (decode_served, repaired, with_valid_text, unfolded):
-Repairs JSON that the API server serves and msgspec rejects.
-
-Most fields are decoded and encoded again by the API server, so they are plain JSON. A few are stored byte for byte:
-the opaque parameters and the device data of resource.k8s.io, and `managedFields` in any metadata, also that of a
-template. Go's parser accepts more in them than msgspec does:
-
-    a byte that is not UTF-8, or half a surrogate pair    becomes U+FFFD, which is also what Go reads
-    a number beyond float64, or very deep nesting         is *folded* into a string
-
-Folding loses nothing. Berth copies opaque parameters from a claim into its allocation, so `unfolded` restores them in
-the body of a write. A repair takes a pass in Python, so try it only after decoding has failed.
-
-JOINED nesting (is_too_deep, containers, without):
-Detects and truncates JSON that is nested too deeply to decode safely.
-
-An API server accepts 10,000 levels of nesting, while Python's limit varies by version. One deeply nested object must
-not make the list of a whole resource fail. Its bytes are therefore cut at a given level, without recursion, and only
-the outer levels are decoded. Truncation loses data: never write the result back.
-
-JOINED remains (Remains, salvage):
-Salvages an object that has fields of the wrong type, by removing those fields.
-
-One bad field must not hide the capacity that a Pod uses. msgspec names the first bad field in its error, as in
-``Expected `str`, got `int` - at `$.spec.containers[0].name` ``. That field is removed and the object is decoded again,
-until msgspec accepts the rest.
 """
 
 import math
@@ -54,102 +27,14 @@ TOO_DEEP: Final = "it is nested too deeply to be read"
 _METADATA_LEVEL: Final = 2
 """The nesting level of `metadata`. The object itself is level 1."""
 
-T = TypeVar("T")
-
 REJECTED: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 """What msgspec raises for input that it cannot decode."""
-_FOLD_PREFIX: Final = b"berth.dev/folded:"
-"""The prefix of a string that holds a folded value: `1e999` becomes `"berth.dev/folded:1e999"`."""
-_FOLDED_LEVEL: Final = 64
-"""The nesting level at which too deep an object is folded. Every field that Berth reads is far shallower."""
-# The escapes of the two halves of a UTF-16 surrogate pair.
-_HIGH: Final = rb"\\u[dD][89abAB][0-9a-fA-F]{2}"
-_LOW: Final = rb"\\u[dD][c-fC-F][0-9a-fA-F]{2}"
-# An escaped backslash and a whole pair are matched too, so that neither is mistaken for half a pair.
-_ESCAPES: Final = re.compile(rb"\\\\|%b%b|(?P<half>%b|%b)" % (_HIGH, _LOW, _HIGH, _LOW))
-_NUMBER: Final = rb"-?[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?"
 
 MAX_DEPTH: Final = 500
 """The deepest nesting allowed, counting the object itself. It is far above any real API, and safe in every Python."""
-Span = tuple[int, int]
-"""The start and end offsets of a JSON object or array, brackets included."""
 
 STRING: Final = rb'"(?:[^"\\]|\\.)*(?:"|\Z)'
 """The pattern of a JSON string. An unterminated string runs to the end."""
-# Matches brackets and whole strings, so that brackets in strings are skipped.
-_TOKENS: Final = re.compile(STRING + rb"|[\[\]{}]", re.DOTALL)
-_BRACKETS_TO_STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
-"""Maps each bracket to its change of depth, as a signed byte."""
-_OTHER_BYTES: Final = bytes(set(range(256)) - set(b'"[]{}'))
-"""All bytes except quotes and brackets."""
-
-_Path = list[str | int]
-"""The keys and indexes that lead to a field, such as ["spec", "containers", 0, "name"]."""
-_PATH_IN_ERROR: Final = re.compile(r" - at `\$(?P<path>\.[^`]*)`$")
-_PATH_STEP: Final = re.compile(r"\.(?P<field>\w+)|\[(?P<index>[0-9]+)\]")
-_MAX_REMOVALS: Final = 64
-"""Each removal costs one more decoding of the object."""
-_MAX_SINGLE_REMOVALS: Final = _MAX_REMOVALS // 2
-"""After this many fields, whole sections are removed. An object may have a fault in each of its 500 entries."""
-_SECTION_DEPTH: Final = 2
-"""The length of the path of a section, such as `spec.containers`."""
-
-
-class _Identified(msgspec.Struct):
-    metadata: Identity
-
-
-class _AnyMetadata(msgspec.Struct):
-    metadata: dict[str, Any]
-
-
-_identified: Final = msgspec.json.Decoder(_Identified)
-
-
-class Remains(Frozen):
-    """What can be read of an object that has fields of the wrong type."""
-
-    resource: Resource
-    """The object without those fields."""
-    lost: tuple[str, ...]
-    """The paths of the removed fields, without the indexes of lists, such as `spec.containers.name`."""
-
-    def lacks(self, *paths: str) -> bool:
-        """Whether one of these fields is lost, alone or with a field that contains it."""
-        return any(_is_within_any(path, self.lost) for path in paths)
-
-    def lacks_part_of(self, *paths: str) -> bool:
-        """Whether one of these fields is lost, or any field inside one."""
-        if self.lacks(*paths):
-            return True
-        return any(_is_within_any(lost_path, paths) for lost_path in self.lost)
-
-
-class Undecodable(Frozen):
-    """An object that could not be decoded, with the error message in `fault`.
-
-    `metadata` has the object's name, UID and version. It is None if any of them is unreadable too.
-    """
-
-    fault: str
-    metadata: Identity | None = None
-    remains: Remains | None = None
-    """Set for an object from the API server, so that the capacity that it holds can still be counted."""
-
-
-class Change(msgspec.Struct, Generic[ResourceT]):
-    """A watch event that has an object."""
-
-    type: Literal["ADDED", "MODIFIED", "DELETED"]
-    object: ResourceT
-
-
-class DecodeError(ValueError):
-    """The bytes are not a valid object of this kind. The message names the object, the error and the field."""
-
-    def __init__(self, undecodable: Undecodable) -> None:
-        super().__init__(undecodable.fault)
-        self.undecodable = undecodable
 
 
 class Decoder:
@@ -198,7 +83,7 @@ class Decoder:
             remains = salvage(self._decoders[kind], readable) if error.undecodable.metadata else None
             raise DecodeError(replace(error.undecodable, remains=remains)) from None
 
-    def decode_change(self, kind: str, line: bytes) -> Change[Resource] | None:
+    def decode_change(self, kind: str, line: bytes) -> "Change[Resource] | None":
         """Decode a watch event and its object in one pass. Return None for other lines, or if `decode` would fail."""
         if is_too_deep(line, MAX_DEPTH + 1):  # the event wraps the object in one more level
             return None
@@ -214,7 +99,7 @@ class Decoder:
 
     def decode_all(
         self, kind: str, objects: Iterable[bytes | msgspec.Raw | Resource]
-    ) -> tuple[list[Resource], list[Undecodable]]:
+    ) -> "tuple[list[Resource], list[Undecodable]]":
         """Decode the objects of a list in order, and return (objects, failures). A `Resource` is taken as it is."""
         resources: list[Resource] = []
         failures: list[Undecodable] = []
@@ -226,9 +111,47 @@ class Decoder:
         return resources, failures
 
 
+class DecodeError(ValueError):
+    """The bytes are not a valid object of this kind. The message names the object, the error and the field."""
+
+    def __init__(self, undecodable: "Undecodable") -> None:
+        super().__init__(undecodable.fault)
+        self.undecodable = undecodable
+
+
+class Undecodable(Frozen):
+    """An object that could not be decoded, with the error message in `fault`.
+
+    `metadata` has the object's name, UID and version. It is None if any of them is unreadable too.
+    """
+
+    fault: str
+    metadata: Identity | None = None
+    remains: "Remains | None" = None
+    """Set for an object from the API server, so that the capacity that it holds can still be counted."""
+
+
+class Change(msgspec.Struct, Generic[ResourceT]):
+    """A watch event that has an object."""
+
+    type: Literal["ADDED", "MODIFIED", "DELETED"]
+    object: ResourceT
+
+
 def version_of(resource: Resource) -> int:
     """The resourceVersion of a decoded object as an integer; 0 if it has none."""
     return resource.metadata.version
+
+
+class _Identified(msgspec.Struct):
+    metadata: Identity
+
+
+class _AnyMetadata(msgspec.Struct):
+    metadata: dict[str, Any]
+
+
+_identified: Final = msgspec.json.Decoder(_Identified)
 
 
 def _describe_unquoted_value(data: bytes | msgspec.Raw) -> str:
@@ -264,6 +187,21 @@ def _decode_identity(data: bytes | msgspec.Raw) -> Identity:
     return _identified.decode(whole).metadata
 
 
+# --- repairing JSON that only Go accepts --------------------------------------------------------------------------
+
+T = TypeVar("T")
+_FOLD_PREFIX: Final = b"berth.dev/folded:"
+"""The prefix of a string that holds a folded value: `1e999` becomes `"berth.dev/folded:1e999"`."""
+_FOLDED_LEVEL: Final = 64
+"""The nesting level at which too deep an object is folded. Every field that Berth reads is far shallower."""
+# The escapes of the two halves of a UTF-16 surrogate pair.
+_HIGH: Final = rb"\\u[dD][89abAB][0-9a-fA-F]{2}"
+_LOW: Final = rb"\\u[dD][c-fC-F][0-9a-fA-F]{2}"
+# An escaped backslash and a whole pair are matched too, so that neither is mistaken for half a pair.
+_ESCAPES: Final = re.compile(rb"\\\\|%b%b|(?P<half>%b|%b)" % (_HIGH, _LOW, _HIGH, _LOW))
+_NUMBER: Final = rb"-?[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?"
+
+
 _SCALARS: Final = re.compile(rb"%b|(?P<number>%b)" % (STRING, _NUMBER), re.DOTALL)
 
 
@@ -276,7 +214,18 @@ def decode_served(decoder: msgspec.json.Decoder[T], data: bytes | msgspec.Raw) -
 
 
 def repaired(data: bytes) -> bytes:
-    """Return JSON that msgspec accepts, if Go accepts `data`."""
+    """Return JSON that msgspec accepts, if Go accepts `data`.
+
+    Most fields are decoded and encoded again by the API server, so they are plain JSON. A few are stored byte for byte:
+    the opaque parameters and the device data of resource.k8s.io, and `managedFields` in any metadata, also that of a
+    template. Go's parser accepts more in them than msgspec does:
+
+        a byte that is not UTF-8, or half a surrogate pair    becomes U+FFFD, which is also what Go reads
+        a number beyond float64, or very deep nesting         is *folded* into a string
+
+    Folding loses nothing. Berth copies opaque parameters from a claim into its allocation, so `unfolded` restores them
+    in the body of a write. A repair takes a pass in Python, so try it only after decoding has failed.
+    """
     readable = with_valid_text(data)
     if is_too_deep(readable):
         readable = _with_deep_values_folded(readable)
@@ -331,8 +280,25 @@ def _is_one_number_or_container(value: bytes) -> bool:
     return containers(value, level=1) == [whole_span]
 
 
+# --- JSON that is nested too deeply -------------------------------------------------------------------------------
+
+Span = tuple[int, int]
+"""The start and end offsets of a JSON object or array, brackets included."""
+# Matches brackets and whole strings, so that brackets in strings are skipped.
+_TOKENS: Final = re.compile(STRING + rb"|[\[\]{}]", re.DOTALL)
+_BRACKETS_TO_STEPS: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
+"""Maps each bracket to its change of depth, as a signed byte."""
+_OTHER_BYTES: Final = bytes(set(range(256)) - set(b'"[]{}'))
+"""All bytes except quotes and brackets."""
+
+
 def is_too_deep(data: bytes, most: int = MAX_DEPTH) -> bool:
-    """Whether JSON is nested deeper than `most` levels. Input with at most `most` opening brackets is not scanned."""
+    """Whether JSON is nested deeper than `most` levels. Input with at most `most` opening brackets is not scanned.
+
+    An API server accepts 10,000 levels of nesting, while Python's limit varies by version. One deeply nested object
+    must not make the list of a whole resource fail. Its bytes are therefore cut at a given level, without recursion,
+    and only the outer levels are decoded. Truncation loses data: never write the result back.
+    """
     # `replace` searches with memchr, which is twice as fast here as `count` or `translate`.
     opening_brackets = len(data) - len(data.replace(b"{", b"").replace(b"[", b""))
     if opening_brackets <= most:
@@ -381,13 +347,26 @@ def without(data: bytes, spans: Iterable[Span]) -> bytes:
     return b"".join(parts)
 
 
-def _is_within_any(path: str, outer_paths: tuple[str, ...]) -> bool:
-    """Whether a dotted path is one of `outer_paths` or lies below one, as `spec.containers` lies below `spec`."""
-    return any(f"{path}.".startswith(f"{outer}.") for outer in outer_paths)
+# --- salvaging an object with fields of the wrong type ------------------------------------------------------------
+
+_Path = list[str | int]
+"""The keys and indexes that lead to a field, such as ["spec", "containers", 0, "name"]."""
+_PATH_IN_ERROR: Final = re.compile(r" - at `\$(?P<path>\.[^`]*)`$")
+_PATH_STEP: Final = re.compile(r"\.(?P<field>\w+)|\[(?P<index>[0-9]+)\]")
+_MAX_REMOVALS: Final = 64
+"""Each removal costs one more decoding of the object."""
+_MAX_SINGLE_REMOVALS: Final = _MAX_REMOVALS // 2
+"""After this many fields, whole sections are removed. An object may have a fault in each of its 500 entries."""
+_SECTION_DEPTH: Final = 2
+"""The length of the path of a section, such as `spec.containers`."""
 
 
-def salvage(decoder: "msgspec.json.Decoder[Resource]", data: bytes) -> Remains | None:
-    """Remove each field that the decoder rejects, until it accepts the rest. Return None if it never does."""
+def salvage(decoder: "msgspec.json.Decoder[Resource]", data: bytes) -> "Remains | None":
+    """Remove each field that the decoder rejects, until it accepts the rest. Return None if it never does.
+
+    msgspec names the first bad field in its error, as in ``Expected `str`, got `int` - at `$.spec.containers[0].name`
+    ``. That field is removed and the object is decoded again, until msgspec accepts the rest.
+    """
     content = msgspec.json.decode(data)
     lost: list[str] = []
     while len(lost) < _MAX_REMOVALS:
@@ -433,3 +412,27 @@ def _remove_field(content: Any, path: _Path) -> None:
 
 def _format_without_indexes(path: _Path) -> str:
     return ".".join(step for step in path if isinstance(step, str))
+
+
+class Remains(Frozen):
+    """What can be read of an object that has fields of the wrong type."""
+
+    resource: Resource
+    """The object without those fields."""
+    lost: tuple[str, ...]
+    """The paths of the removed fields, without the indexes of lists, such as `spec.containers.name`."""
+
+    def lacks(self, *paths: str) -> bool:
+        """Whether one of these fields is lost, alone or with a field that contains it."""
+        return any(_is_within_any(path, self.lost) for path in paths)
+
+    def lacks_part_of(self, *paths: str) -> bool:
+        """Whether one of these fields is lost, or any field inside one."""
+        if self.lacks(*paths):
+            return True
+        return any(_is_within_any(lost_path, paths) for lost_path in self.lost)
+
+
+def _is_within_any(path: str, outer_paths: tuple[str, ...]) -> bool:
+    """Whether a dotted path is one of `outer_paths` or lies below one, as `spec.containers` lies below `spec`."""
+    return any(f"{path}.".startswith(f"{outer}.") for outer in outer_paths)

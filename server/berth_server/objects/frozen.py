@@ -2,9 +2,6 @@
 
 Python compiles six methods for each frozen dataclass, and hundreds of them would take a third of a short command's
 time. A msgspec struct compiles nothing, and its instances are faster to build and to compare.
-
-JOINED read_only (read_only):
-Dataclasses for the immutable records that cannot be `Frozen`, because they need options of `dataclasses.field`.
 """
 
 from dataclasses import Field, dataclass, field, fields, make_dataclass
@@ -21,6 +18,13 @@ _DATACLASS_PARAMS: Final = SimpleNamespace(repr=False)
 T = TypeVar("T")
 
 
+class _DataclassFields:
+    """A descriptor that builds `__dataclass_fields__` on first use, for `dataclasses.replace` and `fields`."""
+
+    def __get__(self, _record: object, cls: type) -> dict[str, Field[Any]]:
+        return _dataclass_fields(cls)
+
+
 @cache
 def _dataclass_fields(cls: type) -> dict[str, Field[Any]]:
     """Return a struct's fields as `dataclasses.Field` objects by name, taken from a dataclass with the same fields."""
@@ -32,13 +36,6 @@ def _dataclass_fields(cls: type) -> dict[str, Field[Any]]:
     # Without a docstring, `dataclass` would spend most of its time on making one.
     equivalent = make_dataclass(cls.__name__, declared, namespace={"__doc__": "-"}, init=False, repr=False, eq=False)
     return {each.name: each for each in fields(equivalent)}
-
-
-class _DataclassFields:
-    """A descriptor that builds `__dataclass_fields__` on first use, for `dataclasses.replace` and `fields`."""
-
-    def __get__(self, _record: object, cls: type) -> dict[str, Field[Any]]:
-        return _dataclass_fields(cls)
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(msgspec.field,))
@@ -68,5 +65,8 @@ class Mutable(msgspec.Struct):
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
 def read_only(cls: type[T]) -> type[T]:
-    """Make a dataclass that is frozen for the type checker only. Building a frozen one takes five times as long."""
+    """Make a dataclass that is frozen for the type checker only. Building a frozen one takes five times as long.
+
+    It is for the immutable records that cannot be `Frozen`, because they need options of `dataclasses.field`.
+    """
     return dataclass(slots=True, unsafe_hash=True)(cls)

@@ -11,8 +11,9 @@ from typing import Final
 
 import msgspec
 
+from berth_server.objects.admitted_pods import admitted_spec
 from berth_server.objects.frozen import Frozen
-from berth_server.objects.template import JSON, Complain, admitted_spec, at
+from berth_server.objects.template import JSON, Complain, at
 
 
 class Strategy(Enum):

@@ -2,9 +2,8 @@
 
 Logs:
 
-- `logging`: the `Log` interface.
+- `logging`: the `Log` interface, and the log of a server inside another program.
 - `log_setup`: writes a process's log as JSON or as text.
-- `host_log`: the log of a server inside another program.
 - `outage_log`: keeps an outage of the API server from flooding the log.
 
 Metrics and traces:

@@ -1,7 +1,7 @@
-"""The interface of a log. `log_setup` provides it with structlog, which an embedded server need not import.
+"""The log to which the server writes.
 
-JOINED host_log (StdlibLog):
-The log of a server that runs inside another program.
+`Log` is the interface. A server process gets it from `log_setup`, with structlog. A server inside another program uses
+`StdlibLog`, and so need not import structlog.
 """
 
 import logging

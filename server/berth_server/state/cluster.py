@@ -49,7 +49,8 @@ from berth_server.state.indexes import Indexes, ReferenceIndex
 from berth_server.state.journal import Journal, Table
 from berth_server.state.kept_place_table import KeptPlaceTable
 from berth_server.state.kept_places import KEPT_PLACE_KINDS, NOMINATION, STANDING, Standing
-from berth_server.state.occupancy import Named, Occupancy, Overcommits, Presence
+from berth_server.state.occupancy import Named, Occupancy, Presence
+from berth_server.state.overcommits import Overcommits
 from berth_server.state.pool import Pool
 from berth_server.state.refusals import REFUSAL
 from berth_server.state.selecting import SelectorIndex

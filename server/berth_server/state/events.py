@@ -1,13 +1,8 @@
 """The events that the state emits. `placement` passes them to the queue, which activates waiting Pods and Runs.
 
 An event names the affected pool, which is a set of Nodes or Runtime Pods. An update that cannot affect any decision
-emits no event.
-
-JOINED relevance (affects_decisions, may_help_waiting_items, changes_node_labels, requests_less, blocking_part, may_admit_more_items):
-Decides whether a change of an object matters to scheduling.
-
-Most updates do not: a Runtime Pod sends a heartbeat, or a controller writes its status. `ClusterState` asks these
-functions before it drops cached results or wakes waiting items.
+emits no event. That holds for most updates: a Runtime Pod sends a heartbeat, or a controller writes its status. So
+`ClusterState` checks here whether a change matters, before it drops cached results or wakes waiting items.
 """
 
 from dataclasses import replace
@@ -78,6 +73,9 @@ def kept_place_ended(pool: PoolKey, subject: str = "") -> list[StateEvent]:
         StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, pool, subject),  # host ports and anti-affinity
         StateEvent.of_namespace(ChangeKind.RELATED_CHANGED, pool, subject),  # volumes and devices
     ]
+
+
+# --- whether a change matters -------------------------------------------------------------------------------------
 
 
 def affects_decisions(before: Candidate, after: Candidate) -> bool:

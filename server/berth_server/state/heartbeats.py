@@ -1,11 +1,8 @@
-"""Tracks each candidate's pulse (whether its heartbeat is fresh, stale or skewed), and when the pulse will change.
+"""Tracks each candidate's *pulse*: whether its heartbeat is fresh.
 
 The candidates that send heartbeats are Runtime Pods. A dead Pod sends no event when its heartbeat expires, so expiry
 needs a timer. A cluster loaded from files has a frozen clock: every timestamp is treated as a first observation, and
 nothing expires. Only `ClusterState` changes this data.
-
-JOINED freshness (Pulse, Heartbeat, first_sight, observe, judge):
-Decides whether a Runtime Pod's heartbeat is fresh, and when that result will change without an event.
 
 A heartbeat's timestamp comes from another machine's clock, so Berth does not rely on its value. A heartbeat is fresh if
 Berth recently saw the timestamp change. After such a change the value is checked only for large skew, because the
@@ -26,13 +23,15 @@ _CLOCK_STEP_SECONDS = 0.5
 _FROZEN_MONOTONIC = 0.0
 """The time at which a frozen monotonic clock stays."""
 
-TRUST_SECONDS = 15.0
-"""How long a heartbeat stays fresh. The bound is inclusive: it is still fresh at 15.000 s."""
-MAX_SKEW_SECONDS = 30.0
-"""The largest allowed skew from Berth's wall clock, inclusive. Beyond it the kruntimes reaper gives up on a Pod."""
-_NEVER = math.inf
-_NOT_TRUSTED = -1.0
-"""As `Heartbeat.trusted_for`: the heartbeat is not fresh even at the moment when it is seen."""
+
+class Pulse(IntEnum):
+    """The status of a heartbeat."""
+
+    FRESH = 0
+    STALE = 1
+    """The timestamp is missing, or has not changed for too long."""
+    SKEWED = 2
+    """The timestamp is more than MAX_SKEW_SECONDS away from Berth's wall clock."""
 
 
 class Heartbeats:
@@ -57,7 +56,7 @@ class Heartbeats:
         self._offset: float | None = None
         """Wall time minus monotonic time, in seconds. It changes only when the wall clock is set."""
 
-    def observe(self, uid: str, stamp: int | None, *, monotonic: float, wall: int) -> "Pulse":
+    def observe(self, uid: str, stamp: int | None, *, monotonic: float, wall: int) -> Pulse:
         """Record a heartbeat's timestamp and return the current pulse."""
         if self._offset is None:
             self._offset = wall / SECOND - monotonic
@@ -70,7 +69,7 @@ class Heartbeats:
             self._heartbeats[uid] = observe(before, stamp, monotonic=monotonic)
         return self._update_pulse(uid, monotonic, wall)
 
-    def pin(self, uid: str, pulse: "Pulse") -> None:
+    def pin(self, uid: str, pulse: Pulse) -> None:
         """Set a pulse from a dump, without a heartbeat. It does not expire."""
         self._pulses[uid] = pulse
 
@@ -80,7 +79,7 @@ class Heartbeats:
         self._pulses.pop(uid, None)
         self._due.discard(uid)
 
-    def pulse(self, uid: str) -> "Pulse":
+    def pulse(self, uid: str) -> Pulse:
         """Return the pulse as of the last `observe` or `advance`."""
         return self._pulses[uid]
 
@@ -126,7 +125,7 @@ class Heartbeats:
         due_at, _uid = head
         return due_at
 
-    def _update_pulse(self, uid: str, monotonic: float, wall: int) -> "Pulse":
+    def _update_pulse(self, uid: str, monotonic: float, wall: int) -> Pulse:
         """Evaluate a candidate's heartbeat, store and return its pulse, and set the timer for the next change."""
         heartbeat = self._heartbeats[uid]
         if self._frozen_at is None:
@@ -148,14 +147,15 @@ class Heartbeats:
         self._schedule_wakeup(due_at)
 
 
-class Pulse(IntEnum):
-    """The status of a heartbeat."""
+# --- one heartbeat ------------------------------------------------------------------------------------------------
 
-    FRESH = 0
-    STALE = 1
-    """The timestamp is missing, or has not changed for too long."""
-    SKEWED = 2
-    """The timestamp is more than MAX_SKEW_SECONDS away from Berth's wall clock."""
+TRUST_SECONDS = 15.0
+"""How long a heartbeat stays fresh. The bound is inclusive: it is still fresh at 15.000 s."""
+MAX_SKEW_SECONDS = 30.0
+"""The largest allowed skew from Berth's wall clock, inclusive. Beyond it the kruntimes reaper gives up on a Pod."""
+_NEVER = math.inf
+_NOT_TRUSTED = -1.0
+"""As `Heartbeat.trusted_for`: the heartbeat is not fresh even at the moment when it is seen."""
 
 
 class Heartbeat(Struct, frozen=True):

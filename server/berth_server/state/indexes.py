@@ -1,13 +1,11 @@
-"""Indexes over related objects that plugins define, such as the free volumes of each StorageClass.
+"""Indexes over the related objects, so that plugins need not scan them all.
 
-A plugin asks `View.index` for an index by its class. The first use builds the index, so a cluster that never needs it
-pays nothing. Building can take long, so `Indexes.build` can also do it ahead of time, in steps between which other work
-runs.
+A plugin can define its own, such as the free volumes of each StorageClass, and asks `View.index` for it by its class.
+The first use builds the index, so a cluster that never needs it pays nothing. Building can take long, so
+`Indexes.build` can also do it ahead of time, in steps between which other work runs.
 
-JOINED referring (ReferenceIndex):
-Finds related objects by the name that they refer to, such as the VolumeAttachments of a Node.
-
-`ClusterState` keeps the index up to date, and plugins read it through `View.referring`.
+`ReferenceIndex` is built in, and finds for example the VolumeAttachments of a Node. `ClusterState` keeps the index up
+to date, and plugins read it through `View.referring`.
 """
 
 from collections.abc import Collection, Iterator, Mapping

@@ -13,15 +13,6 @@ another process has written its `nominatedNodeName`, and an item with a record i
 
 Only `ClusterState` changes the table. It calls `apply` when a record changes, and `update_nominee` when an item or the
 item's record changes.
-
-JOINED nominees (NomineeIndex):
-Indexes the nominees, and adds up the capacity that other items must leave free for them.
-
-A nominee is a waiting item for which one candidate is kept: by a nomination, for a retry, or by a `nominatedNodeName`
-that another process has written. The index goes by the candidate's name, so the candidate need not be known.
-
-A nominee counts against items of equal and lower priority. The sums for the priority that was last asked for are
-cached, because the queue hands out the items of one priority after each other.
 """
 
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
@@ -57,7 +48,6 @@ _NO_CANDIDATE: Final = ""
 
 Nominees = tuple[Sequence[KeptRow], Int64s | None]
 """The nominees with their rows, and the sum of their requests on each row. The sum is None without nominees."""
-_NO_NOMINEES: Final[Nominees] = (), None
 
 
 class KeptPlaceTable:
@@ -304,6 +294,11 @@ def _effect_on_others(item: Item) -> object:
     return item.priority, item.requests, item.labels, item.effects
 
 
+# --- the index of the nominees ------------------------------------------------------------------------------------
+
+_NO_NOMINEES: Final[Nominees] = (), None
+
+
 class _NomineeSums(Mutable):
     """The nominees whose priority is `priority` or higher, on one layout of a pool."""
 
@@ -320,7 +315,15 @@ class _NomineeSums(Mutable):
 
 
 class NomineeIndex:
-    """Has each nominee under exactly one candidate, and keeps the cached sums in line with that."""
+    """Has each nominee under exactly one candidate, and keeps the cached sums in line with that.
+
+    A nominee is a waiting item for which one candidate is kept: by a nomination, for a retry, or by a
+    `nominatedNodeName` that another process has written. The index goes by the candidate's name, so the candidate need
+    not be known.
+
+    A nominee counts against items of equal and lower priority. The sums for the priority that was last asked for are
+    cached, because the queue hands out the items of one priority after each other.
+    """
 
     __slots__ = ("_by_candidate", "_cached_sums", "_groups", "candidate_of")
 

@@ -19,11 +19,6 @@ ignore kept places, and so does required affinity: the recipient may never come.
 
 A standing reservation may also be soft, and then no filter reads it. It only changes the order of the feasible
 candidates: see `framework.steering`. So does a `WaitingGang`, which names no candidate at all.
-
-JOINED kept_amounts (zero_amounts, sum_requests, sum_kept_capacity, add_to_row):
-Adds up the capacity of the kept places, as arrays that a filter can subtract from the free capacity of a pool.
-
-Each array is int64[resources, candidates], with the shape and order of `Columns.used`.
 """
 
 from collections.abc import Iterable, Mapping
@@ -40,8 +35,6 @@ from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.related import Related
 from berth_server.state.pool import Columns, Int64s
 
-KeptRow = tuple[int, Item]
-"""The row of a candidate, and the waiting item for which it is kept."""
 NOMINATION: Final = "Nomination"
 KEPT_FOR_RETRY: Final = "RetryHold"
 STANDING: Final = "StandingReservation"
@@ -50,9 +43,6 @@ KEPT_PLACE_KINDS: Final = (NOMINATION, KEPT_FOR_RETRY, STANDING, WAITING_GANG)
 """The kinds of the related objects. A recipient can have one of each."""
 _ABOVE_ALL: Final = 2**31
 """A priority above all real ones, which are 32-bit integers."""
-
-_MAX_KEPT: Final = MAX_UNITS - 1
-"""Caps each sum, so that free capacity minus the sum still fits an int64."""
 
 
 class KeepCause(Enum):
@@ -167,9 +157,13 @@ def above_kept_places(item: Item) -> Item:
     return replace(item, priority=_ABOVE_ALL, group=None, nominated="")
 
 
-def zero_amounts(columns: Columns) -> Int64s:
-    """Return a writable array in which nothing is kept."""
-    return np.zeros(columns.used.shape, np.int64)
+# --- the kept capacity as arrays, which a filter subtracts from the free capacity ---------------------------------
+
+KeptRow = tuple[int, Item]
+"""The row of a candidate, and the waiting item for which it is kept."""
+
+_MAX_KEPT: Final = MAX_UNITS - 1
+"""Caps each sum, so that free capacity minus the sum still fits an int64."""
 
 
 def sum_requests(columns: Columns, kept_rows: Iterable[KeptRow]) -> Int64s:
@@ -199,3 +193,11 @@ def add_to_row(kept: Int64s, columns: Columns, row: int, requests: Requests) -> 
         index = columns.resources.get(resource)
         if index is not None:
             kept[index, row] = min(kept.item(index, row) + amount, _MAX_KEPT)
+
+
+def zero_amounts(columns: Columns) -> Int64s:
+    """Return a writable array in which nothing is kept.
+
+    Each array is int64[resources, candidates], with the shape and order of `Columns.used`.
+    """
+    return np.zeros(columns.used.shape, np.int64)

@@ -1,4 +1,4 @@
-"""Tracks which candidates each item occupies, and derives resource usage and affinity targets from that.
+"""Tracks what each item contributes to the candidates that it occupies.
 
 An item occupies the candidate that it is assigned to and the one that it is reserved on. If they are the same
 candidate, the item counts once, so usage does not change when the watch shows a reserved Pod as bound.
@@ -8,21 +8,6 @@ applies each difference to the ledger, the targets and the priorities, before it
 
 A Pod names its Node without a UID, and may be observed before that Node. Such an item counts on whichever candidate has
 the name, and `assigned_by_name` finds it again when that changes. Only `ClusterState` changes this data.
-
-JOINED ledger (Ledger):
-The resource usage ("use") of each candidate, by UID, in exact integers. Only `ClusterState` changes it.
-
-A candidate's usage is the sum of its charges, which are the requests of the items on it.
-
-Usage is kept for unknown UIDs too. A candidate that is observed after its items thus starts with the right usage, and a
-candidate that is recreated under the same name starts empty.
-
-JOINED overcommits (Overcommits):
-Tracks the Nodes and Runtime Pods whose resource usage exceeds their capacity, and counts how often that happens.
-
-Berth's own decisions never cause an overcommit. One can still occur if capacity shrinks, another scheduler assigns
-work, or a former leader's write lands late. An overcommit may last under a second, so polling would miss it. Only
-`ClusterState` changes this data.
 """
 
 from collections import defaultdict
@@ -32,7 +17,6 @@ from types import MappingProxyType
 
 from msgspec import Struct
 
-from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item, Requests
 from berth_server.state.targets import LabelSet, Target, TargetCatalog, Targets
 
@@ -223,7 +207,13 @@ def _assigned_name(item: Item) -> Named:
 
 
 class Ledger:
-    """Maps candidate UID -> item UID -> requests, and keeps the sum for each candidate."""
+    """The resource usage ("use") of each candidate, by UID, in exact integers.
+
+    A candidate's usage is the sum of its charges, which are the requests of the items on it.
+
+    Usage is kept for unknown UIDs too. A candidate that is observed after its items thus starts with the right usage,
+    and a candidate that is recreated under the same name starts empty.
+    """
 
     __slots__ = ("_charges", "_sums")
 
@@ -288,54 +278,3 @@ class Ledger:
 
     def __len__(self) -> int:
         return sum(len(charges) for charges in self._charges.values())
-
-
-class Overcommits:
-    """The UIDs of the overcommitted candidates.
-
-    During a relist, a candidate can look overcommitted because Berth has not yet seen that some of its work has
-    finished. A new overcommit is therefore counted only if it still exists when `settle` is called.
-    """
-
-    __slots__ = ("_counted", "_current", "_new")
-
-    def __init__(self) -> None:
-        self._current: dict[str, None] = {}
-        """The UIDs of the candidates that are overcommitted now, as an ordered set."""
-        self._new: set[str] = set()
-        """The overcommitted candidates that are not counted yet."""
-        self._counted = 0
-
-    def check(self, candidate: Candidate, use: Mapping[str, int]) -> None:
-        """Check a candidate whose usage or capacity may have changed. Only advertised resources are checked."""
-        for resource, amount in (candidate.capacity or {}).items():
-            if use.get(resource, 0) > amount:
-                if candidate.uid not in self._current:
-                    self._current[candidate.uid] = None
-                    self._new.add(candidate.uid)
-                return
-        self.forget(candidate.uid)  # every resource is within the capacity
-
-    def forget(self, uid: str) -> None:
-        """Record that a candidate was removed or is no longer overcommitted."""
-        if self._current:  # nearly always empty
-            self._current.pop(uid, None)
-            self._new.discard(uid)
-
-    def settle(self) -> None:
-        """Count the new overcommits. Call this when the state is consistent with the cluster."""
-        if self._new:
-            self._counted += len(self._new)
-            self._new.clear()
-
-    def take_count(self) -> int:
-        """Return and reset the count of overcommits."""
-        count = self._counted
-        self._counted = 0
-        return count
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._current)
-
-    def __len__(self) -> int:
-        return len(self._current)

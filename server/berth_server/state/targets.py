@@ -1,26 +1,11 @@
-"""Indexes the placed items of one namespace by label and by effect, for affinity, anti-affinity and topology spread.
+"""Indexes the placed items, for the rules that depend on a Pod's or Run's neighbours, such as affinity.
 
-It answers questions such as "which Nodes have a Pod with `app=web`?".
+`Targets` has the items of one namespace, and `TargetCatalog` finds the namespaces to look in. They answer questions
+such as "which Nodes have a Pod with `app=web`?".
 
 Items with equal labels on one candidate share an entry with a count, and a selector is evaluated once for each distinct
 label set. The cost of a query thus depends on the variety of labels, not on the number of items. Results may include
 unknown candidates, which the caller must filter out. Only `ClusterState` changes the state's targets.
-
-The queries come in two forms. `matching` and `with_effect` find the candidates that have a match. `selected`, `leaving`
-and `having` give the number of matches on each candidate. `state.row_counts` caches sums of those numbers, and keeps
-them current with `changes_since`.
-
-JOINED catalog (TargetCatalog):
-Finds the effects and labels of placed items across namespaces, so that a decision reads only what concerns it.
-
-A new Pod must respect the anti-affinity of Pods in every namespace, and a cluster may have thousands of namespaces. The
-catalog answers two questions without visiting them all:
-
-- Which effects may select an item with these labels? See `selecting`.
-- Which namespaces may have items that this selector matches? See `namespaces`.
-
-`Targets` counts the effects and labels within one namespace, and reports here when one first appears there or
-disappears.
 """
 
 from collections import deque
@@ -60,20 +45,13 @@ Change = tuple[Target, str, int]
 """(target, candidate UID, 1 if the target was added there or -1 if it was removed)."""
 
 
-class TargetCounts(dict[str, int]):
-    """Maps a candidate UID to a count."""
-
-    def add(self, candidate: str, amount: int) -> None:
-        """Add `amount` to a candidate's count, and delete the entry if it reaches zero."""
-        left = self.get(candidate, 0) + amount
-        if left:
-            self[candidate] = left
-        else:
-            del self[candidate]
-
-
 class Targets:
-    """The targets of one namespace."""
+    """The targets of one namespace.
+
+    The queries come in two forms. `matching` and `with_effect` find the candidates that have a match. `selected`,
+    `leaving` and `having` give the number of matches on each candidate. `state.row_counts` caches sums of those
+    numbers, and keeps them current with `changes_since`.
+    """
 
     __slots__ = (
         "_by_effect",
@@ -116,7 +94,7 @@ class Targets:
         for effect in target.effects:
             self._add_effect(effect, candidate)
 
-    def _add_label_set(self, labels: LabelSet) -> TargetCounts:
+    def _add_label_set(self, labels: LabelSet) -> "TargetCounts":
         """Index a label set that no other item has, and return its empty counts."""
         counts = TargetCounts()
         self._by_label_set[labels] = counts
@@ -202,7 +180,7 @@ class Targets:
                     uids.add(candidate)
         return uids
 
-    def selected(self, selector: Selector) -> Iterator[TargetCounts]:
+    def selected(self, selector: Selector) -> "Iterator[TargetCounts]":
         """Yield the counts by candidate for each distinct label set that `selector` matches."""
         return (
             self._by_label_set[labels]
@@ -210,7 +188,7 @@ class Targets:
             if selector.matches(dict(labels))
         )
 
-    def leaving(self, selector: Selector) -> Iterator[TargetCounts]:
+    def leaving(self, selector: Selector) -> "Iterator[TargetCounts]":
         """Like `selected`, but count only terminating items."""
         return (counts for labels, counts in self._leaving.items() if selector.matches(dict(labels)))
 
@@ -259,8 +237,30 @@ class Targets:
         return sum(len(self._label_sets_with.get((requirement.key, value), ())) for value in requirement.values)
 
 
+class TargetCounts(dict[str, int]):
+    """Maps a candidate UID to a count."""
+
+    def add(self, candidate: str, amount: int) -> None:
+        """Add `amount` to a candidate's count, and delete the entry if it reaches zero."""
+        left = self.get(candidate, 0) + amount
+        if left:
+            self[candidate] = left
+        else:
+            del self[candidate]
+
+
 class TargetCatalog:
-    """The distinct effects and labels of the placed items of one kind."""
+    """The distinct effects and labels of the placed items of one kind.
+
+    A new Pod must respect the anti-affinity of Pods in every namespace, and a cluster may have thousands of namespaces.
+    The catalog answers two questions without visiting them all:
+
+    - Which effects may select an item with these labels? See `selecting`.
+    - Which namespaces may have items that this selector matches? See `namespaces`.
+
+    `Targets` counts the effects and labels within one namespace, and reports here when one first appears there or
+    disappears.
+    """
 
     __slots__ = ("_by_type", "_namespaces", "_selecting")
 

@@ -13,12 +13,6 @@ renews the entries of the removed items that have changed since.
 
 A `View` is the cluster as one item sees it, with one row for each candidate in the item's pool. A trial may be kept
 across an await, but its views may not. A `Presence` is what one item contributes to one candidate.
-
-JOINED trial_usage (TrialUsage):
-The resource usage that a `Trial` sees: the usage in the ledger, plus the trial's own changes.
-
-A gang's trial places its members one by one, and each needs the usage of the whole pool. Copying the pool's array for
-each member would be too slow. So the array is copied once, and from then on only the rows that change are rewritten.
 """
 
 from collections.abc import Hashable, Iterable, Mapping
@@ -45,50 +39,6 @@ Presences = Mapping[str, Presence]
 _NOWHERE: Final[Presences] = {}
 _AS_IN_STATE: Final[Presences] = {}
 """A placeholder for the presences of a removed item, which are always looked up in the state."""
-
-
-class _Layer:
-    """The items that a trial adds (`sign` 1) or removes (`sign` -1). `targets` and the usage follow `items`."""
-
-    __slots__ = ("_sign", "_usage", "items", "targets")
-
-    def __init__(self, usage: "TrialUsage", sign: int) -> None:
-        self._usage = usage
-        self._sign = sign
-        self.items: dict[Hashable, Presences] = {}
-        """By the item's UID, or by a unique object for an item without one."""
-        self.targets: dict[Scope, Targets] = {}
-        """The labels and effects of these items, indexed for affinity, by the items' (kind, namespace)."""
-
-    def add(self, key: Hashable, presences: Presences) -> None:
-        """Add an item that is not in the layer."""
-        self.items[key] = presences
-        for candidate, presence in presences.items():
-            self._usage.charge(candidate, presence, self._sign)
-            scope = presence.scope
-            if scope not in self.targets:
-                self.targets[scope] = Targets()
-            self.targets[scope].add(presence.target, candidate)
-
-    def discard(self, key: Hashable) -> None:
-        """Take an item out of the layer, if it is there."""
-        presences = self.items.pop(key, _NOWHERE)
-        for candidate, presence in presences.items():
-            self._usage.charge(candidate, presence, -self._sign)
-            scope = presence.scope
-            self.targets[scope].remove(presence.target, candidate)
-            if not self.targets[scope]:
-                del self.targets[scope]
-
-
-class _ReplacedEntry(Frozen):
-    """What a layer had for one item before a change. `undo` puts it back."""
-
-    layer: _Layer
-    key: Hashable
-    presences: Presences | None
-    """None if the item was not in the layer."""
-    assumed: Assumptions
 
 
 class Trial:
@@ -217,12 +167,12 @@ class Trial:
             if self._state.occupancy.where(str(uid)) is not presences:
                 self._set(self._removed, uid, _AS_IN_STATE)
 
-    def _change(self, layer: _Layer, key: Hashable, presences: Presences | None, assumed: Assumptions = ()) -> None:
+    def _change(self, layer: "_Layer", key: Hashable, presences: Presences | None, assumed: Assumptions = ()) -> None:
         """Log an item's entry in a layer for `undo`, and then replace it. With `presences` None, the item leaves."""
         self._log.append(_ReplacedEntry(layer, key, layer.items.get(key), self._assumed.of_claimant(key)))
         self._set(layer, key, presences, assumed)
 
-    def _set(self, layer: _Layer, key: Hashable, presences: Presences | None, assumed: Assumptions = ()) -> None:
+    def _set(self, layer: "_Layer", key: Hashable, presences: Presences | None, assumed: Assumptions = ()) -> None:
         """Replace an item's entry in a layer. If `presences` is None, the item leaves the layer."""
         if layer is self._placed:
             self._set_placement(key, presences, assumed)
@@ -262,6 +212,53 @@ class Trial:
         return len(self._placed.items)
 
 
+class _Layer:
+    """The items that a trial adds (`sign` 1) or removes (`sign` -1). `targets` and the usage follow `items`."""
+
+    __slots__ = ("_sign", "_usage", "items", "targets")
+
+    def __init__(self, usage: "TrialUsage", sign: int) -> None:
+        self._usage = usage
+        self._sign = sign
+        self.items: dict[Hashable, Presences] = {}
+        """By the item's UID, or by a unique object for an item without one."""
+        self.targets: dict[Scope, Targets] = {}
+        """The labels and effects of these items, indexed for affinity, by the items' (kind, namespace)."""
+
+    def add(self, key: Hashable, presences: Presences) -> None:
+        """Add an item that is not in the layer."""
+        self.items[key] = presences
+        for candidate, presence in presences.items():
+            self._usage.charge(candidate, presence, self._sign)
+            scope = presence.scope
+            if scope not in self.targets:
+                self.targets[scope] = Targets()
+            self.targets[scope].add(presence.target, candidate)
+
+    def discard(self, key: Hashable) -> None:
+        """Take an item out of the layer, if it is there."""
+        presences = self.items.pop(key, _NOWHERE)
+        for candidate, presence in presences.items():
+            self._usage.charge(candidate, presence, -self._sign)
+            scope = presence.scope
+            self.targets[scope].remove(presence.target, candidate)
+            if not self.targets[scope]:
+                del self.targets[scope]
+
+
+class _ReplacedEntry(Frozen):
+    """What a layer had for one item before a change. `undo` puts it back."""
+
+    layer: _Layer
+    key: Hashable
+    presences: Presences | None
+    """None if the item was not in the layer."""
+    assumed: Assumptions
+
+
+# --- the resource usage that a trial sees -------------------------------------------------------------------------
+
+
 class _PoolUsage(Mutable):
     """One pool's cached usage, including the trial's changes."""
 
@@ -275,7 +272,12 @@ class _PoolUsage(Mutable):
 
 
 class TrialUsage:
-    """The trial's changes of usage. A cached row that is not marked as stale includes all of these changes."""
+    """The trial's changes of usage. A cached row that is not marked as stale includes all of these changes.
+
+    A gang's trial places its members one by one, and each needs the usage of the whole pool. Copying the pool's array
+    for each member would be too slow. So the array is copied once, and from then on only the rows that change are
+    rewritten.
+    """
 
     __slots__ = ("_by_pool", "_differences", "_state")
 

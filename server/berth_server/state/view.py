@@ -34,12 +34,13 @@ from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.objects.related import FORBIDDEN, OLDER_API, UNDECODABLE, Related
 from berth_server.objects.selectors import SelectingTerm, Selector
+from berth_server.state.domains import Domains, domains_by, domains_of, topology_value
 from berth_server.state.indexes import RelatedIndex
 from berth_server.state.kept_places import KeptRow, Standing, sum_kept_capacity
 from berth_server.state.occupancy import Occupancy, Presence
-from berth_server.state.pool import Columns, Domains, Int64s, Pool, domains_by, domains_of, topology_value
-from berth_server.state.row_counts import Having, PlacedEffects, Selected
-from berth_server.state.target_search import FoundTargets, TargetSearch
+from berth_server.state.pool import Columns, Int64s, Pool
+from berth_server.state.row_counts import Having, Selected
+from berth_server.state.target_search import FoundTargets, PlacedEffects, TargetSearch
 from berth_server.state.targets import Target, Targets
 from berth_server.state.view_sources import Departed, Overlay, SharedState
 from berth_server.state.wanted import FindNewRows, Wanted

@@ -9,7 +9,7 @@ from berth_server.app.components import build_kinds
 from berth_server.app.neighbours import neighbours
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.file import Config, PodsConfig, PreemptionConfig, RoutingConfig
-from berth_server.config.file_parser import parse_config
+from berth_server.config.loading import parse_config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from testkit.objects.devices import allocated, device_claim

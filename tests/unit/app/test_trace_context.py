@@ -21,7 +21,7 @@ from berth.v1.placement_service_pb2_grpc import PlacementServiceStub, add_Placem
 from berth_server.api.errors import PlacementError
 from berth_server.api.ports import OutcomeUnknownError, RefusedError
 from berth_server.api.results import BindOutcome
-from berth_server.app.components import TracedEngine
+from berth_server.app.traced import TracedEngine
 from berth_server.config.addresses import UnixAddress
 from berth_server.observability.tracing import OtelTracer
 from berth_server.rpc.admission import CallLimiter

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from berth_server.app.components import TracedEngine
 from berth_server.app.errors import StartError
+from berth_server.app.traced import TracedEngine
 from berth_server.app.wiring import build_parts
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings

@@ -3,7 +3,7 @@
 import pytest
 
 from berth_server.app.components import groups_of
-from berth_server.config.file_parser import parse_config
+from berth_server.config.loading import parse_config
 from berth_server.config.resolve import resolve
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import CertificateUser, Config, GroupsConfig, PluginConfig, PodsConfig, ProfileConfig
-from berth_server.config.file_parser import parse_config
+from berth_server.config.loading import parse_config
 
 KNOWN_KEYS = (
     "profiles, kinds, groups, queue, preemption, reservations, "

@@ -12,8 +12,7 @@ from berth_server.app.components import build_kinds, engines_of, filter_warnings
 from berth_server.app.errors import StartError
 from berth_server.config import scheduler_file
 from berth_server.config.faults import ConfigError
-from berth_server.config.file_parser import parse_config
-from berth_server.config.loading import load_config
+from berth_server.config.loading import load_config, parse_config
 from berth_server.config.resolve import resolve
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds

@@ -13,10 +13,10 @@ import yaml
 from berth_server.__main__ import serve
 from berth_server.api.errors import Reason
 from berth_server.app.components import build_kinds, groups_of
-from berth_server.app.embedded import routing
+from berth_server.app.embedded import kubernetes
 from berth_server.app.needs import needed_rights
 from berth_server.config.file import Config, GroupsConfig, PodsConfig, PreemptionConfig
-from berth_server.config.file_parser import parse_config
+from berth_server.config.loading import parse_config
 from berth_server.config.settings import FILE_SETTINGS, Settings
 from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.kinds import Kinds
@@ -233,7 +233,7 @@ def test_the_role_for_why_lists_what_a_snapshot_reads() -> None:
     followed = Kinds(build_kinds(settings, config), groups_of(settings, config)).followed.values()
     on_demand = [CORE_EVENTS, KUEUE_WORKLOADS, *WORKLOAD_APIS.values(), *INTERMEDIATE_APIS.values()]
     assert {api.name for api in on_demand} == LIMITATIONS.keys()  # whatever is read on demand needs an entry there
-    apis = [*(kind.api for kind in followed), *on_demand, routing.POLICIES]
+    apis = [*(kind.api for kind in followed), *on_demand, kubernetes.POLICIES]
     lists = {(api.group, api.plural, "list") for api in apis}
     of_gate = {(gate_rules.GROUP, resource, "list") for resource in gate_rules.RESOURCES.values()}
     of_cluster_uid = ("", "namespaces", "get")

@@ -6,7 +6,7 @@ from berth.plugins import Filter, Reads, Score
 from berth_server.api.errors import PlacementError
 from berth_server.app.extender_config import SchedulerSide, scheduler_configuration
 from berth_server.config.addresses import TcpAddress
-from berth_server.config.file_parser import parse_config
+from berth_server.config.loading import parse_config
 from berth_server.config.settings import Settings
 from berth_server.placement.extender.checks import UNKNOWN
 from testkit.calls.extender import Rig, theirs

@@ -1,4 +1,7 @@
-"""Decoding of JSON into structs, and the error messages when it fails."""
+"""Decoding of JSON into structs, and the error messages when it fails.
+
+Cutting off JSON at a nesting level, however deep it goes below that.
+"""
 
 import gc
 import json
@@ -8,7 +11,7 @@ import msgspec
 import pytest
 
 from berth_server.kinds.run.objects import PersistentWorkspace, Run
-from berth_server.objects.decode import MAX_DEPTH, DecodeError, version_of
+from berth_server.objects.decode import MAX_DEPTH, DecodeError, containers, version_of, without
 from berth_server.objects.resources import BaseNode, BasePod, Identity
 from testkit.builders import KINDS
 
@@ -16,6 +19,11 @@ RUN = b"""{"apiVersion": "kruntimes.io/v1alpha1", "kind": "Run", "future": [1],
   "metadata": {"name": "etl-1", "namespace": "data", "uid": "u1", "resourceVersion": "42", "labels": {"app": "etl"}},
   "spec": {"runtime": "python", "resources": {"requests": {"gpu": "1"}}},
   "status": {"phase": "Scheduled", "assignedPodUID": "p1", "conditions": [ {"type": "X", "foreign": 1} ]}}"""
+
+
+WHOLE = b'"name": "a", "namespace": "n", "uid": "u", "resourceVersion": "7"'
+
+DEPTH = 20_000
 
 
 def test_decodes_a_run() -> None:
@@ -87,9 +95,6 @@ def test_one_clear_error(kind: str, data: bytes, want: str) -> None:
     with pytest.raises(DecodeError) as caught:
         KINDS.decoder.decode(kind, data)
     assert str(caught.value) == want
-
-
-WHOLE = b'"name": "a", "namespace": "n", "uid": "u", "resourceVersion": "7"'
 
 
 @pytest.mark.parametrize(
@@ -181,3 +186,33 @@ def test_the_limit_of_depth_is_ours(levels: int, *, want: bool) -> None:
         assert not want
     else:
         assert want
+
+
+@pytest.mark.parametrize(
+    ("text", "level", "want"),
+    [
+        pytest.param('{"a": {"b": [1]}, "c": [{}]}', 1, ['{"a": {"b": [1]}, "c": [{}]}'], id="outermost"),
+        pytest.param('{"a": {"b": [1]}, "c": [{}]}', 2, ['{"b": [1]}', "[{}]"], id="second"),
+        pytest.param('{"a": {"b": [1]}, "c": [{}]}', 3, ["[1]", "{}"], id="third"),
+        pytest.param('{"a": 1}', 2, [], id="none"),
+        pytest.param(r'{"{": "}", "a\"[": ["\\"], "\\": {"x": "]"}}', 2, [r'["\\"]', '{"x": "]"}'], id="in strings"),
+        pytest.param('{"a": ["x', 2, [], id="cut off"),
+        pytest.param("]]}{", 1, [], id="no JSON"),
+        pytest.param("", 1, [], id="empty"),
+    ],
+)
+def test_containers(text: str, level: int, want: list[str]) -> None:
+    """Brackets in strings are ignored, and invalid JSON does not raise."""
+    assert [text.encode()[start:end].decode() for start, end in containers(text.encode(), level)] == want
+
+
+def test_without() -> None:
+    """The removed containers become null, and the rest is unchanged."""
+    data = b'{"a": {"b": [1]}, "c": [{}], "d": "{"}'
+    assert json.loads(without(data, containers(data, 2))) == {"a": None, "c": None, "d": "{"}
+
+
+def test_any_depth() -> None:
+    """There is no recursion."""
+    data = b'{"a":' * DEPTH + b"1" + b"}" * DEPTH
+    assert json.loads(without(data, containers(data, 5))) == {"a": {"a": {"a": {"a": None}}}}

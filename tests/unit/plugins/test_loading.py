@@ -9,7 +9,7 @@ import pytest
 from berth.plugins import ArrayFilter, Filter, QueueSort, Reads, Score
 from berth_server.app.components import build_kinds, engines_of
 from berth_server.app.errors import StartError
-from berth_server.config.file_parser import parse_config
+from berth_server.config.loading import parse_config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from testkit.plugins.installing import install

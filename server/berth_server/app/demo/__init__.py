@@ -3,8 +3,6 @@
 - `play`: simulates kruntimes, which sends heartbeats and executes Runs.
 - `kubelet`: simulates the kubelets, which start and end Pods.
 - `console`: prints the tables of `--show`, and then the changes.
-- `console_changes`, `console_groups`: build its lines about changes and about groups.
-- `console_layout`: fits those lines into the screen.
 - `commands`: builds the commands that the demo suggests.
 - `welcome`: prints the one screen of `--welcome`.
 """

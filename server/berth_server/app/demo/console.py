@@ -1,31 +1,37 @@
-"""The output of `--show`: current placements, pending items with their reasons, and a sample grpcurl command.
+"""`--show`: prints the state of the cluster on the console.
 
-The console only reads; it changes nothing.
+Tables of the placements and of the pending items come first, with a sample grpcurl command. A live console then keeps
+printing what is placed, finishes or is preempted. The console only reads.
+
+A tree is a root PodGroup or CompositePodGroup with all the groups below it. Its members are Pods or Runs.
 """
 
 import asyncio
 import textwrap
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
 from berth.amounts import rounded
+from berth.cli.output.table import GAP, Table, abridged_list, cut
 from berth_server.api import results
-from berth_server.api.decisions import DecisionsRequest
-from berth_server.api.group_results import GroupSummary
+from berth_server.api.decisions import Decision, DecisionsRequest
+from berth_server.api.errors import PlacementError
+from berth_server.api.group_results import GroupOutcome, GroupState, GroupSummary
 from berth_server.api.paging import ListQuery
 from berth_server.api.ports import Inspection
-from berth_server.api.requests import ExistingItem, PlanRequest
+from berth_server.api.requests import ExistingItem, GroupRef, PlanGroupRequest, PlanRequest
+from berth_server.api.results import ItemSummary
 from berth_server.app.demo.commands import grpcurl_call, target_of
-from berth_server.app.demo.console_changes import describe_item_changes, describe_preemptions
-from berth_server.app.demo.console_groups import describe_started_groups, list_root_groups, waiting_row
-from berth_server.app.demo.console_layout import WIDTH, TableRow, qualified_name, table_lines
 from berth_server.config.addresses import ListenAddress
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid
+from berth_server.framework.kinds import Kinds
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.run.objects import RUN
+from berth_server.objects.group import POD_GROUP
 from berth_server.placement.service import PlacementService
 from berth_server.state.reservation_records import State
 
@@ -44,6 +50,11 @@ _WHERE_OR_WHY: Final = "WHERE IT WOULD GO, OR WHY IT WAITS"
 
 Items = Sequence[results.ItemSummary]
 
+WIDTH: Final = 110
+
+TableRow = Sequence[str | list[str]]
+"""The cells of a row. Only the last cell may be a list of names."""
+
 
 class _Headings(NamedTuple):
     candidate: str
@@ -60,21 +71,6 @@ _HEADINGS_BY_KIND: Final = {
 def say(line: str) -> None:
     """Print a line and flush it."""
     print(line, flush=True)  # noqa: T201 -- this is what --show is for
-
-
-async def until_quiet(service: PlacementService) -> None:
-    """Wait until the queue is idle, for at most _MAX_IDLE_WAIT_SECONDS."""
-
-    def is_busy() -> bool:
-        if not service.queueing.work.is_idle():
-            return True
-        # A reservation in PRE_BINDING waits for another component to prepare its claims, which may never happen.
-        return any(reservation.state is not State.PRE_BINDING for reservation in service.reservations)
-
-    with suppress(TimeoutError):
-        async with asyncio.timeout(_MAX_IDLE_WAIT_SECONDS):
-            while is_busy():  # noqa: ASYNC110 -- no event signals an idle queue
-                await asyncio.sleep(_IDLE_POLL_SECONDS)
 
 
 class Console:
@@ -241,6 +237,21 @@ class Console:
         return f"{ineligibility.why.value}: " if isinstance(ineligibility, Ineligible) else ""
 
 
+async def until_quiet(service: PlacementService) -> None:
+    """Wait until the queue is idle, for at most _MAX_IDLE_WAIT_SECONDS."""
+
+    def is_busy() -> bool:
+        if not service.queueing.work.is_idle():
+            return True
+        # A reservation in PRE_BINDING waits for another component to prepare its claims, which may never happen.
+        return any(reservation.state is not State.PRE_BINDING for reservation in service.reservations)
+
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_MAX_IDLE_WAIT_SECONDS):
+            while is_busy():  # noqa: ASYNC110 -- no event signals an idle queue
+                await asyncio.sleep(_IDLE_POLL_SECONDS)
+
+
 def _caveats_suffix(caveats: Sequence[str]) -> str:
     return f" (not evaluated: {', '.join(caveats)})" if caveats else ""
 
@@ -274,3 +285,164 @@ def _format_usage(summary: results.CandidateSummary) -> str:
 
 def _resource_sort_key(name: str) -> tuple[int, str]:
     return _RESOURCE_ORDER.get(name, 0), name
+
+
+# --- groups -------------------------------------------------------------------------------------------------------
+
+_PAGE: Final = 1000
+
+
+async def list_root_groups(kinds: Kinds, inspector: Inspection) -> list[GroupSummary]:
+    """List the root group of every tree. The list is empty if the server does not watch PodGroups."""
+    if POD_GROUP not in kinds.followed:
+        return []
+    roots: list[GroupSummary] = []
+    token = ""
+    while True:
+        page = await inspector.list_groups(ListQuery(page_size=_PAGE, page_token=token))
+        roots += [row for row in page.rows if not row.group.parent]
+        token = page.next_page_token
+        if not token:
+            return roots
+
+
+async def waiting_row(service: PlacementService, row: GroupSummary) -> tuple[str, str, str]:
+    """Return the name of a tree, the number of its pending members, and where it would go or why it does not fit."""
+    return _name_of(row), str(row.pending), await _where_or_why(service, row)
+
+
+async def _where_or_why(service: PlacementService, row: GroupSummary) -> str:
+    group = row.group
+    try:
+        plan = await service.plan_group(PlanGroupRequest(GroupRef(group.kind, group.namespace, group.name)))
+    except PlacementError:  # the group was deleted since it was listed
+        return ""
+
+    root_result = plan.root
+    if root_result is None:
+        return plan.message
+    if root_result.nearest_miss is not None:  # it says what the best rejected domain lacks
+        return root_result.nearest_miss.message
+    if plan.outcome is GroupOutcome.FITS:
+        return f"would go to {root_result.domain}" if root_result.domain else "would fit"
+    return plan.message
+
+
+def describe_started_groups(before: Sequence[GroupSummary], after: Sequence[GroupSummary]) -> Iterator[str]:
+    """Yield a line for each tree that is scheduled (has its minimum of members) in `after` but not in `before`."""
+    scheduled_before = {row.group.uid for row in before if row.state is GroupState.SCHEDULED}
+    for row in after:
+        if row.state is GroupState.SCHEDULED and row.group.uid not in scheduled_before:
+            members = row.assigned + row.reserved + row.pending
+            yield f"group {_name_of(row)} starts with {row.assigned} of {members} members"
+
+
+def _name_of(row: GroupSummary) -> str:
+    return f"{row.group.namespace}/{row.group.name}"
+
+
+# --- changes ------------------------------------------------------------------------------------------------------
+
+_FINISHED_PHASES: Final = frozenset({"Succeeded", "Failed", "Timeout", "Cancelled"})
+_MICROSECONDS_PER_SECOND: Final = 1_000_000
+
+
+def describe_item_changes(
+    before: Sequence[ItemSummary], after: Sequence[ItemSummary], time_of_day: str
+) -> Iterator[str]:
+    """Yield the lines that report the changes between two listings; none if nothing changed.
+
+    They give the number of items in each phase, and name the items that were just placed or have just finished.
+    """
+    phases_before = {item.uid: item.phase for item in before}
+    changed = [item for item in after if phases_before.get(item.uid) != item.phase]
+    if not changed and len(before) == len(after):
+        return
+    yield f"{time_of_day} {_count_phases(after)}"
+
+    assigned_before = {item.uid for item in before if item.assigned is not None}
+    placed = []
+    finished = []
+    for item in changed:
+        if item.assigned and item.uid not in assigned_before:
+            placed.append(f"{qualified_name(item)} on {item.assigned.name}")
+        if item.phase in _FINISHED_PHASES:
+            finished.append(qualified_name(item))
+
+    indent = " " * len(time_of_day)
+    if placed:
+        yield line_of_names(f"{indent}  placed: ", placed)
+    if finished:
+        yield line_of_names(f"{indent}  finished: ", finished)
+
+
+def _count_phases(items: Sequence[ItemSummary]) -> str:
+    counts = Counter(item.phase for item in items)
+    waiting = counts["Pending"]
+    starting = counts["Scheduled"]
+    finished = sum(counts[phase] for phase in _FINISHED_PHASES)
+    running = len(items) - waiting - starting - finished
+    return f"{waiting:4} waiting {starting:4} starting {running:4} running {finished:4} finished"
+
+
+def describe_preemptions(decisions: Sequence[Decision]) -> Iterator[str]:
+    """Yield a line for each decision to evict."""
+    for decision in decisions:
+        preemption = decision.result.preemption
+        if preemption is None or not preemption.victims:
+            continue
+        time_of_day = time.strftime("%H:%M:%S", time.localtime(decision.wall / _MICROSECONDS_PER_SECOND))
+        prefix = f"{time_of_day}  {decision.kind} {decision.namespace}/{decision.name} preempts: "
+        yield line_of_names(prefix, [f"{victim.namespace}/{victim.name}" for victim in preemption.victims])
+
+
+# --- fitting lines into the screen --------------------------------------------------------------------------------
+
+_MAX_CELL_WIDTH: Final = 60
+
+
+def table_lines(headings: Sequence[str], rows: Sequence[TableRow], total_rows: int) -> Iterator[str]:
+    """Yield the lines of a table, a line that counts the rows left out if there are any, and an empty line.
+
+    A table without rows has no lines.
+    """
+    if not rows:
+        return
+    for line in Table(headings, _shorten_cells(headings, rows)).lines():
+        yield cut(line, WIDTH)
+    left_out = total_rows - len(rows)
+    yield f"and {left_out} more\n" if left_out > 0 else ""
+
+
+def _shorten_cells(headings: Sequence[str], rows: Sequence[TableRow]) -> list[list[str]]:
+    """Cut the cells of the leading columns, and give the last column the space that remains."""
+    short_rows = [_cut_leading_cells(row) for row in rows]
+
+    remaining_width = WIDTH
+    for column in zip(headings[:-1], *short_rows, strict=True):
+        remaining_width -= max(len(cell) for cell in column) + len(GAP)
+
+    for short_row, row in zip(short_rows, rows, strict=True):
+        short_row.append(abridged_list(_names_in(row[-1]), remaining_width))
+    return short_rows
+
+
+def _cut_leading_cells(row: TableRow) -> list[str]:
+    return [cut(str(cell), _MAX_CELL_WIDTH) for cell in row[:-1]]
+
+
+def _names_in(cell: str | list[str]) -> list[str]:
+    """Return a cell as a list that is not empty."""
+    if isinstance(cell, str):
+        return [cell]
+    return cell or ["-"]
+
+
+def line_of_names(prefix: str, names: Sequence[str]) -> str:
+    """Return the prefix, followed by as many names as fit into the line and a count of the others."""
+    return prefix + abridged_list(names, WIDTH - len(prefix))
+
+
+def qualified_name(item: ItemSummary) -> str:
+    """Return `namespace/name`."""
+    return f"{item.namespace}/{item.name}"

@@ -10,7 +10,6 @@ Starting a server:
 - `question`: tells which objects a command asks about, and what the answer depends on.
 - `listing`: lists as much of the real cluster as that question needs.
 - `gaps`: reports what the snapshot lacks, such as resources that the user may not list.
-- `routing`: reads which new Pods the cluster gives to Berth.
 
 `helm` connects the gate to a real cluster, for `berth simulate --helm`.
 """

@@ -15,6 +15,8 @@ from http import HTTPStatus
 from importlib.metadata import version as version_of
 from typing import Any, Final
 
+import msgspec
+
 from berth_server.api.ports import KubeError, RefusedError
 from berth_server.api.server_info import ClusterInfo
 from berth_server.app.cluster_access import ClusterAccess
@@ -23,10 +25,11 @@ from berth_server.app.embedded.gaps import GapError, Gaps
 from berth_server.app.embedded.hosting import listening, read_config
 from berth_server.app.embedded.listing import start_on_all_namespaces, try_start_on_namespace
 from berth_server.app.embedded.question import Question
-from berth_server.app.embedded.routing import with_routing
 from berth_server.app.errors import StartError
 from berth_server.app.wiring import Parts, build_parts
-from berth_server.config.file import OFF, VERSIONS, Config, GroupsConfig
+from berth_server.config.faults import ConfigError
+from berth_server.config.file import OFF, VERSIONS, Config, GroupsConfig, PreemptionConfig
+from berth_server.config.loading import parse_config
 from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import API_GROUP
@@ -35,11 +38,14 @@ from berth_server.kinds.pod.model.objects import POD
 from berth_server.kube.client.connection import Connection, RetryingConnection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.discovery import cluster_uid, serves, version_and_clock
+from berth_server.kube.informer.pages import page_of
 from berth_server.kube.lookup import ClusterLookup
 from berth_server.kube.scheme import Scheme
 from berth_server.kube.snapshot import Lister, SnapshotStore
+from berth_server.objects.decode import decode_served
 from berth_server.objects.followed import Absence, Api
 from berth_server.objects.related import CANDIDATES
+from berth_server.objects.template import at
 from berth_server.objects.timestamps import instant
 from berth_server.observability.logging import StdlibLog
 from berth_server.placement.context.absence import mark_absence
@@ -50,27 +56,6 @@ _SETTINGS: Final = Settings(cluster="-", metrics_listen=None, driver="off")
 """The settings for a cluster from files. They enable both Runs and Pods, and disable leader election."""
 _NEAR_SECONDS: Final = 0.01
 """An API server that answers within this time is on the same network, where compression only slows a list down."""
-
-
-def namespace_of(kubeconfig: str, context: str) -> str:
-    """Return the namespace of a kubeconfig context; empty if it has none. Raises StartError."""
-    try:
-        return Source(kubeconfig, context, like_kubectl=True).context_namespace()
-    except CredentialsError as error:
-        raise StartError(str(error)) from None
-
-
-async def is_cluster_of(kubeconfig: str, context: str, api_server: str, uid: str) -> bool:
-    """Whether the context names that API server, or a cluster with that UID. False if it cannot be found out."""
-    try:
-        source = Source(kubeconfig, context, like_kubectl=True)
-        async with Connection(source, USER_AGENT, may_write=lambda _: False) as connection:
-            if connection.server == api_server:
-                return True
-            # Behind a port-forward, a server knows its API server by an address inside the cluster.
-            return bool(uid) and await cluster_uid(connection) == uid
-    except (CredentialsError, KubeError):
-        return False
 
 
 @asynccontextmanager
@@ -134,21 +119,6 @@ async def serving(
         yield str(server.addresses[0]), warnings
 
 
-class _ObjectCounter:
-    """Counts the listed objects, and shows their number in the status line."""
-
-    def __init__(self, progress: Callable[[str], None]) -> None:
-        self._progress = progress
-        self.total = 0
-
-    def add(self, count: int) -> None:
-        self.total += count
-        self.show()
-
-    def show(self) -> None:
-        self._progress(f"listing the cluster: {self.total:,} objects")
-
-
 @contextmanager
 def _failing_with_start_error(source: Source) -> Iterator[None]:
     """Turn every failure to read the cluster into a StartError for the user."""
@@ -165,18 +135,6 @@ def _failing_with_start_error(source: Source) -> Iterator[None]:
 async def _connect_read_only(source: Source, stack: AsyncExitStack) -> RetryingConnection:
     connection = RetryingConnection(source, USER_AGENT, may_write=lambda _: False)
     return await stack.enter_async_context(connection)
-
-
-def _routing_may_matter(question: Question, config: Config, state: ClusterState) -> bool:
-    """Whether to warn that Berth could not find out if a policy routes new Pods to it.
-
-    Most users may not list policies. So they are warned only if the question is not about particular objects, and some
-    workload's Pod has one of Berth's scheduler names.
-    """
-    if question.names:
-        return False
-    berth_names = set(config.pods.scheduler_names)
-    return any(item.owners and item.scheduler in berth_names for item in state.items.values())
 
 
 async def _start_service(
@@ -250,3 +208,119 @@ async def _newest_served_version(connection: Connection, config_key: str) -> Any
         if version != OFF and await serves(connection, Api(config_key, API_GROUP, version, plural)):
             return version
     return None
+
+
+class _ObjectCounter:
+    """Counts the listed objects, and shows their number in the status line."""
+
+    def __init__(self, progress: Callable[[str], None]) -> None:
+        self._progress = progress
+        self.total = 0
+
+    def add(self, count: int) -> None:
+        self.total += count
+        self.show()
+
+    def show(self) -> None:
+        self._progress(f"listing the cluster: {self.total:,} objects")
+
+
+# --- which Pods the cluster routes to Berth -----------------------------------------------------------------------
+
+POLICIES: Final = Api("MutatingAdmissionPolicy", "admissionregistration.k8s.io", "v1", "mutatingadmissionpolicies")
+_LABEL: Final = "berth.dev/routing"
+"""The label by which the chart's policy is found."""
+_ANNOTATION: Final = "berth.dev/config"
+_EFFECT_OF_UNKNOWN_ROUTING: Final = (
+    "so answers assume that no new Pod is routed to Berth; if some are, pass the server's --config"
+)
+
+
+async def with_routing(user_config: Config, connection: Connection) -> tuple[Config, str]:
+    """Return `user_config` with the settings of Pods and preemption of the Berth that gets routed Pods, if any.
+
+    The second value is a warning if the routing cannot be found out, and otherwise "".
+
+    The user's own settings win. Profiles are never taken, because the cluster must not choose which plugins run here.
+
+    The chart can install a MutatingAdmissionPolicy that gives new Pods Berth's schedulerName. That policy has the
+    server's configuration in an annotation. With it, a snapshot answers as the server would.
+    """
+    if user_config.pods.routing.enabled:
+        return user_config, ""
+    try:
+        installed = await _read_installed_config(connection)
+    except _UnknownRoutingError as error:
+        return user_config, f"{error}, {_EFFECT_OF_UNKNOWN_ROUTING}"
+    if installed is None:
+        return user_config, ""
+
+    user_has_set_preemption = user_config.preemption != PreemptionConfig()
+    preemption = user_config.preemption if user_has_set_preemption else installed.preemption
+    return replace(user_config, pods=installed.pods, preemption=preemption), ""
+
+
+async def _read_installed_config(connection: Connection) -> Config | None:
+    """Return the configuration in the routing policy, or None if the cluster has no such policy."""
+    try:
+        if not await serves(connection, POLICIES):
+            return None
+        page = await connection.request("GET", POLICIES.path(), params={"labelSelector": _LABEL})
+        policies = page_of(page).items
+    except KubeError:
+        raise _UnknownRoutingError(f"cannot list {POLICIES.plural}") from None
+
+    if not policies:
+        return None
+    if len(policies) > 1:
+        raise _UnknownRoutingError(f"several {POLICIES.plural} have the label {_LABEL}")
+    return _parse_annotation(decode_served(msgspec.json.Decoder(), policies[0]))
+
+
+def _parse_annotation(policy: Any) -> Config:
+    annotations = at(policy, "metadata", "annotations")  # empty if the policy has none
+    try:
+        return parse_config(annotations[_ANNOTATION])
+    except (KeyError, ConfigError):
+        problem = f"this version cannot read the annotation {_ANNOTATION} of the routing policy"
+        raise _UnknownRoutingError(problem) from None
+
+
+def _routing_may_matter(question: Question, config: Config, state: ClusterState) -> bool:
+    """Whether to warn that Berth could not find out if a policy routes new Pods to it.
+
+    Most users may not list policies. So they are warned only if the question is not about particular objects, and some
+    workload's Pod has one of Berth's scheduler names.
+    """
+    if question.names:
+        return False
+    berth_names = set(config.pods.scheduler_names)
+    return any(item.owners and item.scheduler in berth_names for item in state.items.values())
+
+
+class _UnknownRoutingError(Exception):
+    """It cannot be found out whether the cluster routes Pods to Berth. The message says why."""
+
+
+# --- identifying the cluster --------------------------------------------------------------------------------------
+
+
+def namespace_of(kubeconfig: str, context: str) -> str:
+    """Return the namespace of a kubeconfig context; empty if it has none. Raises StartError."""
+    try:
+        return Source(kubeconfig, context, like_kubectl=True).context_namespace()
+    except CredentialsError as error:
+        raise StartError(str(error)) from None
+
+
+async def is_cluster_of(kubeconfig: str, context: str, api_server: str, uid: str) -> bool:
+    """Whether the context names that API server, or a cluster with that UID. False if it cannot be found out."""
+    try:
+        source = Source(kubeconfig, context, like_kubectl=True)
+        async with Connection(source, USER_AGENT, may_write=lambda _: False) as connection:
+            if connection.server == api_server:
+                return True
+            # Behind a port-forward, a server knows its API server by an address inside the cluster.
+            return bool(uid) and await cluster_uid(connection) == uid
+    except (CredentialsError, KubeError):
+        return False

@@ -17,7 +17,7 @@ from typing import Final
 
 from berth_server.app.embedded.question import ANY, DEVICE_KINDS, RUN_KINDS, VOLUME_KINDS, Question, kinds_claimed_by
 from berth_server.inspection.advice.unready import has_trouble
-from berth_server.kinds.pod.model.controllers import JOBS
+from berth_server.kinds.pod.model.jobs import JOBS
 from berth_server.kinds.pod.model.objects import NODE, POD, Namespace
 from berth_server.kinds.pod.model.pod_selectors import DaemonSet
 from berth_server.kube.snapshot import WHOLE, ListScope, SnapshotStore

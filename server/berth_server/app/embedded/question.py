@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, Self
 from berth_server.inspection.advice.attached_volumes import may_wait_for_volume, volumes_of
 from berth_server.inspection.reports.owners import is_custom
 from berth_server.kinds.pod.devices.resources import device_resources
-from berth_server.kinds.pod.model.controllers import JOBS
+from berth_server.kinds.pod.model.jobs import JOBS
 from berth_server.kinds.pod.model.objects import NODE, POD, CSINode, PersistentVolume, PersistentVolumeClaim
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.volumes.objects import STORAGE

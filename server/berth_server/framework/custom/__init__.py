@@ -6,7 +6,6 @@ and so can cache its answers by them. In reading order:
 - `loading`: finds, imports and validates the plugins that a profile names.
 - `adapters`: presents a plugin to the engine as a Filter, a Score or a queue order.
 - `views`: extracts the declared values, and builds the objects that a plugin sees.
-- `amounts`: reads the declared capacities and usages of candidates.
 - `calls`: runs a plugin's code, and checks what it returns.
 - `answers`: caches the results.
 """

@@ -5,11 +5,9 @@
 - `kind`: joins the parts, and picks the translation for each watched object.
 - `model/`: decodes Pods and Nodes, and translates them to items and candidates.
 - `related`: translates the other objects, such as Namespaces, Jobs and volumes.
-- `substitutes`: replaces an object that cannot be decoded.
-- `eligibility`: which Pods this server schedules, and when.
+- `eligibility`: which Pods this server schedules, when, and with which caveats.
 - `router`: which new Pods the routing policy gives to this server.
 - `unmade_claims`: the claims that Kubernetes has yet to create for a new Pod.
-- `caveats`: the constraints of a Pod that Berth cannot evaluate.
 - `plugins/`: the filters and scores. They choose volumes with `volumes/`, and devices with `devices/`.
 - `kept_places`: what a waiting Pod's kept place covers beyond its own Node.
 - `preemption`: what the search for victims needs to know about Pods.
@@ -17,10 +15,7 @@
 - `budgets`: decodes and translates PodDisruptionBudgets.
 - `writes`: the Binding, the PodScheduled condition and the eviction.
 - `messages`: the words for rejections and their remedies.
+- `simulation/`: admits manifests for dry runs, and copies Nodes.
 
-For questions, such as `berth why` and `berth simulate`:
-
-- `simulation/`: admits manifests, and copies Nodes.
-- `advice/`: says why a Pod waits, and proposes changes.
-- `controllers/`: predicts which Pods a workload's controller creates and deletes.
+`inspection.advice` says why a Pod waits.
 """

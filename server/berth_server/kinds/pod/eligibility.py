@@ -1,4 +1,4 @@
-"""Decides whether this server may schedule a Pod now, and returns the reason if not.
+"""Decides whether this server may schedule a Pod now.
 
 The checks run in this order:
 
@@ -10,14 +10,8 @@ The checks run in this order:
 reads of its status. Despite the name, that is not the admission policy that gives new Pods a scheduler (`Router`).
 `PodEligibility` also answers the other questions of `KindEligibility`.
 
-JOINED caveats (blockers, caveats):
-Finds a Pod's caveats: the scheduling constraints that Berth cannot evaluate.
-
-Berth either does not implement such a constraint, or lacks the permission to list the objects that it depends on.
-
-A caveat blocks the Pod's bind if it could make a Node look feasible although the Node is not. For example, Berth may
-not list Namespaces, and the Pod's required anti-affinity selects namespaces by label. The same selector in a preferred
-term affects only the scores, so the Pod is still bound.
+A *caveat* is a constraint that Berth cannot evaluate. Berth either does not implement it, or lacks the permission to
+list the objects that it depends on.
 """
 
 from collections.abc import Mapping, Sequence
@@ -40,7 +34,7 @@ from berth_server.framework.eligibility import (
 )
 from berth_server.framework.kind import Kind, KindEligibility, Share
 from berth_server.framework.profile import Profile
-from berth_server.kinds.pod.devices.pre_filter import device_blockers, device_caveats
+from berth_server.kinds.pod.devices.caveats import device_blockers, device_caveats
 from berth_server.kinds.pod.model.affinity import PlacedTerm, Term, TermRole
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.pod import routing_of
@@ -60,14 +54,6 @@ from berth_server.objects.selectors import EVERYTHING, NOTHING
 from berth_server.state.view import View
 
 _UNSTARTED_PHASES: Final = ("", "Pending")
-_RUNTIME_POD: Final = (
-    "Berth does not schedule Pods with the label runtime, which marks the Runtime Pods of kruntimes: "
-    "remove the label, or set kinds.pod.runtimePods to true in Berth's configuration"
-)
-
-_NO_NODES: Final = "NodeResourcesFit (cannot list nodes, or the pods of other namespaces)"
-_NO_NAMESPACES: Final = "InterPodAffinity (cannot list namespaces)"
-_NO_NAMESPACES_FOR_SCORES: Final = "InterPodAffinity (cannot list namespaces; affects scores only)"
 
 
 class Ownership(Frozen):
@@ -211,6 +197,57 @@ class PodEligibility(KindEligibility):
         return not any(owner.startswith("Node/") for owner in item.owners)
 
 
+def _why_not_ours(item: Item, ownership: Ownership) -> Ineligible | None:
+    """Return why this server is not the Pod's scheduler, or None if it is."""
+    status = routing_of(item)
+    # A server that only reads Pods has no scheduler name. A Pod that names a non-default scheduler may still be meant
+    # for this server, so the message points to the configuration.
+    if not ownership.schedulers and status.scheduler != "default-scheduler":
+        detail = f"it names scheduler {status.scheduler}, and this server only reads Pods (see kinds.pod)"
+        return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail)
+    if status.scheduler not in ownership.schedulers:
+        detail = f"it is left to {status.scheduler}, the scheduler in its spec.schedulerName"
+        return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail, scheduler=status.scheduler)
+    if status.is_runtime and not ownership.runtime_pods:
+        detail = "this server does not schedule Pods with the label runtime (see kinds.pod in its configuration)"
+        return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail)
+    return None
+
+
+def _awaits_claims(item: Item) -> bool:
+    """Whether the Pod stays out of the queue until the controller manager has created its ResourceClaims.
+
+    An attempt before that would mark the Pod as Unschedulable, which alerts autoscalers.
+    """
+    entries = needs_of(item).resource_claims
+    status = routing_of(item)
+    if not entries or not status.allocates:
+        return False  # this server allocates no devices for the Pod
+    if item.group is not None:
+        return False  # a member is queued with its group, whose claims it may share
+    created_claims = dict(status.made_claims)  # by the name of their entry in the Pod's spec
+    return any(entry.template and entry.name not in created_claims for entry in entries)
+
+
+def _check_gates(item: Item) -> Ineligible | None:
+    gates = routing_of(item).gates  # the same names as `item.gates`, which is empty unless the Pod is pending
+    if not gates:
+        return None
+    return Ineligible(IneligibleReason.SCHEDULING_GATED, detail=f"spec.schedulingGates has {', '.join(gates)}")
+
+
+def _check_group(item: Item) -> Member | None:
+    return None if item.group is None else Member(item.group)
+
+
+# --- whose Pod it is ----------------------------------------------------------------------------------------------
+
+_RUNTIME_POD: Final = (
+    "Berth does not schedule Pods with the label runtime, which marks the Runtime Pods of kruntimes: "
+    "remove the label, or set kinds.pod.runtimePods to true in Berth's configuration"
+)
+
+
 def is_rival(item: Item, kind: Kind) -> bool:
     """Whether the item is a pending Pod that another scheduler would place as soon as it fits."""
     if item.kind != POD or item.scheduler in kind.schedulers:
@@ -275,51 +312,30 @@ def with_routing(copy: Item, ownership: Ownership) -> Item:
     return with_ownership(replace(copy, spec=needs, status=status), ownership)
 
 
-def _why_not_ours(item: Item, ownership: Ownership) -> Ineligible | None:
-    """Return why this server is not the Pod's scheduler, or None if it is."""
-    status = routing_of(item)
-    # A server that only reads Pods has no scheduler name. A Pod that names a non-default scheduler may still be meant
-    # for this server, so the message points to the configuration.
-    if not ownership.schedulers and status.scheduler != "default-scheduler":
-        detail = f"it names scheduler {status.scheduler}, and this server only reads Pods (see kinds.pod)"
-        return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail)
-    if status.scheduler not in ownership.schedulers:
-        detail = f"it is left to {status.scheduler}, the scheduler in its spec.schedulerName"
-        return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail, scheduler=status.scheduler)
-    if status.is_runtime and not ownership.runtime_pods:
-        detail = "this server does not schedule Pods with the label runtime (see kinds.pod in its configuration)"
-        return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail)
-    return None
+# --- caveats ------------------------------------------------------------------------------------------------------
+
+_NO_NODES: Final = "NodeResourcesFit (cannot list nodes, or the pods of other namespaces)"
+_NO_NAMESPACES: Final = "InterPodAffinity (cannot list namespaces)"
+_NO_NAMESPACES_FOR_SCORES: Final = "InterPodAffinity (cannot list namespaces; affects scores only)"
 
 
-def _awaits_claims(item: Item) -> bool:
-    """Whether the Pod stays out of the queue until the controller manager has created its ResourceClaims.
-
-    An attempt before that would mark the Pod as Unschedulable, which alerts autoscalers.
-    """
-    entries = needs_of(item).resource_claims
-    status = routing_of(item)
-    if not entries or not status.allocates:
-        return False  # this server allocates no devices for the Pod
-    if item.group is not None:
-        return False  # a member is queued with its group, whose claims it may share
-    created_claims = dict(status.made_claims)  # by the name of their entry in the Pod's spec
-    return any(entry.template and entry.name not in created_claims for entry in entries)
-
-
-def _check_gates(item: Item) -> Ineligible | None:
-    gates = routing_of(item).gates  # the same names as `item.gates`, which is empty unless the Pod is pending
-    if not gates:
-        return None
-    return Ineligible(IneligibleReason.SCHEDULING_GATED, detail=f"spec.schedulingGates has {', '.join(gates)}")
-
-
-def _check_group(item: Item) -> Member | None:
-    return None if item.group is None else Member(item.group)
+def caveats(item: Item, view: View) -> tuple[str, ...]:
+    """Return all caveats of a Pod: the blockers, and those that do not keep Berth from binding the Pod."""
+    found = (*blockers(item, view), *limit_caveats(item, view), *device_caveats(item, view))
+    if _NO_NAMESPACES in found:
+        return found  # that says more than the caveat about scores
+    if view.is_forbidden(NAMESPACE) and _scores_need_namespaces(item, view):
+        return (*found, _NO_NAMESPACES_FOR_SCORES)
+    return found
 
 
 def blockers(item: Item, view: View) -> tuple[str, ...]:
-    """Return the caveats that could make a Node look feasible when it is not. Berth does not bind a Pod with any."""
+    """Return the caveats that could make a Node look feasible when it is not. Berth does not bind a Pod with any.
+
+    A caveat blocks the Pod's bind if it could make a Node look feasible although the Node is not. For example, Berth
+    may not list Namespaces, and the Pod's required anti-affinity selects namespaces by label. The same selector in a
+    preferred term affects only the scores, so the Pod is still bound.
+    """
     needs = needs_of(item)
     found = list(needs.caveats)  # these follow from the spec alone
     if view.is_forbidden(CANDIDATES):  # Berth may not list the Nodes
@@ -334,16 +350,6 @@ def blockers(item: Item, view: View) -> tuple[str, ...]:
     if view.is_forbidden(NAMESPACE) and _filters_need_namespaces(item, view):
         found.append(_NO_NAMESPACES)
     return tuple(found)
-
-
-def caveats(item: Item, view: View) -> tuple[str, ...]:
-    """Return all caveats of a Pod: the blockers, and those that do not keep Berth from binding the Pod."""
-    found = (*blockers(item, view), *limit_caveats(item, view), *device_caveats(item, view))
-    if _NO_NAMESPACES in found:
-        return found  # that says more than the caveat about scores
-    if view.is_forbidden(NAMESPACE) and _scores_need_namespaces(item, view):
-        return (*found, _NO_NAMESPACES_FOR_SCORES)
-    return found
 
 
 def _filters_need_namespaces(item: Item, view: View) -> bool:

@@ -1,13 +1,7 @@
-"""Builds the `Kind` for Pods from its parts, and picks the translation for each watched object.
+"""Builds the `Kind` for Pods.
 
-A Pod becomes an `Item`, a Node a `Candidate`, and any other object a `Related`.
-
-JOINED substitutes (substitute_for):
-Builds an object to substitute for one that cannot be decoded, so that what it holds is not given to another Pod.
-
-A substitute is built from the fields that are readable. If a lost field says how much the object holds, the substitute
-holds all that it could. For example, a bound Pod whose containers are unreadable takes its whole Node, and a
-ResourceClaim that does not show how much of a shared device it uses takes the whole device.
+Most parts have a module of their own. The decoding is here, and picks the translation for each watched object. A Pod
+becomes an `Item`, a Node a `Candidate`, and any other object a `Related`.
 """
 
 from dataclasses import replace
@@ -22,8 +16,8 @@ from berth_server.kinds.pod.devices.resources import device_resources
 from berth_server.kinds.pod.devices.stored import DeviceTaintRule, ResourceClaim, unreadable_claim
 from berth_server.kinds.pod.eligibility import Ownership, PodEligibility, with_ownership
 from berth_server.kinds.pod.messages import MESSAGES
-from berth_server.kinds.pod.model.controllers import JOBS
 from berth_server.kinds.pod.model.gangs import with_gang
+from berth_server.kinds.pod.model.jobs import JOBS
 from berth_server.kinds.pod.model.node import candidate_of
 from berth_server.kinds.pod.model.objects import POD, CSINode, Node, Pod
 from berth_server.kinds.pod.model.pod_item import item_of
@@ -40,24 +34,6 @@ from berth_server.objects.decode import Remains
 from berth_server.objects.foreign_podgroups import foreign_groups
 from berth_server.objects.item import Item
 from berth_server.objects.resources import Resource
-
-_RESTRICTIONS: Final = (CSINode, VolumeAttachment, DeviceTaintRule, PodDisruptionBudget)
-"""The related objects that forbid something. If one were left out, Berth would allow too much.
-
-If any other related object is left out, Pods only wait.
-"""
-_DEVICE_IDS: Final = tuple(f"status.allocation.devices.results.{field}" for field in ("driver", "pool", "device"))
-"""The fields that say which devices a ResourceClaim holds."""
-_REQUESTS: Final = (
-    "spec.containers",
-    "spec.initContainers",
-    "status.containerStatuses",
-    "status.initContainerStatuses",
-)
-"""The fields that a Pod's requests are computed from."""
-_POD_COUNT_THAT_FILLS_NODE: Final = 2**20
-"""More Pods than any Node allows."""
-_HIGHEST_PRIORITY: Final = 2**31 - 1
 
 
 def pod_kind(ownership: Ownership, advice: KindAdvice) -> Kind:
@@ -116,11 +92,37 @@ class _PodDecoding(KindDecoding):
         return resource.spec is not None and resource.spec.node_name == candidate.name
 
 
+# --- objects that cannot be decoded -------------------------------------------------------------------------------
+
+_RESTRICTIONS: Final = (CSINode, VolumeAttachment, DeviceTaintRule, PodDisruptionBudget)
+"""The related objects that forbid something. If one were left out, Berth would allow too much.
+
+If any other related object is left out, Pods only wait.
+"""
+_DEVICE_IDS: Final = tuple(f"status.allocation.devices.results.{field}" for field in ("driver", "pool", "device"))
+"""The fields that say which devices a ResourceClaim holds."""
+_REQUESTS: Final = (
+    "spec.containers",
+    "spec.initContainers",
+    "status.containerStatuses",
+    "status.initContainerStatuses",
+)
+"""The fields that a Pod's requests are computed from."""
+_POD_COUNT_THAT_FILLS_NODE: Final = 2**20
+"""More Pods than any Node allows."""
+_HIGHEST_PRIORITY: Final = 2**31 - 1
+
+
 def substitute_for(remains: Remains, translated: Seen) -> Seen | Hides:
     """Return the substitute, `Hides.OBJECTS` if the object could hold anything, or None if no substitute is needed.
 
     This implements `KindDecoding.substitute`. `translated` is the translation of the readable fields, and
     `remains` says which fields are lost. With `Hides.OBJECTS`, Berth acts as if it could not list the object's kind.
+
+    What the object holds must not be given to another Pod. A substitute is built from the fields that are readable. If
+    a lost field says how much the object holds, the substitute holds all that it could. For example, a bound Pod whose
+    containers are unreadable takes its whole Node, and a ResourceClaim that does not show how much of a shared device
+    it uses takes the whole device.
     """
     resource = remains.resource
     if isinstance(translated, Item):

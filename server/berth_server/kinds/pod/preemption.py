@@ -24,7 +24,8 @@ from berth_server.kinds.pod.related import NAMESPACE, TERMINATING
 from berth_server.kinds.pod.volumes.volume_counts import VOLUME_EFFECTS
 from berth_server.objects.item import Item, Stage
 from berth_server.state.cluster import ClusterState
-from berth_server.state.pool import ONE_CANDIDATE, WHOLE_POOL, Int64s
+from berth_server.state.domains import ONE_CANDIDATE, WHOLE_POOL
+from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 from berth_server.state.view_sources import Departed
 

@@ -9,16 +9,14 @@ from typing import Final
 
 from berth_server.kinds.pod.devices.stored import device_related_of
 from berth_server.kinds.pod.model.controllers import (
-    Job,
     creates_in_order,
     missing_daemons,
-    missing_of_job,
     missing_replicas,
-    progress_of_job,
     template_gang,
     wanted_daemons,
     wanted_replicas,
 )
+from berth_server.kinds.pod.model.jobs import Job, missing_of_job, progress_of_job
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.objects import Namespace
 from berth_server.kinds.pod.model.owners import parent_of

@@ -11,8 +11,8 @@ from typing import Final
 import msgspec
 
 from berth_server.config.file import KUBE_SCHEDULER_NAME, RoutingConfig
-from berth_server.objects.admission import SYSTEM_CLASSES
 from berth_server.objects.frozen import Frozen
+from berth_server.objects.priority_classes import SYSTEM_CLASSES
 
 _STOCK_SCHEDULERS: Final = (KUBE_SCHEDULER_NAME, "gke.io/optimize-utilization-scheduler")
 """The schedulerName that a Pod gets if its template names none. Only Pods with one of these are routed."""

@@ -2,7 +2,7 @@
 
 - `kind`: joins the parts below into one `Kind`.
 - `objects`: decodes Runs and PersistentWorkspaces, and lists the resources to watch.
-- `spec`: parses and validates the spec of a Run, with the help of `spec_requests`, `spec_affinity` and `spec_fields`.
+- `spec`: parses and validates the spec of a Run.
 - `item`, `candidate`, `workspace`: translate a Run, a Runtime Pod and a workspace to the scheduler's own types.
 - `eligibility`: decides whether a Run may be scheduled now.
 - `plugins`: the filters and scores.

@@ -5,23 +5,6 @@ invalid value fails the Run, but an unsupported value does not. If a spec has bo
 value, because an older scheduler must never fail the Runs of a newer cluster.
 
 The parser does not raise, but collects the problems in `faults`. `eligibility` decides what follows from a fault.
-
-JOINED spec_requests (parse_requests):
-Parses `spec.resources` of a Run. Runs request whole units, such as `gpu: 1` or `memory: 2Gi`, but never `500m`.
-
-Nothing here raises. A problem is added to `faults`, either as unsupported (the value may come from a newer CRD) or as
-invalid (a user's mistake).
-
-JOINED spec_affinity (RunAffinityTerms, compile_run_affinity):
-Compiles `runAffinity` and `runAntiAffinity` of a Run's spec to label selectors.
-
-The terms look like those of a Pod's affinity, but the only topology is the Runtime Pod. Nothing here raises. A problem
-is added to `faults`, either as unsupported (the value may come from a newer CRD) or as invalid (a user's mistake).
-
-JOINED spec_fields (typed_field, duration_field):
-Reads single fields of a Run's spec, whose JSON may have any type.
-
-Each function takes a `raw` JSON value and the `path` of its field. It does not raise, but adds any problem to `faults`.
 """
 
 import dataclasses
@@ -44,15 +27,8 @@ DEFAULT_BACKOFF_SECONDS: Final = 1.0
 
 _SUPPORTED_WORKSPACE_TYPE: Final = {"kind": "PersistentWorkspace", "apiGroup": "kruntimes.io/v1alpha1"}
 
-DEFAULT_REQUESTS: Final = ((RUNS, 1),)
-
 T = TypeVar("T")
 WeightedSelector = tuple[int, Selector]
-
-_REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
-_PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
-_MAX_TERMS: Final = 32
-_MAX_WEIGHT: Final = 100
 
 
 @read_only
@@ -154,10 +130,17 @@ def _intern(spec: ParsedSpec) -> ParsedSpec:
     return spec
 
 
+# --- requests -----------------------------------------------------------------------------------------------------
+
+DEFAULT_REQUESTS: Final = ((RUNS, 1),)
+
+
 def parse_requests(raw_resources: object, faults: Faults) -> tuple[tuple[str, int], ...]:
     """Return the nonzero requests, sorted by name. They include `runs`, which is 1 unless the Run requests more.
 
     If any request is malformed, the result is DEFAULT_REQUESTS, so that the Run still occupies one of `runs`.
+
+    Runs request whole units, such as `gpu: 1` or `memory: 2Gi`, but never `500m`.
     """
     resources = typed_field(dict, raw_resources, "spec.resources", faults)
     if resources is None:
@@ -212,6 +195,14 @@ def _describe_problem(amount: int | Fraction | None) -> str:
     return "is not a whole number; Run resources are counted in whole units"
 
 
+# --- affinity -----------------------------------------------------------------------------------------------------
+
+_REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
+_PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
+_MAX_TERMS: Final = 32
+_MAX_WEIGHT: Final = 100
+
+
 class RunAffinityTerms(NamedTuple):
     """The terms of runAffinity or of runAntiAffinity that compile."""
 
@@ -222,7 +213,10 @@ class RunAffinityTerms(NamedTuple):
 
 
 def compile_run_affinity(affinity: dict[str, object], field_name: str, faults: Faults) -> RunAffinityTerms:
-    """Compile one field of `spec.affinity`. `field_name` is "runAffinity" or "runAntiAffinity"."""
+    """Compile one field of `spec.affinity`. `field_name` is "runAffinity" or "runAntiAffinity".
+
+    The terms look like those of a Pod's affinity, but the only topology is the Runtime Pod.
+    """
     if not affinity:
         return RunAffinityTerms()
     path = f"spec.affinity.{field_name}"
@@ -285,6 +279,9 @@ def _parse_weight(raw: object, path: str, faults: Faults) -> int | None:
         faults.invalid(INVALID_AFFINITY, path, f"a weight is a whole number from 1 to {_MAX_WEIGHT}")
         return None
     return raw
+
+
+# --- single fields, whose JSON may have any type ------------------------------------------------------------------
 
 
 def typed_field(expected_type: type[T], raw: object, path: str, faults: Faults) -> T | None:

@@ -16,9 +16,7 @@ import pytest
 from berth.cli import main
 from berth_server.api.ports import ObjectRef
 from berth_server.api.results import ItemSummary
-from berth_server.app.demo.console import Console
-from berth_server.app.demo.console_changes import describe_item_changes
-from berth_server.app.demo.console_layout import WIDTH
+from berth_server.app.demo.console import WIDTH, Console, describe_item_changes
 from berth_server.app.demo.welcome import welcome
 from berth_server.app.wiring import Parts, build_parts
 from berth_server.config.addresses import TcpAddress, UnixAddress

@@ -348,7 +348,7 @@ def test_every_reason_has_a_case() -> None:
     """Each new filter reason needs a case here. OtherNode is exempt: a Pod with a nodeName is never queued.
 
     `test_standing.py` has the cases of ReservedForWaiting, and `test_profiles.py` that of AddedNodeAffinity.
-    `test_substitutes.py` has that of ResourceClaimUndecodable.
+    `test_kind.py` has that of ResourceClaimUndecodable.
     """
     known = {reason for plugin in PLUGINS for reason in getattr(plugin, "REASONS", ())}
     elsewhere = {"OtherNode", "ReservedForWaiting", "AddedNodeAffinity", "ResourceClaimUndecodable"}

@@ -6,20 +6,19 @@ pools. A *Site* is the list of devices that a Node can reach.
 Reading the objects of resource.k8s.io:
 
 - `resources`: which resources Berth watches, and what it cannot do without them.
-- `objects`, `v1beta1`: their fields, in the current and in the older schema.
+- `objects`: their fields.
 - `stored`: the form in which the state keeps them.
 - `amounts`, `semver`: the quantities and versions in them.
 - `claims`: parses claims and classes.
 - `inventory`: the parsed devices, device pools and Sites.
-- `pool_builder`, `device_parsing`: build a pool of devices from ResourceSlices.
+- `pool_builder`: builds a pool of devices from ResourceSlices.
 
 Knowing which devices exist and which are free:
 
 - `index`: keeps all of the above current.
-- `uses`, `usage`: the allocations of each device, stored or only reserved.
-- `site_map`, `site_results`: the Site of each Node, and the cached search results of each Site.
+- `usage`: the allocations of each device, stored or only reserved.
+- `site_map`: the Site of each Node, and the cached search results of each Site.
 - `kept_counters`: remembers what an allocated device consumes if its driver stops publishing it.
-- `stored_counters`: the form in which the state keeps that.
 
 Placing one Pod:
 
@@ -27,29 +26,25 @@ Placing one Pod:
 - `extended`: makes a claim from a request such as `example.com/gpu: 1`.
 - `pre_filter`: builds the Pod's `Demand`.
 - `demand`: filters, scores and reserves with it.
-- `variant`: the claims that the Pod has on a set of Nodes.
 - `site_search`: runs the search on each Site, and turns the results into filter codes.
 - `allocation`: turns the search's result into `status.allocation`.
 - `claim_writes`: writes the claims before the bind, and undoes that after a failure.
-- `claim_patches`: builds each of these writes.
 - `conditions`: reads the taints and binding conditions of allocated devices.
-- `release`: frees a claim whose allocation keeps its Pod from fitting.
 - `reserved`: lets a reservation keep its devices through a failover or a transfer.
 
 Searching the devices of one Node:
 
 - `allocator`: the depth-first search.
-- `matching`: whether a device suits a request.
-- `picks`, `counter_ledger`: the devices that the search has picked so far, and what those leave for the next pick.
-- `pruning`, `counting`: cut hopeless branches off the search.
+- `selectors`: whether a device suits a request.
+- `picks`: the devices that the search has picked so far, and what those leave for the next pick.
+- `pruning`: cuts hopeless branches off the search.
 
 Evaluating CEL selectors:
 
-- `selectors`: compiles and evaluates them, with caches.
-- `cel`: the adapter to the CEL library. `cel_syntax` decodes its trees, and `cel_errors` rewords its errors.
-- `cel_functions`, `cel_boxes`, `cel_domains`: add what Kubernetes' CEL has and the library lacks.
+- `cel`: the adapter to the CEL library.
+- `cel_functions`: adds what Kubernetes' CEL has and the library lacks.
 - `cel_cost`, `cost_limit`: estimate the work of a selector, and decline those that would block the scheduler.
-- `cel_sizes`, `cel_call_cost`, `cel_regex`: the parts of that estimate for values, calls and regular expressions.
+- `cel_call_cost`, `cel_regex`: the parts of that estimate for calls and for regular expressions.
 - `warm_up`: evaluates selectors ahead of the cycle, in short steps.
 
 Reporting:
@@ -57,7 +52,6 @@ Reporting:
 - `reasons`: the reasons for a rejection.
 - `explain`: the details of a rejection.
 - `caveats`: what Berth could not evaluate.
-- `conflicts`: devices that were allocated twice.
 
 An *option* is a request, or one entry of a request's prioritized list (`firstAvailable`). A *share* is what an option
 consumes of a device that several claims can use at once. *Counters* are amounts that several devices of a pool draw on,

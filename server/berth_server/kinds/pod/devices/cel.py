@@ -1,4 +1,4 @@
-"""Compiles CEL device selectors with the library cel-expr-python, and evaluates them on devices.
+"""Runs a CEL device selector with the library cel-expr-python.
 
 A selector is an expression such as `device.attributes["gpu.example.com"].model == "a100"`. The library is optional and
 large, so only `selectors` imports this module, and only on first use. `cel_functions` adds Kubernetes' own functions.
@@ -11,17 +11,6 @@ Compiling has three stages, each of which can refuse the expression:
 
 The work depends on the size of the device, which is an `Extent`. Stage 1 assumes the smallest size, and `Program.steps`
 repeats the estimate for the size of the cluster's devices.
-
-JOINED cel_domains (with_lenient_domains):
-Rewrites a CEL selector so that an unknown attribute domain is an empty map, as in Kubernetes, and not an error.
-
-An attribute's name begins with a DNS domain: `gpu.example.com` in `device.attributes["gpu.example.com"].model`.
-Kubernetes has a special type of map for `device.attributes` and `device.capacity`, and the CEL library has none. So
-each lookup of a domain becomes an optional lookup with a default:
-
-    device.attributes["x"]     becomes  device.attributes[?"x"].orValue({})
-    device.attributes[?"x"]    becomes  device.attributes[?"x"].or(optional.of({}))
-    device.attributes.x.model  becomes  device.attributes.?x.orValue({}).model
 """
 
 import re
@@ -59,16 +48,6 @@ _START_STEPS: Final = 200
 """The steps that it takes to pass any device to the library."""
 _ENTRY_STEPS: Final = 10
 """The further steps for each entry of the device's maps."""
-
-_COMMENT: Final = r"//[^\n]*"
-_RAW_STRING: Final = r"""[rR](?P<raw>"{3}|'{3}|["']).*?(?:(?P=raw)|\Z)"""
-_QUOTED_STRING: Final = r"""(?P<quote>"{3}|'{3}|["'])(?:\\.|[^\\])*?(?:(?P=quote)|\\?\Z)"""
-_TOKENS: Final = re.compile(rf"{_COMMENT}|{_RAW_STRING}|{_QUOTED_STRING}|\w+|\S", re.DOTALL)
-"""Matches one token of CEL: a comment, a string, a word, or any other single character."""
-
-_DOMAIN_MAPS: Final = ("attributes", "capacity")
-_OR_EMPTY: Final = ".orValue({})"
-_OR_OPTIONAL_EMPTY: Final = ".or(optional.of({}))"
 
 
 class UnsupportedError(Exception):
@@ -196,18 +175,42 @@ def _group_by_domain(values: dict[str, Any]) -> dict[str, dict[str, Any]]:
     return attribute_domains
 
 
-class _Insertion(NamedTuple):
-    position: int
-    text: str
+# --- rewriting the lookups of domains -----------------------------------------------------------------------------
+
+_COMMENT: Final = r"//[^\n]*"
+_RAW_STRING: Final = r"""[rR](?P<raw>"{3}|'{3}|["']).*?(?:(?P=raw)|\Z)"""
+_QUOTED_STRING: Final = r"""(?P<quote>"{3}|'{3}|["'])(?:\\.|[^\\])*?(?:(?P=quote)|\\?\Z)"""
+_TOKENS: Final = re.compile(rf"{_COMMENT}|{_RAW_STRING}|{_QUOTED_STRING}|\w+|\S", re.DOTALL)
+"""Matches one token of CEL: a comment, a string, a word, or any other single character."""
+
+_DOMAIN_MAPS: Final = ("attributes", "capacity")
+_OR_EMPTY: Final = ".orValue({})"
+_OR_OPTIONAL_EMPTY: Final = ".or(optional.of({}))"
 
 
 def with_lenient_domains(expression: str) -> str:
-    """Rewrite each lookup of a domain. The expression must be free of syntax errors."""
+    """Rewrite an expression so that an unknown attribute domain is an empty map, as in Kubernetes, and no error.
+
+    An attribute's name begins with a DNS domain: `gpu.example.com` in `device.attributes["gpu.example.com"].model`.
+    Kubernetes has a special type of map for `device.attributes` and `device.capacity`, and the CEL library has none. So
+    each lookup of a domain becomes an optional lookup with a default:
+
+        device.attributes["x"]     becomes  device.attributes[?"x"].orValue({})
+        device.attributes[?"x"]    becomes  device.attributes[?"x"].or(optional.of({}))
+        device.attributes.x.model  becomes  device.attributes.?x.orValue({}).model
+
+    The expression must be free of syntax errors.
+    """
     insertions = _DomainScanner(expression).scan()
     rewritten = expression
     for position, text in reversed(insertions):  # from the end, so that the earlier positions stay valid
         rewritten = rewritten[:position] + text + rewritten[position:]
     return rewritten
+
+
+class _Insertion(NamedTuple):
+    position: int
+    text: str
 
 
 class _DomainScanner:

@@ -1,4 +1,4 @@
-"""Estimates, for each of CEL's functions, the work of one call and the size of its result.
+"""Estimates the cost of one call of a CEL function from the sizes of its arguments.
 
 `cel_cost` walks an expression and asks here about each call. Work is counted in steps of about 0.1 microseconds. The
 plain numbers in the formulas are rough factors for how much slower an operation is than copying its argument.
@@ -10,12 +10,6 @@ The formulas read these upper bounds of a `ValueSize`:
     number    the value of an integer         pattern   a string's instructions as a regular expression, beyond `text`
 
 A result of NO_SIZE has no content. `unknown_scalar` also covers any number, such as the index that a search returns.
-
-JOINED cel_sizes (ValueSize, unknown_scalar, covering_size):
-Describes the largest size that a CEL value can have, from which `cel_cost` estimates the work of an expression.
-
-The estimate does not know the type of a value, so one record has the bounds for all types. For example, the list
-`["ab", "cde"]` has the `count` 2, and an `item` whose `text` is 3.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -52,7 +46,11 @@ _READ_QUANTITIES: Final = {
 
 @dataclass(slots=True)
 class ValueSize:
-    """Upper bounds of a value, whatever its type is. An optional has the size of its content."""
+    """Upper bounds of a value, whatever its type is. An optional has the size of its content.
+
+    The estimate does not know the type of a value, so one record has the bounds for all types. For example, the list
+    `["ab", "cde"]` has the `count` 2, and an `item` whose `text` is 3.
+    """
 
     text: float = 0
     """The bytes of a string."""
@@ -75,6 +73,10 @@ class ValueSize:
         parts = [part for part in (self.key, self.item) if part is not None]
         self.weight = 1 + self.text / 4 + self.count * sum(part.weight for part in parts)
         self.values = 1 + self.count * sum(part.values for part in parts)
+
+
+NO_SIZE: Final = ValueSize()
+"""The size of a value that has no content, such as a bool."""
 
 
 class CallCost(NamedTuple):
@@ -225,10 +227,6 @@ def _items_at_all_depths(container: ValueSize) -> Iterator[ValueSize]:
     while item is not None:
         yield item
         item = item.item
-
-
-NO_SIZE: Final = ValueSize()
-"""The size of a value that has no content, such as a bool."""
 
 
 def unknown_scalar(text: float = 0) -> ValueSize:

@@ -7,12 +7,6 @@ comparison is charged nine times.
 
 The result is in steps. A step takes about 0.1 microseconds and allocates a few dozen bytes at most, so a limit on steps
 bounds both time and memory.
-
-JOINED cel_syntax (Constant, Name, CallNode, Collection, Loop, tree_of):
-Decodes the syntax tree of a parsed CEL expression, so that `cel_cost` can walk it.
-
-The library offers the tree only as a serialized `cel.expr.ParsedExpr`, and has no Python class for that message. So
-this module reads the raw protobuf fields. Their numbers are those of `cel/expr/syntax.proto`.
 """
 
 from collections import defaultdict
@@ -58,14 +52,6 @@ _LOOP_VARIABLE_OF_BIND: Final = "#unused"
 _Scope = Mapping[str, ValueSize]
 """The size of each variable, by name."""
 
-# The field numbers of the message `Expr`, one for each kind of expression. Any other kind is a comprehension.
-_CONSTANT: Final = 3
-_IDENTIFIER: Final = 4
-_SELECTION: Final = 5
-_CALL: Final = 6
-_LIST: Final = 7
-_MAP_OR_MESSAGE: Final = 8
-
 
 class TooExpensiveError(Exception):
     """An expression may exceed the limit for one evaluation."""
@@ -74,50 +60,6 @@ class TooExpensiveError(Exception):
 def steps_of(tree: "Node", extent: Extent) -> int:
     """Return the most steps on a device that is no larger than `extent`. Raises TooExpensiveError."""
     return _Estimate(extent).run(tree)
-
-
-class _DeviceVariable:
-    """The size of the CEL variable `device`, and of its fields.
-
-    The variable is a map. Its fields `attributes` and `capacity` map domains to names, and names to values, as in
-    `device.attributes["gpu.example.com"].model`.
-    """
-
-    def __init__(self, extent: Extent) -> None:
-        self._string = unknown_scalar(extent.text)
-        value = unknown_scalar(extent.text)
-        if extent.items:  # some device has list attributes, so a value may also be a list of strings
-            value = replace(value, count=extent.items, item=self._string)
-        names = ValueSize(count=extent.names, key=self._string, item=value)
-        self._attribute_domains = ValueSize(count=extent.attribute_domains, key=self._string, item=names)
-        # `device` has four fields, so 6 is a safe bound on their number.
-        self.size = ValueSize(count=6, key=self._string, item=covering_size([self._string, self._attribute_domains]))
-
-    def size_of_field(self, name: "Constant") -> ValueSize:
-        return self._string if name.value in _SCALAR_FIELDS_OF_DEVICE else self._attribute_domains
-
-
-class _WorkMeter:
-    """Adds up the work of an expression. `charge` raises TooExpensiveError as soon as any limit is passed."""
-
-    def __init__(self) -> None:
-        self.steps = 0.0
-        self.iterations = 0.0
-        self.nodes = 0
-        self.computed_keys = 0
-        self.repetitions = 1.0
-        """How often the current node can be evaluated: the product of the rounds of the loops around it."""
-
-    def charge(self, steps: float) -> None:
-        self.steps += steps * self.repetitions
-        is_within_limits = (
-            self.steps <= MAX_STEPS
-            and self.iterations < _MAX_ITERATIONS
-            and self.nodes <= _MAX_NODES
-            and self.computed_keys <= _MAX_COMPUTED_KEYS
-        )
-        if not is_within_limits:
-            raise TooExpensiveError
 
 
 class _Estimate:
@@ -253,6 +195,61 @@ def _steps_to_copy(accumulator: ValueSize) -> float:
     return accumulator.count
 
 
+class _WorkMeter:
+    """Adds up the work of an expression. `charge` raises TooExpensiveError as soon as any limit is passed."""
+
+    def __init__(self) -> None:
+        self.steps = 0.0
+        self.iterations = 0.0
+        self.nodes = 0
+        self.computed_keys = 0
+        self.repetitions = 1.0
+        """How often the current node can be evaluated: the product of the rounds of the loops around it."""
+
+    def charge(self, steps: float) -> None:
+        self.steps += steps * self.repetitions
+        is_within_limits = (
+            self.steps <= MAX_STEPS
+            and self.iterations < _MAX_ITERATIONS
+            and self.nodes <= _MAX_NODES
+            and self.computed_keys <= _MAX_COMPUTED_KEYS
+        )
+        if not is_within_limits:
+            raise TooExpensiveError
+
+
+class _DeviceVariable:
+    """The size of the CEL variable `device`, and of its fields.
+
+    The variable is a map. Its fields `attributes` and `capacity` map domains to names, and names to values, as in
+    `device.attributes["gpu.example.com"].model`.
+    """
+
+    def __init__(self, extent: Extent) -> None:
+        self._string = unknown_scalar(extent.text)
+        value = unknown_scalar(extent.text)
+        if extent.items:  # some device has list attributes, so a value may also be a list of strings
+            value = replace(value, count=extent.items, item=self._string)
+        names = ValueSize(count=extent.names, key=self._string, item=value)
+        self._attribute_domains = ValueSize(count=extent.attribute_domains, key=self._string, item=names)
+        # `device` has four fields, so 6 is a safe bound on their number.
+        self.size = ValueSize(count=6, key=self._string, item=covering_size([self._string, self._attribute_domains]))
+
+    def size_of_field(self, name: "Constant") -> ValueSize:
+        return self._string if name.value in _SCALAR_FIELDS_OF_DEVICE else self._attribute_domains
+
+
+# --- the syntax tree ----------------------------------------------------------------------------------------------
+
+# The field numbers of the message `Expr`, one for each kind of expression. Any other kind is a comprehension.
+_CONSTANT: Final = 3
+_IDENTIFIER: Final = 4
+_SELECTION: Final = 5
+_CALL: Final = 6
+_LIST: Final = 7
+_MAP_OR_MESSAGE: Final = 8
+
+
 class Constant(NamedTuple):
     """A literal. The value is None unless it is a string, bytes, or an integer, which is read as unsigned."""
 
@@ -298,27 +295,12 @@ class Loop(NamedTuple):
 Node = Constant | Name | CallNode | Collection | Loop
 
 
-class _RawMessage:
-    """Any protobuf message, with its undecoded values by field number."""
-
-    def __init__(self, data: bytes) -> None:
-        self.fields: defaultdict[int, list[Any]] = defaultdict(list)
-        # `Empty` declares no fields, so it keeps all of them as unknown fields.
-        unknown_fields: Any = UnknownFieldSet(Empty.FromString(data))  # its type stub lacks iteration
-        for field in unknown_fields:
-            self.fields[field.field_number].append(field.data)
-
-    def value(self, number: int) -> Any:
-        """Return the value of a field that must be set."""
-        return self.fields[number][0]
-
-    def text(self, number: int) -> str:
-        """Return a string field, or "" if it is not set."""
-        return b"".join(self.fields[number]).decode()
-
-
 def tree_of(serialized: bytes) -> Node:
-    """Decode a ParsedExpr that is wrapped in an Any."""
+    """Decode a ParsedExpr that is wrapped in an Any.
+
+    The library offers the tree only as a serialized `cel.expr.ParsedExpr`, and has no Python class for that message. So
+    this function reads the raw protobuf fields. Their numbers are those of `cel/expr/syntax.proto`.
+    """
     parsed_expression = _RawMessage(serialized).value(2)  # Any.value
     root = _RawMessage(parsed_expression).value(2)  # ParsedExpr.expr
     return _decode_node(root)
@@ -350,14 +332,14 @@ def _decode_node(data: bytes) -> Node:
     return _decode_loop(message)
 
 
-def _decode_constant(message: _RawMessage) -> Constant:
+def _decode_constant(message: "_RawMessage") -> Constant:
     for number in (3, 4, 6, 7):  # an int, a uint, a string, bytes
         if message.fields[number]:
             return Constant(message.value(number))
     return Constant(None)
 
 
-def _decode_map_or_message(message: _RawMessage) -> Collection:
+def _decode_map_or_message(message: "_RawMessage") -> Collection:
     keys: list[Node | None] = []
     values = []
     for raw_entry in message.fields[2]:
@@ -368,7 +350,7 @@ def _decode_map_or_message(message: _RawMessage) -> Collection:
     return Collection(tuple(keys), tuple(values))
 
 
-def _decode_loop(message: _RawMessage) -> Loop:
+def _decode_loop(message: "_RawMessage") -> Loop:
     return Loop(
         variable=message.text(1),
         second_variable=message.text(8),
@@ -379,3 +361,22 @@ def _decode_loop(message: _RawMessage) -> Loop:
         step=_decode_node(message.value(6)),
         result=_decode_node(message.value(7)),
     )
+
+
+class _RawMessage:
+    """Any protobuf message, with its undecoded values by field number."""
+
+    def __init__(self, data: bytes) -> None:
+        self.fields: defaultdict[int, list[Any]] = defaultdict(list)
+        # `Empty` declares no fields, so it keeps all of them as unknown fields.
+        unknown_fields: Any = UnknownFieldSet(Empty.FromString(data))  # its type stub lacks iteration
+        for field in unknown_fields:
+            self.fields[field.field_number].append(field.data)
+
+    def value(self, number: int) -> Any:
+        """Return the value of a field that must be set."""
+        return self.fields[number][0]
+
+    def text(self, number: int) -> str:
+        """Return a string field, or "" if it is not set."""
+        return b"".join(self.fields[number]).decode()

@@ -1,17 +1,11 @@
-"""Builds the CEL library's environments, with the functions that Kubernetes offers in selectors and the library lacks.
+"""Extends the CEL library with the functions that Kubernetes offers in selectors.
 
 These are the functions for quantities, versions, regular expressions and lists. There are two environments, because
 the library's type checker refuses some of what Kubernetes accepts: one checks an expression, and the other runs it.
 
-JOINED cel_boxes (box_quantity, box_version, unbox_quantity, unbox_version, quantity, semver, compare, sign, add, subtract, as_integer):
-Implements Kubernetes' CEL types Quantity and Semver, as in `quantity("1Gi").isLessThan(quantity("2Gi"))`.
-
 The CEL library accepts only protobuf messages as custom types, and cannot tell two message types apart in overloads.
 Quantities and versions therefore share one message, called a *box*. It is protobuf's `Mixin`, used only for its two
 string fields: `root` holds the type, and `name` the value in a canonical form that makes `==` work.
-
-JOINED cel_errors (reword_error):
-Rewords the errors of the CEL library for users: one line, without status codes, and with a fix if one is known.
 """
 
 import json
@@ -30,28 +24,13 @@ from berth_server.kinds.pod.devices.semver import Version, parse_version
 from berth_server.objects.quantity import parse_quantity
 
 _EXTENSIONS: Final = ("bindings", "optional", "strings", "lists", "sets", "regex")
-_NOT_FOUND: Final = -1
-"""The result of `indexOf` for an item that is not in the list."""
 
 _ANY: Final = cel.Type.DYN
 _BOOL: Final = cel.Type.BOOL
-_INT: Final = cel.Type.INT
 _STRING: Final = cel.Type.STRING
-_LIST: Final = cel.Type.List(_ANY)
-_MAP: Final = cel.Type.Map(_ANY, _ANY)
 
 Box = Mixin
 BOX_TYPE_NAME: Final[str] = Box.DESCRIPTOR.full_name
-_QUANTITY: Final = "quantity"
-_VERSION: Final = "version"
-
-_STATUS: Final = re.compile(r"^[A-Z_]+: (ERROR: <input>:)?| \[[A-Z_]+\]$")
-"""Matches the status code that the library puts before or after a message, such as `INVALID_ARGUMENT: `."""
-_MISSING_KEY: Final = re.compile(r'Key not found in map : "?(.*?)"?$')
-_MAX_MESSAGE: Final = 400
-"""Error messages are cut to this length, because one may quote a long string and is cached for each device."""
-_BOX: Final = cel.Type(BOX_TYPE_NAME)
-"""The type of both quantities and versions."""
 
 
 class _Overload(NamedTuple):
@@ -93,6 +72,12 @@ def _build_environment(extensions: Iterable[str], overloads: Iterable[_Overload]
 
 
 # --- the signatures -----------------------------------------------------------------------------------------------
+
+_INT: Final = cel.Type.INT
+_LIST: Final = cel.Type.List(_ANY)
+_MAP: Final = cel.Type.Map(_ANY, _ANY)
+_BOX: Final = cel.Type(BOX_TYPE_NAME)
+"""The type of both quantities and versions."""
 
 
 def _common_overloads() -> Iterator[_Overload]:
@@ -146,7 +131,10 @@ def _runtime_overloads() -> Iterator[_Overload]:
     yield _Overload(MAP_INSERT, [_MAP, _MAP], _MAP, _merge_maps)
 
 
-# --- the implementations ------------------------------------------------------------------------------------------
+# --- strings, lists and maps --------------------------------------------------------------------------------------
+
+_NOT_FOUND: Final = -1
+"""The result of `indexOf` for an item that is not in the list."""
 
 
 def _as_predicate(function: Callable[..., object]) -> Callable[..., bool]:
@@ -219,6 +207,12 @@ def _merge_maps(entries: dict[Any, Any], more: dict[Any, Any]) -> dict[Any, Any]
     for key in entries.keys() & more.keys():
         raise ValueError(f"insert failed: key {key} already exists")
     return entries | more
+
+
+# --- quantities and versions --------------------------------------------------------------------------------------
+
+_QUANTITY: Final = "quantity"
+_VERSION: Final = "version"
 
 
 def box_quantity(value: int | Fraction) -> Box:
@@ -303,8 +297,20 @@ def as_integer(box: Box) -> int:
     return int(number)
 
 
+# --- error messages -----------------------------------------------------------------------------------------------
+
+_STATUS: Final = re.compile(r"^[A-Z_]+: (ERROR: <input>:)?| \[[A-Z_]+\]$")
+"""Matches the status code that the library puts before or after a message, such as `INVALID_ARGUMENT: `."""
+_MISSING_KEY: Final = re.compile(r'Key not found in map : "?(.*?)"?$')
+_MAX_MESSAGE: Final = 400
+"""Error messages are cut to this length, because one may quote a long string and is cached for each device."""
+
+
 def reword_error(error: object) -> str:
-    """Return the message for an exception of the library, or for the error value of an evaluation."""
+    """Return the message for an exception of the library, or for the error value of an evaluation.
+
+    The message is for users: one line, without status codes, and with a fix if one is known.
+    """
     first_line, _, _ = str(error).partition("\n")
     text = _STATUS.sub("", first_line[:_MAX_MESSAGE])
 

@@ -1,4 +1,4 @@
-"""PreBind for devices: computes the writes that allocate, reserve and release ResourceClaims. It sends nothing.
+"""PreBind for devices: computes the writes to a Pod's ResourceClaims. It sends nothing.
 
 Reserve has recorded the chosen devices of each claim in an assumption. The binder calls `next_step` repeatedly, and
 each call compares the assumptions with the view. A claim goes through these steps:
@@ -13,22 +13,8 @@ Other writers may act between Reserve and any of these steps. So PreBind fails i
 Pod's assumption for it has won, if it has been allocated for other Nodes, or if a chosen device is gone or taken. It
 also fails if a device reports a failure, has a taint that would evict the Pod, or is not ready in time.
 
-If the Pod is not bound after all, `roll_back` undoes the writes.
-
-JOINED release (release):
-Decides which claim to free when a Pod fits on no Node.
-
-An earlier attempt may have allocated a claim without binding the Pod. If the claim has a GPU of Node a, and Node a is
-now out of CPU, the Pod fits nowhere until the claim is deallocated. kube-scheduler does the same in PostFilter.
-
-JOINED claim_patches (create_extended_claim, store_allocation, set_consumers, deallocation_write, deletion_writes):
-Builds the single writes that create, allocate, reserve, free and delete a ResourceClaim. It sends nothing.
-
-`claim_writes` decides which of these writes a bind needs. Each write to an existing claim carries the UID and version
-that Berth has seen.
-
-Finalizers and consumers are written with an `ExactPatch`. That has the new list in protobuf as well as in JSON, for a
-claim whose raw JSON a merge patch would change.
+If the Pod is not bound after all, `roll_back` undoes the writes. `release` undoes those of an earlier attempt. Each
+write to an existing claim carries the UID and version that Berth has seen.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -39,7 +25,7 @@ import msgspec
 
 from berth_server.framework.contracts import Await, Fail, PreBindStep, Send
 from berth_server.kinds.pod.devices import extended
-from berth_server.kinds.pod.devices.allocator import as_status, chosen_options
+from berth_server.kinds.pod.devices.allocation import as_status, chosen_options
 from berth_server.kinds.pod.devices.claims import Claim, allocation_of
 from berth_server.kinds.pod.devices.conditions import awaited_condition, failed_device, unready_devices
 from berth_server.kinds.pod.devices.demand import Demand
@@ -52,8 +38,7 @@ from berth_server.kinds.pod.devices.reasons import DeviceRefusal
 from berth_server.kinds.pod.devices.resources import why_claims_unwritable
 from berth_server.kinds.pod.devices.site_map import nodes_matching_selector
 from berth_server.kinds.pod.devices.stored import EXTENDED_ANNOTATION, ResourceClaim
-from berth_server.kinds.pod.devices.usage import devices_of
-from berth_server.kinds.pod.devices.uses import Uses
+from berth_server.kinds.pod.devices.usage import Uses, devices_of
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.objects import wire
@@ -70,10 +55,6 @@ _extended_claim_decoder: Final = msgspec.json.Decoder(ExtendedClaim)
 
 FINALIZER: Final = "resource.kubernetes.io/delete-protection"
 """A scheduler adds this finalizer to a claim when it allocates the claim."""
-_FINALIZERS_PATH: Final = (1, 14)
-"""The protobuf field numbers of `metadata.finalizers`."""
-_RESERVED_FOR_PATH: Final = (3, 2)
-"""The protobuf field numbers of `status.reservedFor`."""
 
 
 def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int, timeout: float) -> PreBindStep:
@@ -236,6 +217,9 @@ def _consumer_of(item: Item, pod_claim: PodClaim) -> Consumer:
     return Consumer(api_group="scheduling.k8s.io", resource="podgroups", name=group.name, uid=group.uid)
 
 
+# --- undoing an allocation ----------------------------------------------------------------------------------------
+
+
 def roll_back(item: Item, assumed: Assumptions, view: View) -> Iterator[ObjectWrite]:
     """Yield the writes that undo PreBind.
 
@@ -287,6 +271,9 @@ def release(demand: Demand, reached: Callable[[], Rows]) -> Sequence[ObjectWrite
     A claim that was created for the Pod's extended resources is deleted. Otherwise a claim is deallocated if no placed
     Pod uses it and its allocation rules out one of the Nodes that passed the earlier filters. `reached` returns those
     Nodes.
+
+    An earlier attempt may have allocated a claim without binding the Pod. If the claim has a GPU of Node a, and Node a
+    is now out of CPU, the Pod fits nowhere until the claim is deallocated. kube-scheduler does the same in PostFilter.
     """
     item = demand.item
     if not routing_of(item).allocates:
@@ -320,6 +307,14 @@ def _find_restricting_claim(demand: Demand, reached: Callable[[], Rows]) -> Clai
     return None
 
 
+# --- the single writes --------------------------------------------------------------------------------------------
+
+_FINALIZERS_PATH: Final = (1, 14)
+"""The protobuf field numbers of `metadata.finalizers`."""
+_RESERVED_FOR_PATH: Final = (3, 2)
+"""The protobuf field numbers of `status.reservedFor`."""
+
+
 def create_extended_claim(item: Item, key: ClaimKey, devices: DeviceClaim) -> ObjectWrite:
     """Return the write that creates the claim for a Pod's extended resources, such as `example.com/gpu`."""
     namespace, name = key
@@ -342,7 +337,11 @@ def store_allocation(claim: Claim, allocation: dict[str, Any], consumer: Consume
 
 
 def set_consumers(claim: Claim, consumers: Sequence[Consumer]) -> ObjectWrite:
-    """Return the write that replaces `status.reservedFor`."""
+    """Return the write that replaces `status.reservedFor`.
+
+    Finalizers and consumers are written with an `ExactPatch`. That has the new list in protobuf as well as in JSON, for
+    a claim whose raw JSON a merge patch would change.
+    """
     body: dict[str, Any] = {"status": {"reservedFor": msgspec.to_builtins(consumers) or None}}
     # The keys are the protobuf field numbers of a ResourceClaimConsumerReference.
     values = [

@@ -1,4 +1,4 @@
-"""Filters, scores and reserves Nodes for the device claims of one Pod.
+"""Evaluates the device claims of one Pod on the Nodes.
 
 `pre_filter` builds a `Demand` for each cycle, and the DynamicResources plugin passes its calls on to it. On each Node:
 
@@ -11,17 +11,6 @@ that advertises the resource serves it without a claim, and the other Nodes need
 A search reads which devices are in use from `index.usage`. All Demands share that one table, although they differ in
 what counts as in use: a what-if may have freed devices, and some may be kept for another Pod. So a method switches the
 table to its own Demand before it searches or builds a variant. The table stays so until anybody switches it again.
-
-JOINED variant (Variant, VariantBuilder, assumptions_for):
-Sorts the claims that a Pod has on a set of Nodes into the allocated ones, and those whose allocation is pending.
-
-A Pod usually has the same claims on all Nodes. The exception is an extended resource such as `example.com/gpu`. A Node
-that advertises the resource serves it without a claim, and the other Nodes need one. Each case is a `Variant`.
-
-Until the watch shows an allocation, the claim is assumed to have the devices that a reservation has chosen for it.
-
-`VariantBuilder` does the sorting, before the search for devices. After the search, `assumptions_for` turns a variant
-and the devices that were picked into the assumptions of the Pod's own reservation.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -32,7 +21,8 @@ from msgspec import structs
 
 from berth_server.framework.contracts import Codes
 from berth_server.kinds.pod.devices import extended
-from berth_server.kinds.pod.devices.allocator import DeviceSearch, allocation_for, chosen_options
+from berth_server.kinds.pod.devices.allocation import allocation_for, chosen_options
+from berth_server.kinds.pod.devices.allocator import DeviceSearch
 from berth_server.kinds.pod.devices.claims import Claim, allocation_of
 from berth_server.kinds.pod.devices.conditions import failed_device
 from berth_server.kinds.pod.devices.index import DeviceIndex
@@ -294,11 +284,16 @@ def _has_pending_prioritized_list(variant: Variant) -> bool:
     return any(option.is_subrequest for option in options)
 
 
+# --- building a variant, before the search ------------------------------------------------------------------------
+
+
 class VariantBuilder(Frozen):
-    """Builds the variants of one Pod.
+    """Builds the variants of one Pod: it sorts the claims into the allocated ones and the pending ones.
 
     The caller must first switch the shared `index.usage` to the Pod's view. That decides whether a stored allocation
     counts, because a what-if may have released it.
+
+    Until the watch shows an allocation, the claim is assumed to have the devices that a reservation has chosen for it.
     """
 
     item: Item
@@ -386,6 +381,9 @@ def _can_reuse(existing: Claim, needed: Claim | None) -> bool:
     if needed is None or existing.stored.deleting:
         return False
     return existing.requests.spec == needed.requests.spec
+
+
+# --- the assumptions of a reservation, after the search -----------------------------------------------------------
 
 
 def assumptions_for(item: Item, variant: Variant, node: str, picks: Sequence[Pick]) -> Assumptions:

@@ -21,19 +21,22 @@ from berth_server.kinds.pod.devices.objects import DeviceTaint, RuleSpec, SliceS
 from berth_server.kinds.pod.devices.pool_builder import build_device_pool, rule_taints
 from berth_server.kinds.pod.devices.site_map import SiteMap
 from berth_server.kinds.pod.devices.stored import (
+    KEPT_COUNTERS,
     DeviceClass,
     DeviceTaintRule,
     ResourceClaim,
     ResourceSlice,
+    kept_of,
     slice_of,
 )
-from berth_server.kinds.pod.devices.stored_counters import KEPT_COUNTERS, kept_of
 from berth_server.kinds.pod.devices.usage import Usage, uses_of
 from berth_server.objects.related import Related
+from berth_server.state.cluster import ClusterState
 from berth_server.state.view import View
 
 if TYPE_CHECKING:
     from berth_server.objects.assumptions import ClaimKey
+
 
 _IMPLICIT_RESOURCE_PREFIX: Final = "deviceclass.resource.kubernetes.io/"
 """Every class backs the extended resource whose name is this prefix and the name of the class."""
@@ -234,3 +237,16 @@ def _owner_and_consumer_uids(claim: Claim) -> set[str]:
     uids.add(claim.stored.controller)
     uids.discard("")  # the claim may have no controlling owner
     return uids
+
+
+def conflicts(state: ClusterState) -> list[str]:
+    """Describe each exclusive device that is allocated to more than one claim.
+
+    That can happen when two schedulers allocate from one pool.
+    """
+    claims_by_device = state.indexes.get(DeviceIndex).conflicts()
+    descriptions = []
+    for device_id, claims in sorted(claims_by_device.items()):
+        claim_titles = " and ".join(claim.title for claim in claims)
+        descriptions.append(f"device {'/'.join(device_id)} is in {claim_titles}")
+    return descriptions

@@ -5,7 +5,7 @@ names its devices, but not what they consume. If a driver removes an allocated p
 it with fewer counters, the partitions that overlap it would look free. The earlier consumption is then kept, as a
 related object for the pool, until the device is deallocated or is published as before.
 
-This memory does not survive a restart. `counter_ledger` then does not guess what a removed device consumes: it allows
+This memory does not survive a restart. The search then does not guess what a removed device consumes: it allows
 no further device with counters from that pool until the removed one is deallocated.
 """
 
@@ -17,8 +17,7 @@ from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.inventory import Counters, DevicePoolId, larger_counters, newest_slices
 from berth_server.kinds.pod.devices.objects import SliceSpec
 from berth_server.kinds.pod.devices.pool_builder import counters_of
-from berth_server.kinds.pod.devices.stored import ResourceClaim, ResourceSlice, slice_of
-from berth_server.kinds.pod.devices.stored_counters import kept_object
+from berth_server.kinds.pod.devices.stored import ResourceClaim, ResourceSlice, kept_object, slice_of
 from berth_server.kinds.pod.devices.usage import uses_of
 from berth_server.objects.related import Related
 from berth_server.state.cluster import ClusterState

@@ -1,18 +1,9 @@
-"""Records the devices that a search has picked so far, and tells which further devices the search can take.
+"""Tracks what the picks of a search for devices leave for its next pick.
 
 The search in `allocator` picks devices one by one, and puts the last one back at a dead end. Each pick limits the later
 ones: it occupies its device, uses up shared counters, and counts for the constraints of its claim.
 
 Throughout, `claim` is the index of a claim among the claims of the search.
-
-JOINED counter_ledger (CounterLedger):
-Tracks what is left, during one search for devices, of the counters that the devices of a pool share.
-
-For example, each partition of a GPU consumes some of a counter for the GPU's memory. Once the whole GPU is allocated,
-that counter is used up, and no partition of the GPU can be allocated.
-
-In two cases the ledger blocks a whole pool from giving counters to any further device: a counter is overcommitted
-already, or Berth does not know what an allocated device consumes.
 """
 
 from collections.abc import Hashable, Iterator, Sequence
@@ -22,10 +13,8 @@ from berth_server.kinds.pod.devices.claims import Option, Requests
 from berth_server.kinds.pod.devices.inventory import SKIPS_OPERATIONS, Counters, Device, DevicePool, DevicePoolId, Site
 from berth_server.kinds.pod.devices.objects import DeviceConstraint
 from berth_server.kinds.pod.devices.selectors import share_of
-from berth_server.kinds.pod.devices.uses import Share, Uses
+from berth_server.kinds.pod.devices.usage import Share, Uses
 from berth_server.objects.frozen import Frozen
-
-_SHORT_OF_COUNTERS: Final = "short of shared counters"
 
 
 class Pick(Frozen):
@@ -171,6 +160,11 @@ def _satisfies(constraint: DeviceConstraint, values: frozenset[Hashable], others
     return all(values.isdisjoint(other) for other in others)
 
 
+# --- shared counters ----------------------------------------------------------------------------------------------
+
+_SHORT_OF_COUNTERS: Final = "short of shared counters"
+
+
 class _PoolAccount(NamedTuple):
     """The counters of one device pool during a search."""
 
@@ -184,6 +178,12 @@ class CounterLedger:
     """The counters of each pool, minus what allocated devices and the search's own picks consume.
 
     A device is charged once, even if it is shared by several claims. A pool's balance is computed on first use.
+
+    For example, each partition of a GPU consumes some of a counter for the GPU's memory. Once the whole GPU is
+    allocated, that counter is used up, and no partition of the GPU can be allocated.
+
+    In two cases the ledger blocks a whole pool from giving counters to any further device: a counter is overcommitted
+    already, or Berth does not know what an allocated device consumes.
     """
 
     def __init__(self, device_pools: Sequence[DevicePool], uses: Uses) -> None:

@@ -2,12 +2,6 @@
 
 A driver publishes a pool, such as the GPUs of one Node, in one or more slices. `index` calls `build_device_pool` after
 a slice or a rule has changed. The result is parsed and validated, so the search in `allocator` need not parse anything.
-
-JOINED device_parsing (parse_device, counters_of, rule_taints):
-Parses one device of a ResourceSlice into a `Device`, and finds the taints that DeviceTaintRules put on it.
-
-A malformed quantity or version raises ValueError, and `pool_builder` then marks the whole pool as invalid. A feature
-that Berth does not implement only marks the one device as unsupported.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -47,8 +41,6 @@ from berth_server.kinds.pod.devices.objects import (
 )
 from berth_server.kinds.pod.devices.semver import parse_version
 from berth_server.objects.frozen import Frozen
-
-_BLOCKING_EFFECTS: Final = ("NoSchedule", "NoExecute")
 
 
 class _UnparsedPart(Frozen):
@@ -177,10 +169,19 @@ def _count_list_items(device: Properties) -> int:
     return count
 
 
+# --- parsing one device -------------------------------------------------------------------------------------------
+
+_BLOCKING_EFFECTS: Final = ("NoSchedule", "NoExecute")
+
+
 def parse_device(
     spec: DeviceSpec, reach: Reach, slice_spec: SliceSpec, rules: Iterable[RuleSpec], counter_sets: list[CounterSet]
 ) -> Device:
-    """Parse one device. `reach` selects the Nodes that can use it, and `counter_sets` are those of its whole pool."""
+    """Parse one device. `reach` selects the Nodes that can use it, and `counter_sets` are those of its whole pool.
+
+    A malformed quantity or version raises ValueError, and `build_device_pool` then marks the whole pool as invalid. A
+    feature that Berth does not implement only marks the one device as unsupported.
+    """
     driver = slice_spec.driver
     device_id = (driver, slice_spec.pool.name, spec.name)
 

@@ -3,17 +3,9 @@
 Without this, the search in `allocator` would try every combination of devices before it gave up. Two shortcuts help:
 
 - Devices with equal *traits* are interchangeable. With eight equal GPUs, if one has failed, the others would fail too.
-- `counting` may prove that too few devices are left for the remaining requests.
+- Counting may prove that too few devices are left for the remaining requests.
 
 `claim` is a claim's index within the search.
-
-JOINED counting (DistinctAttribute, Need, Stock):
-Proves by counting that requests cannot all get their devices, so that the search need not try every combination.
-
-For example, two requests for 5 GPUs each cannot be satisfied by 8 GPUs, whichever 5 the first request takes.
-`pruning` describes each open request as a `Need`, and asks `Stock.lacks`.
-
-The counts are optimistic: they may miss that there is no solution, but they never rule out one that exists.
 """
 
 from collections import defaultdict
@@ -27,11 +19,8 @@ from berth_server.kinds.pod.devices.claims import Class, Option, Requests
 from berth_server.kinds.pod.devices.inventory import Device, Site
 from berth_server.kinds.pod.devices.picks import PickStack
 from berth_server.kinds.pod.devices.selectors import selector_verdict, share_of
-from berth_server.kinds.pod.devices.uses import Share, Uses
+from berth_server.kinds.pod.devices.usage import Share, Uses
 from berth_server.objects.frozen import Frozen
-
-Amounts = Mapping[Any, Amount]
-"""Amounts by the name of a capacity or of a counter."""
 
 
 class SearchRequest(Frozen):
@@ -138,7 +127,7 @@ class BranchPruner:
         return needs
 
     def _need_of(self, claim: int, option: Option, count: int, devices: Iterable[Device]) -> "Need":
-        """Describe an option for `counting`: it needs `count` of those `devices` that it can take now."""
+        """Describe an option for counting: it needs `count` of those `devices` that it can take now."""
         shares: dict[Device, Share] = {}
         for device in devices:
             self.devices_examined += 1
@@ -171,6 +160,12 @@ class BranchPruner:
     def _has_selector_error(self, option: Option, devices: Iterable[Device]) -> bool:
         verdicts = (selector_verdict(option, device, self._classes) for device in devices)
         return any(isinstance(verdict, str) for verdict in verdicts)
+
+
+# --- counting the devices that are left ---------------------------------------------------------------------------
+
+Amounts = Mapping[Any, Amount]
+"""Amounts by the name of a capacity or of a counter."""
 
 
 class DistinctAttribute(NamedTuple):
@@ -215,7 +210,13 @@ class Stock(Frozen):
     """Returns what is left of the counters that the devices of this device's pool share."""
 
     def lacks(self, needs: Sequence[Need]) -> bool:
-        """Whether the needs certainly cannot be satisfied together."""
+        """Whether the needs certainly cannot be satisfied together.
+
+        For example, two requests for 5 GPUs each cannot be satisfied by 8 GPUs, whichever 5 the first request takes.
+        `BranchPruner` describes each open request as a `Need`, and asks `Stock.lacks`.
+
+        The counts are optimistic: they may miss that there is no solution, but they never rule out one that exists.
+        """
         if any(len(need.devices) < need.count for need in needs):
             return True
         if any(self._is_oversubscribed(devices, needs) for devices in _device_sets_to_check(needs)):

@@ -1,4 +1,7 @@
-"""Evaluates the CEL selectors of DeviceClasses and claims on devices, and caches the results.
+"""Decides whether a device suits a request.
+
+The CEL selectors of the class and the request must accept the device (`selector_verdict`), and the device must be large
+enough (`share_of`).
 
 A selector is an expression such as `device.attributes["gpu.example.com"].model == "a100"`. Its verdict on a device is
 True, False, or the message of an error. Devices that are equal in the attributes that the expression reads share one
@@ -6,9 +9,6 @@ evaluation, so 8,000 GPUs of two models need two.
 
 The CEL library is optional. Only `cel` and `cel_functions` import it, and they are loaded on first use. Nothing here
 limits the cost of an evaluation. Callers first ask `cost_limit` about a claim's selectors.
-
-JOINED matching (selector_verdict, share_of):
-Decides whether a device suits a request: whether the selectors accept the device, and whether it is large enough.
 """
 
 import re
@@ -23,7 +23,7 @@ from berth.extras import missing
 from berth_server.kinds.pod.devices.amounts import Amount, qualify_with_driver
 from berth_server.kinds.pod.devices.claims import Class, Option
 from berth_server.kinds.pod.devices.inventory import Device, Extent, Properties
-from berth_server.kinds.pod.devices.uses import Share
+from berth_server.kinds.pod.devices.usage import Share
 from berth_server.objects.frozen import Frozen
 
 Selectors = tuple[str, ...]
@@ -32,51 +32,20 @@ Verdict = bool | str
 """Whether one expression selects a device, or the message of its error."""
 CombinedVerdict = bool | tuple[int, str]
 """True if all selectors accept a device, False if one rejects it, or the index and the error of one that fails."""
-
-_MAX_BYTES: Final = 10 * 1024
-"""Kubernetes' limit on the length of an expression."""
-_MAX_SHORT_LENGTH: Final = 512
-"""The longest expression that goes into the larger cache of compiled programs."""
 _MAX_VERDICTS: Final = 256
 """The number of results that are cached for one device."""
-_PLAIN_READ: Final = re.compile(
-    r"""
-    \bdevice\.
-    (?: driver\b
-      | allowMultipleAllocations\b
-      | (?:attributes|capacity) \[["']([\w.-]+)["']\]  # the domain, as in ["gpu.example.com"]
-        \.\?? (\w+)\b                                  # the name, as in .model or .?model
-        (?!\s*[(/])                                    # but not before `(`, as in a method call, or before `/`
-    )
-    """,
-    re.VERBOSE,
-)
-"""Matches a use of `device` that reads one fixed field. The groups are the domain and the name."""
-_ANY_USE: Final = re.compile(r"\bdevice\b")
-NO_LIBRARY: Final = (
-    missing("a device selector", "devices")
-    if sys.version_info < (3, 15)
-    else "a device selector needs the CEL library, which runs only on Python 3.11 to 3.14: install Berth there"
-)
-UNKNOWN_FUNCTION: Final = "a selector uses a CEL function that Berth does not have"
 
 
-class CompiledSelector(Frozen):
-    """A compiled expression."""
+def selector_verdict(option: Option, device: Device, classes: Mapping[str, Class]) -> bool | str:
+    """Return whether the selectors of the class and the request accept a device, or the message of an error."""
+    class_selectors = classes[option.device_class].selectors
+    result = first_objection(class_selectors + option.selectors, device.properties)
+    if isinstance(result, bool):
+        return result
 
-    evaluate: Callable[[Properties], Verdict]
-    steps: Callable[[Extent], float]
-    """Returns the most work that one evaluation can take (see `cel_cost`), or infinity if that is above the limit."""
-    names: frozenset[str] | None = frozenset()
-    """The full names of the attributes and capacities that the expression reads, or None if it may read any."""
-    limitation: str = ""
-    """NO_LIBRARY or UNKNOWN_FUNCTION if Berth cannot evaluate the expression although it may be valid, or empty."""
-
-
-@cache
-def has_library() -> bool:
-    """Whether the CEL library is installed."""
-    return find_spec("cel_expr_python") is not None
+    failed_index, error = result
+    selector = option.selector_title(failed_index, len(class_selectors))
+    return f"{selector} on device {device.title}: {error}"
 
 
 def first_objection(selectors: Selectors, device: Properties) -> CombinedVerdict:
@@ -121,9 +90,44 @@ def _cache_result(device: Properties, key: str | Selectors, result: Verdict | Co
     device.verdicts[key] = result
 
 
-def limitation(expression: str) -> str:
-    """Return NO_LIBRARY or UNKNOWN_FUNCTION if Berth cannot evaluate an expression that may be valid, or else ""."""
-    return compile_device_selector(expression).limitation
+# --- compiling an expression --------------------------------------------------------------------------------------
+
+_MAX_BYTES: Final = 10 * 1024
+"""Kubernetes' limit on the length of an expression."""
+_MAX_SHORT_LENGTH: Final = 512
+"""The longest expression that goes into the larger cache of compiled programs."""
+_PLAIN_READ: Final = re.compile(
+    r"""
+    \bdevice\.
+    (?: driver\b
+      | allowMultipleAllocations\b
+      | (?:attributes|capacity) \[["']([\w.-]+)["']\]  # the domain, as in ["gpu.example.com"]
+        \.\?? (\w+)\b                                  # the name, as in .model or .?model
+        (?!\s*[(/])                                    # but not before `(`, as in a method call, or before `/`
+    )
+    """,
+    re.VERBOSE,
+)
+"""Matches a use of `device` that reads one fixed field. The groups are the domain and the name."""
+_ANY_USE: Final = re.compile(r"\bdevice\b")
+NO_LIBRARY: Final = (
+    missing("a device selector", "devices")
+    if sys.version_info < (3, 15)
+    else "a device selector needs the CEL library, which runs only on Python 3.11 to 3.14: install Berth there"
+)
+UNKNOWN_FUNCTION: Final = "a selector uses a CEL function that Berth does not have"
+
+
+class CompiledSelector(Frozen):
+    """A compiled expression."""
+
+    evaluate: Callable[[Properties], Verdict]
+    steps: Callable[[Extent], float]
+    """Returns the most work that one evaluation can take (see `cel_cost`), or infinity if that is above the limit."""
+    names: frozenset[str] | None = frozenset()
+    """The full names of the attributes and capacities that the expression reads, or None if it may read any."""
+    limitation: str = ""
+    """NO_LIBRARY or UNKNOWN_FUNCTION if Berth cannot evaluate the expression although it may be valid, or empty."""
 
 
 def compile_device_selector(expression: str) -> CompiledSelector:
@@ -151,10 +155,6 @@ def _compile(expression: str) -> CompiledSelector:
     return CompiledSelector(program.evaluate, program.steps, _names_read(expression))
 
 
-_short_selectors: Final = lru_cache(maxsize=1024)(_compile)
-_long_selectors: Final = lru_cache(maxsize=64)(_compile)
-
-
 def _failing_selector(message: str, limitation: str = "") -> CompiledSelector:
     """Return a selector that gives this error on every device."""
     return CompiledSelector(evaluate=lambda _: message, steps=lambda _: 0, limitation=limitation)
@@ -169,16 +169,22 @@ def _names_read(expression: str) -> frozenset[str] | None:
     return frozenset(f"{attribute_domain}/{name}" for attribute_domain, name in plain_reads)
 
 
-def selector_verdict(option: Option, device: Device, classes: Mapping[str, Class]) -> bool | str:
-    """Return whether the selectors of the class and the request accept a device, or the message of an error."""
-    class_selectors = classes[option.device_class].selectors
-    result = first_objection(class_selectors + option.selectors, device.properties)
-    if isinstance(result, bool):
-        return result
+_short_selectors: Final = lru_cache(maxsize=1024)(_compile)
+_long_selectors: Final = lru_cache(maxsize=64)(_compile)
 
-    failed_index, error = result
-    selector = option.selector_title(failed_index, len(class_selectors))
-    return f"{selector} on device {device.title}: {error}"
+
+def limitation(expression: str) -> str:
+    """Return NO_LIBRARY or UNKNOWN_FUNCTION if Berth cannot evaluate an expression that may be valid, or else ""."""
+    return compile_device_selector(expression).limitation
+
+
+@cache
+def has_library() -> bool:
+    """Whether the CEL library is installed."""
+    return find_spec("cel_expr_python") is not None
+
+
+# --- the requested capacity ---------------------------------------------------------------------------------------
 
 
 def share_of(option: Option, device: Device, other_shares: Sequence[Share] = ()) -> Share | None:

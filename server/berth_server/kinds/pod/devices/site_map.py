@@ -1,4 +1,4 @@
-"""Maps each Node to the devices that it can reach, and caches the results of the device search.
+"""Groups the Nodes into Sites, so that the result of one search for devices can be reused.
 
 Nodes that reach the same devices share one Site, and so one search. A `RequestSet` has the requests of the claims that
 a Pod needs allocated. The replicas of a Deployment have the same request set.
@@ -9,16 +9,6 @@ replica searches only the Site on which the first was placed.
 
 Two Nodes that reach the same devices still get different Sites if one of the devices has `skipNodeOperations`, and only
 one of the two kubelets supports that.
-
-JOINED site_results (SiteResults):
-What is known about each Site for one set of requests: the result of the search, and how far the warm-up has got.
-
-`site_map` numbers the Sites, and keeps one `SiteResults` for each set of requests. Two modules write into the arrays,
-at the number of a Site:
-
-- `site_search` writes `codes` and `scores` after it has searched the Site.
-- `warm_up` writes `warmth`. Evaluating selectors on many devices would block the event loop, and a search cannot pause.
-  So that module evaluates them beforehand in short steps, which fills the devices' caches.
 """
 
 from collections.abc import Collection, Iterable
@@ -126,27 +116,50 @@ class SiteMap:
         self._results.clear()
 
 
-def nodes_matching_selector(selector: Any, view: View) -> NDArray[np.bool_]:
-    """Return the mask of the Nodes that the `nodeSelector` of a slice, device or allocation selects.
+class SiteResults(Frozen):
+    """The cached search results of one set of requests. Each array has one entry for each Site.
 
-    None selects all.
+    `SiteMap` numbers the Sites, and keeps one `SiteResults` for each set of requests. Two modules write into the
+    arrays, at the number of a Site:
+
+    - `site_search` writes `codes` and `scores` after it has searched the Site.
+    - `warm_up` writes `warmth`. Evaluating selectors on many devices would block the event loop, and a search cannot
+      pause. So that module evaluates them beforehand in short steps, which fills the devices' caches.
     """
-    if selector is None:
-        return np.ones(len(view.columns), np.bool_)
-    # The parser's complaints are discarded. Without any term, no Node is selected.
-    terms = compile_node_selector(selector, "nodeSelector", Faults())
-    return any_term(view, terms or ())
+
+    codes: NDArray[np.int8]
+    """0 if the claims can be allocated, a DeviceReason if they cannot, or UNKNOWN."""
+    scores: NDArray[np.int64]
+    """The score of the allocation that the search found. Earlier entries of prioritized lists score higher."""
+    warmth: NDArray[np.int8]
+    """COLD, FIRST_FREE or ALL_DEVICES."""
+
+    @classmethod
+    def unknown(cls, site_count: int) -> "SiteResults":
+        """Return the results before any search."""
+        return cls(
+            codes=np.full(site_count, UNKNOWN, np.int8),
+            scores=np.zeros(site_count, np.int64),
+            warmth=np.full(site_count, COLD, np.int8),
+        )
+
+    def renumbered(self, old_numbers: list[int]) -> "SiteResults":
+        """Return the results for a rebuilt list of Sites, given each Site's earlier number or NEW_SITE."""
+        # Append the values of a new Site, so that the index NEW_SITE selects them.
+        codes = np.append(self.codes, np.int8(UNKNOWN))
+        scores = np.append(self.scores, 0)
+        warmth = np.append(self.warmth, np.int8(COLD))
+        return SiteResults(codes[old_numbers], scores[old_numbers], warmth[old_numbers])
+
+    def outdate(self, numbers: list[int]) -> None:
+        """Forget the results of these Sites, because one of their devices was allocated or freed."""
+        self.codes[numbers] = UNKNOWN
+        # Other devices may be the first free ones now. This bit mask turns FIRST_FREE (1) into COLD (0), and leaves
+        # ALL_DEVICES (2) as it is.
+        self.warmth[numbers] &= ALL_DEVICES
 
 
-def nodes_that_can_skip_operations(view: View) -> NDArray[np.bool_]:
-    """Return the mask of the Nodes whose kubelet can use a device without calling its driver's plugin.
-
-    The mask is cached, so the caller must not change it.
-    """
-    return view.facet(
-        SKIPS_OPERATIONS,
-        lambda nodes: np.array([SKIPS_OPERATIONS in facts_of(node).features for node in nodes], np.bool_),
-    )
+# --- finding the Site of each Node --------------------------------------------------------------------------------
 
 
 def _site_keys_of_nodes(device_pools: Collection[DevicePool], view: View) -> Iterable[_SiteKey]:
@@ -203,36 +216,24 @@ def _site_numbers_by_pool(sites: Iterable[Site]) -> dict[DevicePoolId, list[int]
     return numbers
 
 
-class SiteResults(Frozen):
-    """The cached search results of one set of requests. Each array has one entry for each Site."""
+def nodes_matching_selector(selector: Any, view: View) -> NDArray[np.bool_]:
+    """Return the mask of the Nodes that the `nodeSelector` of a slice, device or allocation selects.
 
-    codes: NDArray[np.int8]
-    """0 if the claims can be allocated, a DeviceReason if they cannot, or UNKNOWN."""
-    scores: NDArray[np.int64]
-    """The score of the allocation that the search found. Earlier entries of prioritized lists score higher."""
-    warmth: NDArray[np.int8]
-    """COLD, FIRST_FREE or ALL_DEVICES."""
+    None selects all.
+    """
+    if selector is None:
+        return np.ones(len(view.columns), np.bool_)
+    # The parser's complaints are discarded. Without any term, no Node is selected.
+    terms = compile_node_selector(selector, "nodeSelector", Faults())
+    return any_term(view, terms or ())
 
-    @classmethod
-    def unknown(cls, site_count: int) -> "SiteResults":
-        """Return the results before any search."""
-        return cls(
-            codes=np.full(site_count, UNKNOWN, np.int8),
-            scores=np.zeros(site_count, np.int64),
-            warmth=np.full(site_count, COLD, np.int8),
-        )
 
-    def renumbered(self, old_numbers: list[int]) -> "SiteResults":
-        """Return the results for a rebuilt list of Sites, given each Site's earlier number or NEW_SITE."""
-        # Append the values of a new Site, so that the index NEW_SITE selects them.
-        codes = np.append(self.codes, np.int8(UNKNOWN))
-        scores = np.append(self.scores, 0)
-        warmth = np.append(self.warmth, np.int8(COLD))
-        return SiteResults(codes[old_numbers], scores[old_numbers], warmth[old_numbers])
+def nodes_that_can_skip_operations(view: View) -> NDArray[np.bool_]:
+    """Return the mask of the Nodes whose kubelet can use a device without calling its driver's plugin.
 
-    def outdate(self, numbers: list[int]) -> None:
-        """Forget the results of these Sites, because one of their devices was allocated or freed."""
-        self.codes[numbers] = UNKNOWN
-        # Other devices may be the first free ones now. This bit mask turns FIRST_FREE (1) into COLD (0), and leaves
-        # ALL_DEVICES (2) as it is.
-        self.warmth[numbers] &= ALL_DEVICES
+    The mask is cached, so the caller must not change it.
+    """
+    return view.facet(
+        SKIPS_OPERATIONS,
+        lambda nodes: np.array([SKIPS_OPERATIONS in facts_of(node).features for node in nodes], np.bool_),
+    )

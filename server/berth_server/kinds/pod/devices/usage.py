@@ -10,17 +10,19 @@ A claim counts with its stored allocation, unless the view has released the clai
 counts with the devices that a reservation has chosen for it, which are an `AssumedDevices`.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from typing import cast
 
-from berth_server.kinds.pod.devices.amounts import amount_of, qualify_with_driver
+from berth_server.kinds.pod.devices.amounts import Amount, amount_of, qualify_with_driver
 from berth_server.kinds.pod.devices.claims import Claim, allocation_of
 from berth_server.kinds.pod.devices.inventory import DeviceId, DevicePoolId
 from berth_server.kinds.pod.devices.objects import AllocatedDevice, Allocation
-from berth_server.kinds.pod.devices.uses import Share, Uses, pool_of_device
 from berth_server.objects.assumptions import Assumption, ClaimKey
 from berth_server.objects.frozen import Frozen
+
+Share = Mapping[str, Amount]
+"""What one allocation consumes of a shareable device (`allowMultipleAllocations`), by the capacity's full name."""
 
 _Use = tuple[DeviceId, Share | None]
 """A device, and the share of it that an allocation consumes. None means that the allocation is exclusive."""
@@ -151,3 +153,43 @@ def _consumed_share(result: AllocatedDevice) -> Share | None:
         return {qualify_with_driver(name, result.driver): amount_of(amount) for name, amount in consumed.items()}
     except ValueError:
         return None
+
+
+class Uses(dict[DeviceId, list[Share | None]]):
+    """Maps each allocated device to its allocations: a Share for each shared one, and None for an exclusive one.
+
+    A free device has no entry. Change the table only with `begin` and `end`, which also maintain the index by pool.
+
+    `Usage` fills the table, and the search in `allocator` reads it.
+    """
+
+    def __init__(self) -> None:
+        self._by_pool: dict[DevicePoolId, set[DeviceId]] = {}
+
+    def begin(self, device: DeviceId, share: Share | None) -> None:
+        """Record one allocation of a device."""
+        self.setdefault(device, []).append(share)
+        device_pool = pool_of_device(device)
+        self._by_pool.setdefault(device_pool, set()).add(device)
+
+    def end(self, device: DeviceId, share: Share | None) -> None:
+        """Remove one allocation that `begin` has recorded."""
+        self[device].remove(share)
+        if self[device]:
+            return  # the device has other allocations
+
+        del self[device]
+        device_pool = pool_of_device(device)
+        self._by_pool[device_pool].remove(device)
+        if not self._by_pool[device_pool]:
+            del self._by_pool[device_pool]
+
+    def in_pool(self, device_pool: DevicePoolId) -> Collection[DeviceId]:
+        """Return the allocated devices of a pool, whether or not its driver still publishes them."""
+        return self._by_pool.get(device_pool, ())
+
+
+def pool_of_device(device: DeviceId) -> DevicePoolId:
+    """Return the ID of the pool that a device belongs to."""
+    driver, pool_name, _device_name = device
+    return driver, pool_name

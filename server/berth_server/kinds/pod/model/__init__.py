@@ -4,19 +4,18 @@ An object is decoded to a struct, and then translated. A Pod becomes an `Item`, 
 `status` is a `Routing`. A Node becomes a `Candidate`, whose `status` is a `NodeFacts`. A parser never raises: it
 reports a malformed field to a `Faults` collector, with the field's path. In reading order:
 
-- `objects`, `volume_objects`: the structs of Pods, Nodes and volumes. `watches` lists the resources to watch.
+- `objects`: the structs of Pods, Nodes and volumes. `watches` lists the resources to watch.
 - `pod_item`, `node`: the two translations.
 - `pod`: the `Routing` of a Pod.
-- `spec`: the `PodNeeds` of a Pod. `spec_parser` builds it, and `spec_cache` does so once for all Pods of a template.
+- `spec`: the `PodNeeds` of a Pod. `spec_parser` builds it, once for all Pods of a template.
 
 The parts of a spec:
 
 - `untyped`: reads fields that may have any type.
-- `requests`: amounts of resources. `container_requests` and `pod_requests` add them up for a Pod.
-- `node_selectors`: node affinity. `node_masks` evaluates it for all Nodes at once.
+- `requests`: amounts of resources. `pod_requests` adds them up for a Pod.
+- `node_selectors`: node affinity.
 - `taints`: taints and tolerations.
 - `affinity`: affinity between Pods. `spread`: topology spread.
-- `host_ports`: the ports that a Pod takes on its Node.
 - `disks`: in-tree disks. `device_needs`: ResourceClaims and extended resources.
 - `features`: the kubelet features that a Pod needs.
 - `points`: how costly the constraints are to evaluate.
@@ -35,5 +34,4 @@ For explanations:
 - `reports`: the states of containers, and the conditions of Nodes.
 - `readiness`: what keeps a Pod from being ready.
 - `finalizers`: what keeps a deleted object from going away.
-- `limit_ranger`: which requests a LimitRange has set.
 """

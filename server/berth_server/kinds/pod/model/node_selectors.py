@@ -1,13 +1,10 @@
-"""Parses node selectors and node affinity, and matches them against Node labels and names.
+"""Node selector terms, with which a Pod or a volume says which Nodes it can use.
 
 The rules are those of `nodeaffinity` in k8s.io/component-helpers: terms are ORed, the requirements of a term are ANDed,
 and an empty term selects nothing. The plugins decide what a match means for placement.
 
-JOINED node_masks (any_term, term_rows):
-Evaluates node selector terms for all Nodes at once. The result is a mask, with one boolean for each Node.
-
-The rules are those of `NodeTerm.matches`, which evaluates one Node. Here a requirement is decided for each distinct
-value of its label, such as three zones, and every Node then looks up the result for its value.
+`compile_node_selector` parses the terms. `NodeTerm.matches` evaluates one Node. `any_term` evaluates all Nodes by the
+same rules, and returns a mask with one boolean for each.
 """
 
 import re
@@ -21,13 +18,8 @@ from numpy.typing import NDArray
 from berth_server.kinds.pod.model.untyped import PREFERRED_TERMS, as_list, as_mapping, parse_weight
 from berth_server.objects.faults import INVALID_AFFINITY, Faults
 from berth_server.objects.frozen import Frozen
-from berth_server.state.pool import ABSENT, Domains
+from berth_server.state.domains import ABSENT, Domains
 from berth_server.state.view import View
-
-_INTEGER: Final = re.compile(r"[+-]?[0-9]{1,19}")
-_NAME_FIELD: Final = "metadata.name"
-
-Mask = NDArray[np.bool_]
 
 
 class NodeOperator(StrEnum):
@@ -105,12 +97,71 @@ def _selects_by_name(term: NodeTerm, host_label: str) -> bool:
     return any(must_equal for _name, must_equal in term.names)
 
 
-def parse_int64(text: str | None) -> int | None:
-    """Parse a decimal int64, or return None if the text is not a valid int64."""
-    if text is None or not _INTEGER.fullmatch(text):
-        return None
-    value = int(text)
-    return value if -(2**63) <= value < 2**63 else None
+# --- matching all Nodes at once -----------------------------------------------------------------------------------
+
+Mask = NDArray[np.bool_]
+
+
+def any_term(view: View, terms: Iterable[NodeTerm]) -> Mask:
+    """Return the rows that any of the terms selects."""
+    mask = np.zeros(len(view.columns), np.bool_)
+    for term in terms:
+        mask |= term_rows(view, term)
+    return mask
+
+
+def term_rows(view: View, term: NodeTerm) -> Mask:
+    """Return the rows that one term selects. An empty term selects none."""
+    size = len(view.columns)
+    if not term.requirements and not term.names:
+        return np.zeros(size, np.bool_)
+
+    mask = np.ones(size, np.bool_)
+    for requirement in term.requirements:
+        mask &= _rows_meeting(requirement, view.domains(requirement.key))
+    for node_name, must_equal in term.names:  # matchFields: `must_equal` is True for In, and False for NotIn
+        is_named = _row_named(view, node_name)
+        mask &= is_named if must_equal else ~is_named
+    return mask
+
+
+def _row_named(view: View, node_name: str) -> Mask:
+    """Return a mask of just that Node. It selects nothing if the Node does not exist."""
+    mask = np.zeros(len(view.columns), np.bool_)
+    row = view.columns.row_of_name.get(node_name)
+    if row is not None:
+        mask[row] = True
+    return mask
+
+
+def _rows_meeting(requirement: NodeRequirement, domains: Domains) -> Mask:
+    """Return the rows whose label meets a requirement. `domains` numbers the values of that label with codes from 0.
+
+    The requirement is decided for each distinct value, such as three zones, and every Node then looks up the result for
+    its value.
+    """
+    # A Node without the label has the code ABSENT, which is -1. So an extra last entry has the result for those Nodes.
+    value_count = len(domains.values)
+    matches_by_code = np.zeros(value_count + 1, np.bool_)
+    match requirement.operator:
+        case NodeOperator.IN | NodeOperator.NOT_IN:
+            listed_codes = [domains.values[value] for value in requirement.values if value in domains.values]
+            matches_by_code[listed_codes] = True
+            if requirement.operator is NodeOperator.NOT_IN:
+                matches_by_code = ~matches_by_code
+        case NodeOperator.EXISTS:
+            matches_by_code[:value_count] = True
+        case NodeOperator.DOES_NOT_EXIST:
+            matches_by_code[ABSENT] = True
+        case _:  # Gt and Lt
+            matches_by_code[:value_count] = [requirement.accepts(value) for value in domains.values]
+    return matches_by_code[domains.codes]
+
+
+# --- parsing ------------------------------------------------------------------------------------------------------
+
+_INTEGER: Final = re.compile(r"[+-]?[0-9]{1,19}")
+_NAME_FIELD: Final = "metadata.name"
 
 
 def compile_node_selector(raw: Any, path: str, faults: Faults) -> tuple[NodeTerm, ...] | None:
@@ -232,53 +283,9 @@ def _split_requirement(raw: Any, path: str, faults: Faults) -> tuple[str, Any, t
     return key, raw.get("operator"), tuple(values)
 
 
-def any_term(view: View, terms: Iterable[NodeTerm]) -> Mask:
-    """Return the rows that any of the terms selects."""
-    mask = np.zeros(len(view.columns), np.bool_)
-    for term in terms:
-        mask |= term_rows(view, term)
-    return mask
-
-
-def term_rows(view: View, term: NodeTerm) -> Mask:
-    """Return the rows that one term selects. An empty term selects none."""
-    size = len(view.columns)
-    if not term.requirements and not term.names:
-        return np.zeros(size, np.bool_)
-
-    mask = np.ones(size, np.bool_)
-    for requirement in term.requirements:
-        mask &= _rows_meeting(requirement, view.domains(requirement.key))
-    for node_name, must_equal in term.names:  # matchFields: `must_equal` is True for In, and False for NotIn
-        is_named = _row_named(view, node_name)
-        mask &= is_named if must_equal else ~is_named
-    return mask
-
-
-def _row_named(view: View, node_name: str) -> Mask:
-    """Return a mask of just that Node. It selects nothing if the Node does not exist."""
-    mask = np.zeros(len(view.columns), np.bool_)
-    row = view.columns.row_of_name.get(node_name)
-    if row is not None:
-        mask[row] = True
-    return mask
-
-
-def _rows_meeting(requirement: NodeRequirement, domains: Domains) -> Mask:
-    """Return the rows whose label meets a requirement. `domains` numbers the values of that label with codes from 0."""
-    # A Node without the label has the code ABSENT, which is -1. So an extra last entry has the result for those Nodes.
-    value_count = len(domains.values)
-    matches_by_code = np.zeros(value_count + 1, np.bool_)
-    match requirement.operator:
-        case NodeOperator.IN | NodeOperator.NOT_IN:
-            listed_codes = [domains.values[value] for value in requirement.values if value in domains.values]
-            matches_by_code[listed_codes] = True
-            if requirement.operator is NodeOperator.NOT_IN:
-                matches_by_code = ~matches_by_code
-        case NodeOperator.EXISTS:
-            matches_by_code[:value_count] = True
-        case NodeOperator.DOES_NOT_EXIST:
-            matches_by_code[ABSENT] = True
-        case _:  # Gt and Lt
-            matches_by_code[:value_count] = [requirement.accepts(value) for value in domains.values]
-    return matches_by_code[domains.codes]
+def parse_int64(text: str | None) -> int | None:
+    """Parse a decimal int64, or return None if the text is not a valid int64."""
+    if text is None or not _INTEGER.fullmatch(text):
+        return None
+    value = int(text)
+    return value if -(2**63) <= value < 2**63 else None

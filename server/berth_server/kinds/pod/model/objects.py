@@ -1,13 +1,8 @@
-"""The structs to which Pods, Nodes and Namespaces are decoded. They have only the fields that Berth reads.
+"""The structs to which Kubernetes' objects are decoded for the placement of Pods.
 
-Fields that may be malformed in a manifest, such as selectors, quantities and tolerations, stay untyped, so that their
-parsers can report the error with its path.
-
-JOINED volume_objects (PersistentVolumeClaimSpec, StorageStatus, ClaimOwner, ClaimMeta, PersistentVolumeClaim, CSIVolumeSource, ClaimReference, PersistentVolumeSpec, PersistentVolume, CSINodeDriver, CSINodeSpec, CSINode):
-The structs to which PersistentVolumeClaims, PersistentVolumes and CSINodes are decoded.
-
-They have only the fields that Berth reads. Fields that may be malformed in a manifest, such as selectors and
-quantities, stay untyped, so that one bad field does not make the whole object undecodable.
+They have only the fields that Berth reads. Fields that may be malformed in a manifest, such as selectors, quantities
+and tolerations, stay untyped, so that their parsers can report the error with its path. One bad field then does not
+make the whole object undecodable.
 """
 
 from operator import attrgetter
@@ -25,6 +20,10 @@ POD: Final = "Pod"
 """The kind of the items."""
 NODE: Final = "Node"
 """The kind of the candidates."""
+
+
+# --- Pods ---------------------------------------------------------------------------------------------------------
+
 RESIZE_PENDING: Final = "PodResizePending"
 """The condition with which a kubelet says that it has deferred the resize of a Pod, or finds it infeasible."""
 EVALUATION_COMPLETED: Final = "SchedulerEvaluationCompleted"
@@ -43,12 +42,6 @@ INLINE_DISKS: Final = (
 """The Volume fields that declare a disk inline."""
 _placement_sources: Final = attrgetter("persistent_volume_claim", "ephemeral", "image", *INLINE_DISKS)
 """Returns all fields of a Volume that affect placement, except `projected`, in one fast call."""
-
-
-# The Pods of one template repeat their largest fields, such as `resources`. The subclasses below leave those fields as
-# raw JSON, so that `parse_pod` can decode them once for all Pods of the template.
-
-_NULL: Final = msgspec.Raw(b"null")
 
 
 class SecurityContext(msgspec.Struct, frozen=True, gc=False, rename="camel", omit_defaults=True):
@@ -245,6 +238,12 @@ def _without_restarts(containers: list[ContainerStatus] | None) -> list[Containe
 _NO_RESOURCES: Final = PodStatus()
 
 
+# The Pods of one template repeat their largest fields, such as `resources`. The subclasses below leave those fields as
+# raw JSON, so that `parse_pod` can decode them once for all Pods of the template.
+
+_NULL: Final = msgspec.Raw(b"null")
+
+
 class _RawContainer(Container, frozen=True, rename="camel"):
     resources: msgspec.Raw = _NULL
     ports: msgspec.Raw = _NULL
@@ -298,6 +297,9 @@ def pod_scheduled(status: PodStatus) -> PodCondition | None:
     return None
 
 
+# --- Nodes and Namespaces -----------------------------------------------------------------------------------------
+
+
 class NodeSpec(msgspec.Struct, frozen=True, rename="camel"):
     """The fields that Berth reads from the `spec` of a Node."""
 
@@ -333,6 +335,9 @@ class Namespace(Resource, frozen=True, rename="camel"):
     """A Namespace. Berth reads its labels to evaluate namespaceSelector."""
 
     kind: ClassVar[str] = "Namespace"
+
+
+# --- volumes ------------------------------------------------------------------------------------------------------
 
 
 class PersistentVolumeClaimSpec(msgspec.Struct, frozen=True, rename="camel"):

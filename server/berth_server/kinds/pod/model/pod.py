@@ -10,11 +10,6 @@ Its fields serve four purposes:
 - Devices: `made_claims`, `extended_claim`, `allocates` and `keeps_devices`.
 - What the Pod's controller will do: `failed_by_node` and `deletion_cost`.
 - What is wrong with the Pod: `stall`, `obstacles`, `restarts`, `deletion` and `defaulted`.
-
-JOINED limit_ranger (DefaultedResource, defaulted_resources):
-Reads the annotation in which the API server lists the defaults that LimitRanges have given a Pod.
-
-Only this annotation shows that a stored Pod's request comes from a LimitRange, and not from the Pod's author.
 """
 
 from collections.abc import Container, Iterable, Iterator
@@ -209,7 +204,11 @@ class DefaultedResource(NamedTuple):
 
 
 def defaulted_resources(annotation: str) -> Iterator[DefaultedResource]:
-    """Read `LimitRanger plugin set: cpu, memory request for container app; cpu limit for init container setup`."""
+    """Read `LimitRanger plugin set: cpu, memory request for container app; cpu limit for init container setup`.
+
+    The API server writes this annotation. Nothing else shows that a stored Pod's request comes from a LimitRange, and
+    not from the Pod's author.
+    """
     _prefix, _, entries = annotation.partition(": ")
     for entry in entries.split("; "):
         values, _, container = entry.partition(" for ")  # "cpu, memory request" and "container app"

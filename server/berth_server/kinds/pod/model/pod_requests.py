@@ -10,12 +10,6 @@ is an infeasible resize, which the kubelet will never grant: the desired amount 
 
 The total is computed twice. The filter uses the real requests. Scores use *assumed* requests, in which a container that
 requests no cpu or memory counts with a default amount.
-
-JOINED container_requests (RequestSource, ContainerAmounts, parse_containers, peak_requests, surprising_source):
-Parses the requests of a Pod's containers, and finds the most that they need at one time.
-
-During a resize a container has three amounts. The spec has the desired amount, the kubelet admits it as the allocated
-one, and the running container gets it as the actuated one.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -58,8 +52,6 @@ INFEASIBLE: Final = "Infeasible"
 _SCORING_DEFAULTS: Final = {CPU: 100, MEMORY: 200 * 2**20}
 """What scores assume for a container without a request: 100 millicores and 200 MiB (`GetNonzeroRequests`)."""
 _NO_STATUS: Final = PodStatus()
-
-ResizeStep = Literal["desired", "allocated", "actuated"]
 
 
 class RequestSource(NamedTuple):
@@ -241,6 +233,11 @@ def _extra_requests_of_devices(status: PodStatus) -> Amounts:
         if not entry.container_name:
             return status_amounts(entry.requests) or {}
     return {}
+
+
+# --- the requests of containers -----------------------------------------------------------------------------------
+
+ResizeStep = Literal["desired", "allocated", "actuated"]
 
 
 class ContainerAmounts(NamedTuple):

@@ -1,4 +1,7 @@
-"""Finds the `PodNeeds` of a Pod, and parses as little as possible to do so.
+"""Parses a Pod's spec to a `PodNeeds`, once for all Pods of a template.
+
+Parsing never raises. A malformed field is reported to `faults`, and becomes the Pod's `fault`, with a path and a
+message. A constraint that Berth cannot evaluate becomes a caveat. This module does not read Nodes.
 
 Thousands of Pods come from a few templates, and parsing each of them would slow down the start. There are two caches:
 
@@ -6,18 +9,6 @@ Thousands of Pods come from a few templates, and parsing each of them would slow
    is a `PodManifest`, encoded as JSON.
 2. The Pods of a DaemonSet still differ in their required node affinity, and those of a StatefulSet in their claims. For
    such *siblings* only that part is parsed. The second cache has what they have in common.
-
-Three cases are parsed whole, and not as siblings: a manifest that is too large to cache, a sibling that has an error or
-may cost too much to evaluate, and a manifest that msgspec cannot decode.
-
-JOINED spec_parser (PodManifest, parse_manifest, claims_of_volumes, points_by_field):
-Parses a Pod's spec to a `PodNeeds`. Callers use `spec_cache`, which parses each template only once.
-
-Parsing never raises. A malformed field is reported to `faults`, and becomes the Pod's `fault`, with a path and a
-message. A constraint that Berth cannot evaluate becomes a caveat. This module does not read Nodes.
-
-JOINED host_ports (parse_host_ports):
-Parses the host ports of a Pod. Two Pods that use the same host port cannot share a Node.
 """
 
 import json
@@ -57,12 +48,6 @@ _MAX_CACHED_BYTES: Final = 8 * 1024
 _MAX_INTEGER_DIGITS: Final = 20
 
 INVALID_SPEC: Final = "InvalidSpec"
-_NODE_AFFINITY_PATH: Final = "spec.affinity.nodeAffinity"
-_MAX_CONTAINERS: Final = 512
-
-INVALID_PORTS: Final = "InvalidPorts"
-_NO_HOST_PORT: Final = 0
-_MAX_PORT: Final = 65535
 
 
 class PodManifest(msgspec.Struct, frozen=True):
@@ -80,14 +65,6 @@ class PodManifest(msgspec.Struct, frozen=True):
 
 
 _manifest_decoder: Final = msgspec.json.Decoder(PodManifest)
-
-
-class _CommonPart(NamedTuple):
-    """What siblings have in common."""
-
-    needs: PodNeeds
-    points: int
-    """What its constraints cost to evaluate. See the module `points`."""
 
 
 def parse_pod(spec: PodSpec, metadata: PodMeta, status: PodStatus | None = None) -> PodNeeds:
@@ -147,6 +124,9 @@ def _parse_as_sibling(manifest: PodManifest) -> PodNeeds | None:
     """Parse only the Node of a DaemonSet's Pod, or the claims of a StatefulSet's, and take the rest from the cache.
 
     Return None if the Pod must be parsed whole.
+
+    Three cases are parsed whole, and not as siblings: a manifest that is too large to cache, a sibling that has an
+    error or may cost too much to evaluate, and a manifest that msgspec cannot decode.
     """
     spec = manifest.spec
     volumes = spec.volumes or []
@@ -192,6 +172,14 @@ def _with_fixed_claim_name(volume: Volume) -> Volume:
     return structs.replace(volume, persistent_volume_claim=claim | {"claimName": "any"})
 
 
+class _CommonPart(NamedTuple):
+    """What siblings have in common."""
+
+    needs: PodNeeds
+    points: int
+    """What its constraints cost to evaluate. See the module `points`."""
+
+
 @lru_cache(maxsize=1024)
 def _parse_common_part(manifest_json: bytes) -> _CommonPart:
     manifest = _manifest_decoder.decode(manifest_json)
@@ -213,6 +201,12 @@ def _parse_undecodable(manifest_json: bytes, error: Exception) -> PodNeeds:
 
 def _integer_unless_huge(digits: str) -> int | str:
     return digits if len(digits) > _MAX_INTEGER_DIGITS else int(digits)
+
+
+# --- parsing a whole manifest -------------------------------------------------------------------------------------
+
+_NODE_AFFINITY_PATH: Final = "spec.affinity.nodeAffinity"
+_MAX_CONTAINERS: Final = 512
 
 
 def parse_manifest(manifest: PodManifest) -> PodNeeds:
@@ -336,7 +330,7 @@ def _parse_gate_names(raw: Any, faults: Faults) -> tuple[str, ...]:
 
 
 def _caveats_of_spec(spec: PodSpec) -> tuple[str, ...]:
-    """Return the caveats that follow from the spec alone. The `caveats` module adds the others."""
+    """Return the caveats that follow from the spec alone. `kinds.pod.eligibility` adds the others."""
     # A claim without a name occurs in a manifest that has not been submitted yet.
     unnamed_claims = 0
     for volume in spec.volumes or ():
@@ -381,8 +375,18 @@ def points_by_field(spec: PodSpec, needs: PodNeeds) -> dict[str, int]:
     }
 
 
+# --- host ports ---------------------------------------------------------------------------------------------------
+
+INVALID_PORTS: Final = "InvalidPorts"
+_NO_HOST_PORT: Final = 0
+_MAX_PORT: Final = 65535
+
+
 def parse_host_ports(spec: PodSpec, faults: Faults) -> tuple[HostPort, ...]:
-    """Return the distinct host ports of a Pod. Malformed ports are reported to `faults`."""
+    """Return the distinct host ports of a Pod. Malformed ports are reported to `faults`.
+
+    Two Pods that use the same host port cannot share a Node.
+    """
     distinct_ports: dict[HostPort, None] = {}  # a set that keeps its order
     for container, container_path in _long_running_containers(spec):
         path = f"{container_path}.ports"

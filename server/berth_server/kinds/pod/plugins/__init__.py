@@ -10,12 +10,11 @@ The plugins:
 - `taint_toleration`: taints.
 - `node_affinity`: `nodeSelector` and node affinity.
 - `node_ports`: host ports.
-- `node_resources_fit`: free capacity, and the score by utilization. `fit_filter` and `fit_score` compute them.
-- `node_volumes`: bound claims, inline disks and attach limits. `bound_volumes` finds the Nodes of a volume.
+- `node_resources_fit`: free capacity, and the score by utilization.
+- `node_volumes`: bound claims, inline disks and attach limits.
 - `volume_binding`: claims that wait for their first consumer.
-- `pod_topology_spread`: spread constraints. `spread_filter` and `spread_score` evaluate them, `spread_counts` says
-  what both count, and `default_spread` has those for a Pod that states none.
-- `inter_pod_affinity`: affinity and anti-affinity between Pods. `affinity_terms` finds the Pods that terms match.
+- `pod_topology_spread`: spread constraints. `default_spread` has those for a Pod that states none.
+- `inter_pod_affinity`: affinity and anti-affinity between Pods.
 - `dynamic_resources`: devices.
 - `node_resources_balanced`: the score for an even use of cpu and memory.
 - `image_locality`: the score for images that a Node has already.
@@ -24,12 +23,10 @@ The plugins:
 
 What they share:
 
-- `flat`: the base class that gives a filter its messages.
-- `hints`: the events after which a rejected Pod is retried.
+- `base`: the messages of a filter's rejections, and the events after which a rejected Pod is retried.
 - `arguments`: the arguments that a profile can set.
 - `nodes`: masks of the Nodes that a Pod selects and tolerates.
-- `cpu_and_memory`, `scored_resources`: the capacity and usage arrays of the two resource scores.
-- `usage_cache`: recomputes such arrays only for the Nodes whose usage has changed.
+- `usage`: the capacity and usage arrays of the two resource plugins.
 - `culprits`: names the label, port or term behind a rejection.
 """
 

@@ -1,10 +1,7 @@
-"""The base class of the Pod filters, which turns a rejection code into kube-scheduler's message.
+"""How a Pod filter describes its rejections to the framework.
 
-"Flat" means that the filter does not rank the Nodes that it rejects: a Node has a taint or it has not. A filter that
-can tell which Node came closest, such as NodeResourcesFit, overrides `nearest`.
-
-JOINED hints ():
-The queueing hints that the Pod filters share: the events after which a rejected Pod is retried.
+Each reason has queueing hints, which are the events after which a rejected Pod is retried. It also has kube-scheduler's
+message, which the base class `Flat` looks up.
 
 All Nodes form one pool of candidates, so every `Scope` used here covers the whole cluster. In the names of the events,
 a candidate is a Node, and a target is a placed Pod.
@@ -52,7 +49,11 @@ VOLUMES_FREED: Final = STORAGE_CHANGED | POD_REMOVED
 
 
 class Flat:
-    """A filter that has one fixed message per reason and treats all rejected Nodes as equally far from fitting."""
+    """A filter that has one fixed message per reason and treats all rejected Nodes as equally far from fitting.
+
+    "Flat" means that the filter does not rank the Nodes that it rejects: a Node has a taint or it has not. A filter
+    that can tell which Node came closest, such as NodeResourcesFit, overrides `nearest`.
+    """
 
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
     MESSAGES: ClassVar[tuple[str, ...]] = ()

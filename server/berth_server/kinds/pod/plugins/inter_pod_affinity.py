@@ -1,4 +1,7 @@
-"""Filters and scores Nodes (rows) by the inter-pod affinity and anti-affinity of the new Pod and of existing Pods.
+"""InterPodAffinity: places a Pod near other Pods, or away from them. A row is one Node.
+
+Matching goes both ways: the new Pod's terms match other Pods, and the terms of other Pods match the new Pod. The other
+Pods are either placed on a Node, or still wait and have a kept place on one.
 
 The rules are those of kube-scheduler's InterPodAffinity:
 
@@ -11,16 +14,6 @@ The rules are those of kube-scheduler's InterPodAffinity:
 
 In `Affinities`, `required` is the required affinity, `repelled` is the required anti-affinity, and `preferred` has the
 preferred terms of both, with a negative weight for anti-affinity.
-
-`prepare` does all the work, for all rows, and `filter` and `score` only read its arrays. The methods `class_key`,
-`signature`, `exclusions`, `copy_key` and `repulsion` serve the framework's shortcuts for equal Pods. They say which
-Pods this plugin cannot tell apart, and what placing one of them changes for the next.
-
-JOINED affinity_terms (term_matches_pod, covers_namespace, count_matching_pods, placed_terms_matching, kept_places_matching, kept_places_repelling):
-Finds the Pods that inter-pod affinity terms match, for the plugin InterPodAffinity.
-
-Matching goes both ways: the new Pod's terms match other Pods, and the terms of other Pods match the new Pod. The other
-Pods are either placed on a Node, or still wait and have a kept place on one.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -69,7 +62,12 @@ class _Prepared(Frozen):
 
 
 class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, PreferenceScore):
-    """Filter: the Pod's required terms and existing Pods' anti-affinity. Score: the weights of preferred terms."""
+    """Filter: the Pod's required terms and existing Pods' anti-affinity. Score: the weights of preferred terms.
+
+    `prepare` does all the work, for all rows, and `filter` and `score` only read its arrays. The methods `class_key`,
+    `signature`, `exclusions`, `copy_key` and `repulsion` serve the framework's shortcuts for equal Pods. They say which
+    Pods this plugin cannot tell apart, and what placing one of them changes for the next.
+    """
 
     NAME: ClassVar[str] = "InterPodAffinity"
     ROW_LOCAL: ClassVar[bool] = False
@@ -225,6 +223,9 @@ def _existing_terms(item: Item, view: View) -> CountedTerms:
     return placed_terms_matching(item, view)
 
 
+# --- the filter ---------------------------------------------------------------------------------------------------
+
+
 def _filter_codes(
     item: Item,
     own: Affinities,
@@ -307,6 +308,9 @@ def _matches_own_terms(item: Item, terms: tuple[Term, ...], view: View) -> bool:
 def _pods_in_domain_of_row(term: Term, pods_per_node: Int64s, view: View) -> Int64s:
     """Return for each row the number of Pods in its domain of the term's topology key."""
     return view.domains(term.topology_key).around(pods_per_node)
+
+
+# --- matching terms with Pods -------------------------------------------------------------------------------------
 
 
 def term_matches_pod(term: Term, item: Item, view: View) -> bool:

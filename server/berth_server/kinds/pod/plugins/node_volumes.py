@@ -9,11 +9,6 @@ This plugin combines four of kube-scheduler's. A Node is rejected for the first 
 
 Before these, a claim that is missing or unusable rejects all Nodes. Berth's VolumeBinding plugin handles the claims
 that wait for their first consumer.
-
-JOINED bound_volumes (volumes_by_claim, find_stranded_claim, nodes_matching_affinity, nodes_matching_zones):
-Finds the Nodes that can use the volume of a bound claim, for the plugin NodeVolumes.
-
-A PersistentVolume restricts its Nodes in two ways: by its node affinity, and by its zone and region labels.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
@@ -31,10 +26,10 @@ from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.plugins.arguments import parse_argument
 from berth_server.kinds.pod.plugins.base import VOLUMES_FREED, Flat
 from berth_server.kinds.pod.plugins.nodes import Mask, nodes_with_conflict
+from berth_server.kinds.pod.volumes.affinities import rows_matching_affinity
 from berth_server.kinds.pod.volumes.claims import UNBOUND_IMMEDIATE, VolumeRefusal, refusal
 from berth_server.kinds.pod.volumes.csi_volumes import csi_volumes_of, planned_csi_volumes
 from berth_server.kinds.pod.volumes.facts import NodeDrivers, VolumeFacts, claim_of, volume_of
-from berth_server.kinds.pod.volumes.index import rows_matching_affinity
 from berth_server.kinds.pod.volumes.limits import by_csi_node, missing_drivers, rows_over_attach_limit
 from berth_server.kinds.pod.volumes.templates import existing_claims
 from berth_server.kinds.pod.volumes.volume_counts import index_volumes
@@ -71,8 +66,6 @@ _CHECK_OF: Final = {
     "VolumeZone": "VolumeZone",
 }
 """The check of kube-scheduler behind each reason that a profile can turn off. The other reasons always apply."""
-
-_STABLE_LABEL_OF: Final = {BETA_ZONE: ZONE, BETA_REGION: REGION}
 
 
 class _FailedCheck(NamedTuple):
@@ -266,6 +259,11 @@ def _nodes_ruled_out_by(use: ClaimUse, view: View) -> Mask:
     for row, _ in kept_places:
         is_nominated[row] = True
     return is_nominated
+
+
+# --- the Nodes that can use a bound volume ------------------------------------------------------------------------
+
+_STABLE_LABEL_OF: Final = {BETA_ZONE: ZONE, BETA_REGION: REGION}
 
 
 def volumes_by_claim(item: Item, view: View) -> dict[ClaimUse, VolumeFacts]:

@@ -1,36 +1,8 @@
 """Spreads matching Pods across topology domains such as zones, as kube-scheduler's PodTopologySpread does.
 
-A hard constraint (DoNotSchedule) rejects Nodes, which `spread_filter` computes. A soft constraint (ScheduleAnyway) only
-ranks Nodes, which `spread_score` computes. This file decides which constraints apply: a Pod without any of its own gets
-the profile's defaults, with the selector that `default_spread` finds.
-
-JOINED spread_filter (spread_filter_codes, domain_counts):
-The filter of PodTopologySpread, which enforces the constraints with `whenUnsatisfiable: DoNotSchedule`.
-
-With the Pod added, the Node's domain may have at most `maxSkew` more matching Pods than the emptiest domain. With 2, 2
-and 1 Pods in three zones and `maxSkew: 1`, only the third zone is feasible. Kubernetes calls the number of Pods in the
-emptiest domain the global minimum. It counts as 0 if there are fewer domains than `minDomains`.
-
-Not every Node counts for its domain: see `_Scope`. A Node that lacks the topology key is rejected for that reason.
-
-A waiting Pod that has a kept place on a Node counts only while that Node is evaluated, as a nominated Pod does in
-kube-scheduler. With a kept place in the third zone above, its Node sees 2, 2 and 2 Pods. All other Nodes see 2, 2 and
-1.
-
-JOINED spread_score (SoftSpreads, scores_from_penalties):
-The score of PodTopologySpread, which follows the constraints with `whenUnsatisfiable: ScheduleAnyway`.
-
-For each constraint, a Node gets a penalty: the number of matching Pods in its domain times log(number of domains + 2),
-plus `maxSkew` - 1. The Node with the lowest sum of penalties scores best. The formulas are kube-scheduler's. Only the
-domains of the Nodes that are being scored count for that number. There are three special cases:
-
-- With the hostname as the key, each Node is a domain of its own, so its Pods need no summing.
-- Under the Pod's own constraints or a profile's defaults, a Node that lacks any of the topology keys is ignored: it
-  scores 0, and its Pods count for no domain.
-- Under the built-in defaults, such a Node is scored. It only gets no penalty for the key that it lacks.
-
-JOINED spread_counts (matching_pods_per_node, nodes_with_all_keys, nodes_included_by_policies):
-Which Pods and Nodes a topology spread constraint counts, in the filter and in the score of PodTopologySpread.
+A hard constraint (DoNotSchedule) rejects Nodes, which `spread_filter_codes` computes. A soft constraint
+(ScheduleAnyway) only ranks Nodes, which `SoftSpreads` computes. The plugin's class decides which constraints apply: a
+Pod without any of its own gets the profile's defaults, with the selector that `default_spread` finds.
 """
 
 import math
@@ -57,77 +29,13 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.selectors import Selector
 from berth_server.queue.events import QueueingHints
-from berth_server.state.pool import ABSENT, Int64s
+from berth_server.state.domains import ABSENT
+from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 _MESSAGE = "node(s) didn't match pod topology spread constraints"
 
 REASONS: Final = ("MissingTopologyLabel", "TopologySpread")
-# A rejection code is a position in REASONS, counted from 1.
-_MISSING_LABEL: Final = 1
-_SKEWED: Final = 2
-
-_Floats = NDArray[np.floating[Any]]
-
-_IGNORED: Final = -1
-"""In place of a penalty: the Node lacks a topology key, or the Pod has no ScheduleAnyway constraint. It scores 0."""
-
-
-class SoftSpreads(Frozen):
-    """The ScheduleAnyway constraints of one Pod, with their matching Pods."""
-
-    spreads: tuple[Spread, ...]
-    """The Pod's own constraints, or the defaults. The selectors of the defaults are placeholders."""
-    pods_per_node: tuple[Int64s, ...]
-    """For each constraint, the number of matching Pods on each row."""
-    ignores_nodes_without_key: bool
-    """Whether a Node that lacks a topology key is ignored. The built-in defaults skip only the missing key."""
-
-    def penalties(self, needs: PodNeeds, view: View, rows: Rows) -> Int64s:
-        """Return the sum of penalties of each row, or _IGNORED."""
-        if not self.spreads:
-            return np.full(len(rows), _IGNORED, np.int64)
-
-        keys = tuple(spread.topology_key for spread in self.spreads)
-        has_all_keys = view.facet(("labelled", keys), lambda _: nodes_with_all_keys(self.spreads, view))
-        if not self.ignores_nodes_without_key or has_all_keys.all():
-            return self._sum_penalties(needs, view, rows, counted_nodes=None)
-
-        is_scored = has_all_keys[rows]
-        penalties = np.full(len(rows), _IGNORED, np.int64)
-        penalties[is_scored] = self._sum_penalties(needs, view, rows[is_scored], counted_nodes=has_all_keys)
-        return penalties
-
-    def _sum_penalties(self, needs: PodNeeds, view: View, rows: Rows, counted_nodes: Mask | None) -> Int64s:
-        """Add up the penalties of all constraints. Only Pods on `counted_nodes` count; None means all."""
-        sums = np.zeros(len(rows), np.float64)
-        for spread, pods_per_node in zip(self.spreads, self.pods_per_node, strict=True):
-            domains = _scored_domains(view, spread.topology_key)
-            if spread.topology_key == HOSTNAME:
-                penalties = _penalties_by_node(spread, pods_per_node, rows)
-            else:
-                is_counted = nodes_included_by_policies(spread, needs, view)
-                if counted_nodes is not None:
-                    is_counted = is_counted & counted_nodes
-                penalties = _penalties_by_domain(spread, domains, pods_per_node, is_counted, rows)
-
-            if domains.has_label is not None:
-                # With the built-in defaults, a Node that lacks this key gets no penalty for it.
-                penalties *= domains.has_label[rows]
-            sums += penalties
-
-        sums += 0.5  # the conversion to integers then rounds to the nearest
-        return sums.astype(np.int64)
-
-    def matching_pods_around(self, view: View, row: int) -> int:
-        """Return the number of matching Pods in the Node's domains, summed over the constraints."""
-        total = 0
-        for spread, pods_per_node in zip(self.spreads, self.pods_per_node, strict=True):
-            domains = view.domains(spread.topology_key)
-            domain = int(domains.codes[row])
-            if domain != ABSENT:
-                total += int(domains.sums(pods_per_node)[domain])
-        return total
 
 
 class _Spreading(Frozen):
@@ -137,7 +45,7 @@ class _Spreading(Frozen):
     """The Pod's needs. `needs.spreads` has the hard constraints: the Pod's own, or the defaults."""
     codes: Codes
     """The filter results of the hard constraints."""
-    soft: SoftSpreads
+    soft: "SoftSpreads"
 
 
 class PodTopologySpread(Flat, Configurable, Skippable, Score, PreferenceScore):
@@ -262,6 +170,13 @@ def _parse_default_constraints(raw: object) -> tuple[tuple[Spread, ...], tuple[S
     return hard, soft
 
 
+# --- the filter: hard constraints ---------------------------------------------------------------------------------
+
+# A rejection code is a position in REASONS, counted from 1.
+_MISSING_LABEL: Final = 1
+_SKEWED: Final = 2
+
+
 class _Scope(Frozen):
     """The Nodes and domains that a constraint counts. They depend only on labels and taints."""
 
@@ -274,7 +189,18 @@ class _Scope(Frozen):
 
 
 def spread_filter_codes(needs: PodNeeds, item: Item, view: View) -> Codes:
-    """Return the code of each row under the constraints `needs.spreads`."""
+    """Return the code of each row under the constraints `needs.spreads`.
+
+    With the Pod added, the Node's domain may have at most `maxSkew` more matching Pods than the emptiest domain. With
+    2, 2 and 1 Pods in three zones and `maxSkew: 1`, only the third zone is feasible. Kubernetes calls the number of
+    Pods in the emptiest domain the global minimum. It counts as 0 if there are fewer domains than `minDomains`.
+
+    Not every Node counts for its domain: see `_Scope`. A Node that lacks the topology key is rejected for that reason.
+
+    A waiting Pod that has a kept place on a Node counts only while that Node is evaluated, as a nominated Pod does in
+    kube-scheduler. With a kept place in the third zone above, its Node sees 2, 2 and 2 Pods. All other Nodes see 2, 2
+    and 1.
+    """
     codes = np.zeros(len(view.columns), np.uint8)
     # Each constraint overwrites the codes so far. The Pod's first failing one must set the reason, so it comes last.
     for spread in reversed(needs.spreads):
@@ -360,6 +286,81 @@ def _compute_scope(spread: Spread, needs: PodNeeds, view: View) -> _Scope:
     )
 
 
+# --- the score: soft constraints ----------------------------------------------------------------------------------
+
+_Floats = NDArray[np.floating[Any]]
+
+_IGNORED: Final = -1
+"""In place of a penalty: the Node lacks a topology key, or the Pod has no ScheduleAnyway constraint. It scores 0."""
+
+
+class SoftSpreads(Frozen):
+    """The ScheduleAnyway constraints of one Pod, with their matching Pods.
+
+    For each constraint, a Node gets a penalty: the number of matching Pods in its domain times log(number of domains +
+    2), plus `maxSkew` - 1. The Node with the lowest sum of penalties scores best. The formulas are kube-scheduler's.
+    Only the domains of the Nodes that are being scored count for that number. There are three special cases:
+
+    - With the hostname as the key, each Node is a domain of its own, so its Pods need no summing.
+    - Under the Pod's own constraints or a profile's defaults, a Node that lacks any of the topology keys is ignored: it
+      scores 0, and its Pods count for no domain.
+    - Under the built-in defaults, such a Node is scored. It only gets no penalty for the key that it lacks.
+    """
+
+    spreads: tuple[Spread, ...]
+    """The Pod's own constraints, or the defaults. The selectors of the defaults are placeholders."""
+    pods_per_node: tuple[Int64s, ...]
+    """For each constraint, the number of matching Pods on each row."""
+    ignores_nodes_without_key: bool
+    """Whether a Node that lacks a topology key is ignored. The built-in defaults skip only the missing key."""
+
+    def penalties(self, needs: PodNeeds, view: View, rows: Rows) -> Int64s:
+        """Return the sum of penalties of each row, or _IGNORED."""
+        if not self.spreads:
+            return np.full(len(rows), _IGNORED, np.int64)
+
+        keys = tuple(spread.topology_key for spread in self.spreads)
+        has_all_keys = view.facet(("labelled", keys), lambda _: nodes_with_all_keys(self.spreads, view))
+        if not self.ignores_nodes_without_key or has_all_keys.all():
+            return self._sum_penalties(needs, view, rows, counted_nodes=None)
+
+        is_scored = has_all_keys[rows]
+        penalties = np.full(len(rows), _IGNORED, np.int64)
+        penalties[is_scored] = self._sum_penalties(needs, view, rows[is_scored], counted_nodes=has_all_keys)
+        return penalties
+
+    def _sum_penalties(self, needs: PodNeeds, view: View, rows: Rows, counted_nodes: Mask | None) -> Int64s:
+        """Add up the penalties of all constraints. Only Pods on `counted_nodes` count; None means all."""
+        sums = np.zeros(len(rows), np.float64)
+        for spread, pods_per_node in zip(self.spreads, self.pods_per_node, strict=True):
+            domains = _scored_domains(view, spread.topology_key)
+            if spread.topology_key == HOSTNAME:
+                penalties = _penalties_by_node(spread, pods_per_node, rows)
+            else:
+                is_counted = nodes_included_by_policies(spread, needs, view)
+                if counted_nodes is not None:
+                    is_counted = is_counted & counted_nodes
+                penalties = _penalties_by_domain(spread, domains, pods_per_node, is_counted, rows)
+
+            if domains.has_label is not None:
+                # With the built-in defaults, a Node that lacks this key gets no penalty for it.
+                penalties *= domains.has_label[rows]
+            sums += penalties
+
+        sums += 0.5  # the conversion to integers then rounds to the nearest
+        return sums.astype(np.int64)
+
+    def matching_pods_around(self, view: View, row: int) -> int:
+        """Return the number of matching Pods in the Node's domains, summed over the constraints."""
+        total = 0
+        for spread, pods_per_node in zip(self.spreads, self.pods_per_node, strict=True):
+            domains = view.domains(spread.topology_key)
+            domain = int(domains.codes[row])
+            if domain != ABSENT:
+                total += int(domains.sums(pods_per_node)[domain])
+        return total
+
+
 def scores_from_penalties(penalties: Int64s) -> Int64s:
     """Scale the penalties so that the lowest scores 100, and the highest 100 * lowest / highest."""
     lowest = penalties.item(penalties.argmin())
@@ -442,6 +443,9 @@ def _compute_scored_domains(view: View, key: str) -> _ScoredDomains:
         domain_count=len(nodes_per_domain),
         nodes_in_smallest_domain=min(nodes_per_domain.tolist(), default=0),
     )
+
+
+# --- the Pods and Nodes that a constraint counts ------------------------------------------------------------------
 
 
 def matching_pods_per_node(selector: Selector, item: Item, view: View) -> Int64s:

@@ -1,21 +1,9 @@
-"""The capacity and usage of cpu and memory on all Nodes, for the fast paths of the two resource scores.
+"""Reads the resources of the Nodes as arrays, for NodeResourcesFit and NodeResourcesBalancedAllocation.
 
-By default, NodeResourcesFit and NodeResourcesBalancedAllocation score only these two resources, and compute in float64.
-`scored_resources` serves any other list of resources, in integers.
+By default, these plugins score only cpu and memory, and compute in float64. `node_capacities` and `usage_on_rows` serve
+that fast path. Their arrays have the shape [2, rows]: first the cpu of each Node, then its memory.
 
-The arrays here have the shape [2, rows]: first the cpu of each Node, then its memory.
-
-JOINED scored_resources (ScoredResources, select_scored_resources):
-The capacity and usage of any resources that a profile lists for a score, such as GPUs.
-
-NodeResourcesFit and NodeResourcesBalancedAllocation use these integer arrays when they cannot use the faster ones of
-`cpu_and_memory`. The arrays have the shape [resources, rows].
-
-JOINED usage_cache (cached_by_row):
-Caches arrays that depend on the usage of each Node, such as its free capacity.
-
-Placing a Pod changes the usage of a single Node. So before the next Pod, only that Node's row is computed again, and
-not the rows of thousands of others. The pool's change log says which rows have changed.
+`ScoredResources` serves any other list of resources, such as GPUs, with integers of the shape [resources, rows].
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -112,6 +100,9 @@ def _columns_or_zeros(view: View, matrix: Int64s, columns: tuple[int, int]) -> I
     return np.array([zeros if column == NO_COLUMN else matrix[column] for column in columns])
 
 
+# --- any list of resources ----------------------------------------------------------------------------------------
+
+
 class ScoredResources(Frozen):
     """The resources that count in a score of one Pod, in the order of the profile."""
 
@@ -175,6 +166,9 @@ def _select_amounts(matrix: Int64s, columns: Sequence[int], rows: Rows | slice) 
     return selected
 
 
+# --- caching by row -----------------------------------------------------------------------------------------------
+
+
 class _CachedRows(Mutable):
     """An array whose last axis is the rows. It reflects the pool's change log up to `log_position`."""
 
@@ -189,6 +183,9 @@ def cached_by_row(
 
     `compute` must depend only on capacity and usage, and return an array whose last axis is the rows. The result is
     read-only and valid until the next await.
+
+    Placing a Pod changes the usage of a single Node. So before the next Pod, only that Node's row is computed again,
+    and not the rows of thousands of others. The pool's change log says which rows have changed.
     """
     if not view.shared:
         # This view has its own usage or nominations, as in a trial, so its result must not be cached for others.

@@ -11,17 +11,13 @@ The storage objects:
 - `index`: the free volumes and capacity reports of each StorageClass.
 - `affinities`: the Nodes that can reach a volume.
 - `templates`: the claims that a Pod would get if it were created.
-- `claims`: the states of a claim that rule out every Node, and the caveats.
+- `claims`: the states of a Pod's claims, such as missing, or waiting for the first consumer.
 
 Claims that wait for their first consumer:
 
-- `waiting`: lists those claims of a Pod.
 - `planning`: finds a volume for each claim on each Node, or checks that one can be provisioned.
 - `existing_volumes`: finds the smallest suitable volume on each Node.
-- `provisioning`: collects the storage that other Pods have taken, and charges the Pod's claims to what is left.
 - `capacity`: checks that a CSI driver has reported enough free storage.
-- `rejections`: records why a Node was rejected.
-- `scoring`: scores a Node by how much of its storage the claims would use.
 - `choices`: writes the chosen volume or Node before the bind.
 
 Attach limits:
@@ -29,5 +25,4 @@ Attach limits:
 - `csi_volumes`: which volumes count against a driver's limit.
 - `volume_counts`: how many of them each Node has.
 - `limits`: the Nodes on which the Pod would exceed a limit, or that lack a driver.
-- `unknown_limits`: the caveats if Berth cannot list what the limits depend on.
 """

@@ -1,10 +1,4 @@
-"""Charges a Pod's claims to the free capacity that a CSI driver has reported for their StorageClass.
-
-A driver's report, a CSIStorageCapacity, lags behind. If another Pod got 60 GiB a second ago, the report still shows
-that storage as free. This module collects such unreported storage, so that it is not given away twice.
-
-JOINED capacity (Unreported, ClassCapacity, no_longer_new, replica_reports):
-Checks that a CSI driver has reported enough capacity for the claims that it would provision.
+"""Checks that a CSI driver has reported enough capacity for the claims that it would provision.
 
 A *report* is a CSIStorageCapacity, and a row is the index of a Node. kube-scheduler compares each claim with the
 reports alone, so ten claims of 60 GiB all fit a report of 100 GiB. Berth also subtracts the Pod's other claims, the
@@ -12,9 +6,6 @@ claims that are still being provisioned, and the volumes that are newer than the
 
 Several reports can select one Node. A claim is charged to the first of them, by name, that has enough left. A report
 has two limits: its `capacity` for all volumes together, and its `maximumVolumeSize` for a single volume.
-
-`ClassCapacity` does the check. Two functions serve other callers: `no_longer_new` says when a new volume stops being
-subtracted, and `replica_reports` gives a Node that a simulation adds the reports of the Node that it copies.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -25,9 +16,10 @@ import numpy as np
 
 from berth_server.kinds.pod.kept_places import Assumed
 from berth_server.kinds.pod.model.node_selectors import Mask, NodeOperator, NodeRequirement, NodeTerm
+from berth_server.kinds.pod.volumes.affinities import affinity_row_pairs, cached
 from berth_server.kinds.pod.volumes.choices import VolumeChoice
 from berth_server.kinds.pod.volumes.facts import CLAIM, CapacityReport, VolumeFacts
-from berth_server.kinds.pod.volumes.index import StorageIndex, affinity_row_pairs, cached
+from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity
 from berth_server.objects.assumptions import ClaimKey
 from berth_server.objects.clock import SECOND
@@ -37,20 +29,16 @@ from berth_server.objects.related import Related
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
-NO_REPORT: Final = -1
-"""In place of a report's number, for a row that has fewer reports than another row."""
 NOT_STATED: Final = MAX_UNITS
 """The capacity of a report that states none. It is so large that it limits nothing."""
-NEW_VOLUME_SECONDS: Final = 120
-"""How long a new volume is subtracted from a report that has not been renewed.
-
-Drivers poll their capacity every minute, but write it only if it has changed, so a renewal may never come.
-"""
 _UNKNOWN_TIME: Final = 0
 
 
 class Unreported(NamedTuple):
-    """Storage that another Pod's claim has taken for a Node, and that a report may still show as free."""
+    """Storage that another Pod's claim has taken for a Node, and that a report may still show as free.
+
+    A report lags behind. If another Pod got 60 GiB a second ago, that storage must not be given away again.
+    """
 
     node: str
     size: int
@@ -77,67 +65,6 @@ class ClassProvisioning:
         lacks_capacity = self.capacity.charge(size, rows)
         self.charged_bytes += np.where(rows & ~lacks_capacity, size, 0)
         return lacks_capacity
-
-
-def _unreported_storage(
-    view: View, class_name: str, assumed: Assumed, own_claims: Collection[ClaimKey]
-) -> list[Unreported]:
-    """Return the unreported storage of other Pods' claims, ordered by claim.
-
-    A claim is first chosen for provisioning, then being provisioned, and then bound to a new volume. If a claim shows
-    up in several of these stages, only the latest counts.
-    """
-    index = view.index(StorageIndex)
-    by_claim = dict(_chosen_for_provisioning(view, class_name, assumed))
-    by_claim.update(_being_provisioned(index, class_name))
-    by_claim.update(_newly_provisioned(view, index, class_name))
-
-    other_claims = by_claim.keys() - own_claims
-    return [by_claim[key] for key in sorted(other_claims)]
-
-
-def _chosen_for_provisioning(view: View, class_name: str, assumed: Assumed) -> Iterator[_ClaimStorage]:
-    """Yield the unbound claims for which Berth has decided to ask for a new volume."""
-    for key, assumption in assumed.items():
-        choice = assumption.value
-        assert isinstance(choice, VolumeChoice)
-        if choice.storage_class != class_name:
-            continue
-        claim = view.related(CLAIM, *key)
-        if claim is None or not claim.volume:
-            yield key, Unreported(choice.node, choice.size)
-
-
-def _being_provisioned(index: StorageIndex, class_name: str) -> Iterator[_ClaimStorage]:
-    """Yield the unbound claims whose annotation asks the provisioner for a volume on a Node."""
-    for key, claim in index.provisioning.get(class_name, {}).items():
-        yield key, Unreported(claim.selected_node or "", claim.request.size)
-
-
-def _newly_provisioned(view: View, index: StorageIndex, class_name: str) -> Iterator[_ClaimStorage]:
-    """Yield the claims that are bound to a volume which was created for them a short time ago."""
-    for volume_name, volume in index.new_volumes.get(class_name, {}).items():
-        assert volume.claim is not None
-        key = volume.claim.namespace, volume.claim.name
-        claim = view.related(CLAIM, *key)
-        if claim is not None and claim.volume == volume_name and claim.selected_node:
-            yield key, Unreported(claim.selected_node, volume.offer.size, created=volume.new_since)
-
-
-class _Reports(Frozen):
-    """The reports of one class as arrays, numbered in name order.
-
-    Each array has an extra last entry that fits nothing. NO_REPORT is -1, so as an index it selects that entry.
-    """
-
-    of_row: Rows
-    """intp[K, N]: entry [k, row] is the k-th report that selects the row, or NO_REPORT."""
-    capacity: Int64s
-    """The free bytes of each report, or NOT_STATED if the driver does not state them."""
-    max_volume_size: Int64s
-    """The largest single volume that can be provisioned."""
-    renewed: list[int]
-    """The wall time of the driver's last write, or _UNKNOWN_TIME."""
 
 
 class ClassCapacity:
@@ -186,42 +113,61 @@ class ClassCapacity:
         return np.where(self._used > 0, remaining, self._max_volume_size)
 
 
-def no_longer_new(related: Related) -> tuple[int, Related] | None:
-    """Return the wall time at which a new volume stops counting against reports, and the object to store then.
+# --- storage that the reports still show as free ------------------------------------------------------------------
 
-    Return None for an object that is not a new volume.
+NEW_VOLUME_SECONDS: Final = 120
+"""How long a new volume is subtracted from a report that has not been renewed.
+
+Drivers poll their capacity every minute, but write it only if it has changed, so a renewal may never come.
+"""
+
+
+def _unreported_storage(
+    view: View, class_name: str, assumed: Assumed, own_claims: Collection[ClaimKey]
+) -> list[Unreported]:
+    """Return the unreported storage of other Pods' claims, ordered by claim.
+
+    A claim is first chosen for provisioning, then being provisioned, and then bound to a new volume. If a claim shows
+    up in several of these stages, only the latest counts.
     """
-    volume = related.value
-    if not isinstance(volume, VolumeFacts) or not volume.new_since:
-        return None
-    ends_at = volume.new_since + NEW_VOLUME_SECONDS * SECOND
-    old_volume = replace(volume, new_since=0)
-    return ends_at, replace(related, value=old_volume)
+    index = view.index(StorageIndex)
+    by_claim = dict(_chosen_for_provisioning(view, class_name, assumed))
+    by_claim.update(_being_provisioned(index, class_name))
+    by_claim.update(_newly_provisioned(view, index, class_name))
+
+    other_claims = by_claim.keys() - own_claims
+    return [by_claim[key] for key in sorted(other_claims)]
 
 
-def replica_reports(name_labels: Mapping[str, str], name: str, related: Iterable[Related]) -> Iterator[Related]:
-    """Yield copies of the reports that select a Node by name, for its simulated copy `name`.
-
-    `name_labels` has the labels whose value names the original Node, such as `kubernetes.io/hostname`.
-    """
-    renamed = {
-        NodeRequirement(key, NodeOperator.IN, (value,)): NodeRequirement(key, NodeOperator.IN, (name,))
-        for key, value in name_labels.items()
-    }
-    for original in related:
-        report = original.value
-        if not isinstance(report, CapacityReport) or not report.nodes:
+def _chosen_for_provisioning(view: View, class_name: str, assumed: Assumed) -> Iterator[_ClaimStorage]:
+    """Yield the unbound claims for which Berth has decided to ask for a new volume."""
+    for key, assumption in assumed.items():
+        choice = assumption.value
+        assert isinstance(choice, VolumeChoice)
+        if choice.storage_class != class_name:
             continue
-        # A report's `nodeTopology` is a single term.
-        rules = report.nodes[0].requirements
-        if renamed.keys().isdisjoint(rules):
-            continue  # a new Node shares the report of its zone, and adds no capacity to it
-        selector = NodeTerm(tuple(renamed.get(rule, rule) for rule in rules))
-        copy = replace(report, nodes=(selector,))
-        yield replace(original, name=f"{name}/{original.name}", uid="", value=copy)
+        claim = view.related(CLAIM, *key)
+        if claim is None or not claim.volume:
+            yield key, Unreported(choice.node, choice.size)
 
 
-def _charge_unreported(reports: _Reports, used: Int64s, row: int, storage: Unreported) -> None:
+def _being_provisioned(index: StorageIndex, class_name: str) -> Iterator[_ClaimStorage]:
+    """Yield the unbound claims whose annotation asks the provisioner for a volume on a Node."""
+    for key, claim in index.provisioning.get(class_name, {}).items():
+        yield key, Unreported(claim.selected_node or "", claim.request.size)
+
+
+def _newly_provisioned(view: View, index: StorageIndex, class_name: str) -> Iterator[_ClaimStorage]:
+    """Yield the claims that are bound to a volume which was created for them a short time ago."""
+    for volume_name, volume in index.new_volumes.get(class_name, {}).items():
+        assert volume.claim is not None
+        key = volume.claim.namespace, volume.claim.name
+        claim = view.related(CLAIM, *key)
+        if claim is not None and claim.volume == volume_name and claim.selected_node:
+            yield key, Unreported(claim.selected_node, volume.offer.size, created=volume.new_since)
+
+
+def _charge_unreported(reports: "_Reports", used: Int64s, row: int, storage: Unreported) -> None:
     """Add another Pod's storage to `used`, for one of the reports of its Node that still show it as free."""
     report_numbers: list[int] = reports.of_row[:, row].tolist()
     if storage.created is not None:
@@ -242,7 +188,7 @@ def _predates_volume(renewed: int, created: int) -> bool:
     return _UNKNOWN_TIME < renewed < created
 
 
-def _choose_report(reports: _Reports, report_numbers: list[int], used: Int64s, size: int) -> int:
+def _choose_report(reports: "_Reports", report_numbers: list[int], used: Int64s, size: int) -> int:
     """Return the first of these reports that has `size` bytes left. If none has, return the first."""
     if len(report_numbers) == 1:
         return report_numbers[0]
@@ -251,6 +197,41 @@ def _choose_report(reports: _Reports, report_numbers: list[int], used: Int64s, s
         if size <= min(reports.max_volume_size[number], remaining):
             return number
     return report_numbers[0]
+
+
+def no_longer_new(related: Related) -> tuple[int, Related] | None:
+    """Return the wall time at which a new volume stops counting against reports, and the object to store then.
+
+    Return None for an object that is not a new volume.
+    """
+    volume = related.value
+    if not isinstance(volume, VolumeFacts) or not volume.new_since:
+        return None
+    ends_at = volume.new_since + NEW_VOLUME_SECONDS * SECOND
+    old_volume = replace(volume, new_since=0)
+    return ends_at, replace(related, value=old_volume)
+
+
+# --- the reports of each Node -------------------------------------------------------------------------------------
+
+NO_REPORT: Final = -1
+"""In place of a report's number, for a row that has fewer reports than another row."""
+
+
+class _Reports(Frozen):
+    """The reports of one class as arrays, numbered in name order.
+
+    Each array has an extra last entry that fits nothing. NO_REPORT is -1, so as an index it selects that entry.
+    """
+
+    of_row: Rows
+    """intp[K, N]: entry [k, row] is the k-th report that selects the row, or NO_REPORT."""
+    capacity: Int64s
+    """The free bytes of each report, or NOT_STATED if the driver does not state them."""
+    max_volume_size: Int64s
+    """The largest single volume that can be provisioned."""
+    renewed: list[int]
+    """The wall time of the driver's last write, or _UNKNOWN_TIME."""
 
 
 def _cached_reports(view: View, storage_class: str) -> _Reports:
@@ -298,3 +279,25 @@ def _reports_by_row(view: View, reports: Iterable[CapacityReport]) -> Rows:
     of_row = np.full((most_reports_per_row, len(view.columns)), NO_REPORT, np.intp)
     of_row[place_in_row, rows] = report_numbers
     return of_row
+
+
+def replica_reports(name_labels: Mapping[str, str], name: str, related: Iterable[Related]) -> Iterator[Related]:
+    """Yield copies of the reports that select a Node by name, for its simulated copy `name`.
+
+    `name_labels` has the labels whose value names the original Node, such as `kubernetes.io/hostname`.
+    """
+    renamed = {
+        NodeRequirement(key, NodeOperator.IN, (value,)): NodeRequirement(key, NodeOperator.IN, (name,))
+        for key, value in name_labels.items()
+    }
+    for original in related:
+        report = original.value
+        if not isinstance(report, CapacityReport) or not report.nodes:
+            continue
+        # A report's `nodeTopology` is a single term.
+        rules = report.nodes[0].requirements
+        if renamed.keys().isdisjoint(rules):
+            continue  # a new Node shares the report of its zone, and adds no capacity to it
+        selector = NodeTerm(tuple(renamed.get(rule, rule) for rule in rules))
+        copy = replace(report, nodes=(selector,))
+        yield replace(original, name=f"{name}/{original.name}", uid="", value=copy)

@@ -1,10 +1,8 @@
-"""Finds the problems with a Pod's PersistentVolumeClaims that do not depend on a Node.
+"""Examines a Pod's PersistentVolumeClaims before any Node is considered.
 
-`refusal` finds a claim that keeps the Pod from every Node, for example because it is missing or being deleted.
-`binding_caveats` reports the claims that Berth cannot evaluate, for example because it may not list volumes.
-
-JOINED waiting (WaitingClaim, waiting_claims):
-Lists the PersistentVolumeClaims of a Pod for which the scheduler must choose a volume.
+- `refusal` finds a claim that keeps the Pod from every Node, for example because it is missing or being deleted.
+- `binding_caveats` reports the claims that Berth cannot evaluate, for example because it may not list volumes.
+- `waiting_claims` lists the claims for which the scheduler must choose a volume.
 
 If a StorageClass has the binding mode WaitForFirstConsumer, its claims stay unbound until a Pod that uses them is
 scheduled. Such a claim is called *waiting* here.
@@ -35,8 +33,6 @@ from berth_server.objects.item import Item
 from berth_server.state.view import View
 
 UNBOUND_IMMEDIATE: Final = "pod has unbound immediate PersistentVolumeClaims"
-
-_MULTI_NODE_ACCESS_MODES: Final = frozenset({"ReadWriteMany", "ReadOnlyMany"})
 
 
 class VolumeRefusal(NamedTuple):
@@ -155,6 +151,9 @@ def _check_volumes_exist(view: View, claims: Iterable[ClaimFacts]) -> VolumeRefu
     return None
 
 
+# --- claims that Berth cannot evaluate ----------------------------------------------------------------------------
+
+
 def binding_caveats(item: Item, view: View) -> Iterator[str]:
     """Yield a caveat if Berth can neither look up nor choose the volume of a claim."""
     uses = existing_claims(item)
@@ -211,14 +210,9 @@ def _forbidden_resource(view: View, claim: ClaimFacts) -> str | None:
     return None
 
 
-def waiting_class(view: View, claim: ClaimFacts) -> ClassFacts | None:
-    """Return the StorageClass of an unbound claim if its binding mode is WaitForFirstConsumer, or else None."""
-    if claim.volume:
-        return None
-    storage_class = class_of(view, claim)
-    if storage_class is None or not storage_class.waits:
-        return None
-    return storage_class
+# --- claims that wait for their first consumer --------------------------------------------------------------------
+
+_MULTI_NODE_ACCESS_MODES: Final = frozenset({"ReadWriteMany", "ReadOnlyMany"})
 
 
 class WaitingClaim(Frozen):
@@ -289,3 +283,13 @@ def _unused_key(view: View, namespace: str, name: str) -> ClaimKey:
     while (namespace, f"{name}#{number}") in keys_in_use:
         number += 1
     return namespace, f"{name}#{number}"
+
+
+def waiting_class(view: View, claim: ClaimFacts) -> ClassFacts | None:
+    """Return the StorageClass of an unbound claim if its binding mode is WaitForFirstConsumer, or else None."""
+    if claim.volume:
+        return None
+    storage_class = class_of(view, claim)
+    if storage_class is None or not storage_class.waits:
+        return None
+    return storage_class

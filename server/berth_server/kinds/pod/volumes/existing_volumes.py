@@ -18,16 +18,10 @@ import numpy as np
 
 from berth_server.kinds.pod.model.node_selectors import Mask
 from berth_server.kinds.pod.model.spec import ClaimUse
+from berth_server.kinds.pod.volumes.affinities import affinity_row_pairs, cached, rows_matching_affinity
 from berth_server.kinds.pod.volumes.claims import WaitingClaim
 from berth_server.kinds.pod.volumes.facts import ClaimFacts, VolumeFacts
-from berth_server.kinds.pod.volumes.index import (
-    FreeVolumes,
-    StorageIndex,
-    affinity_row_pairs,
-    cached,
-    meets_request,
-    rows_matching_affinity,
-)
+from berth_server.kinds.pod.volumes.index import FreeVolumes, StorageIndex, meets_request
 from berth_server.objects.frozen import Frozen
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View

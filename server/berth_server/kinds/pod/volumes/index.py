@@ -2,23 +2,17 @@
 
 The index has the free volumes, the capacity reports, and the storage that those reports may not include yet. It is
 updated with each event of the watches.
-
-JOINED affinities (cached, rows_matching_affinity, affinity_row_pairs):
-Finds the Nodes that can reach storage, and caches what is derived from them.
-
-A `VolumeAffinity` is the node affinity of a volume or of a capacity report, such as "zone a". A row is the index of a
-Node.
 """
 
 from collections import Counter
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Hashable, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.kinds.pod.model.node_selectors import Mask, NodeOperator, NodeRequirement, NodeTerm, any_term
+from berth_server.kinds.pod.model.node_selectors import NodeTerm
 from berth_server.kinds.pod.volumes.facts import (
     CLAIM,
     CSI_NODE,
@@ -30,9 +24,7 @@ from berth_server.kinds.pod.volumes.facts import (
     VolumeFacts,
 )
 from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity, StorageClass
-from berth_server.objects.candidate import Candidate
 from berth_server.objects.related import Related
-from berth_server.state.view import Rows, View
 
 if TYPE_CHECKING:
     from berth_server.kinds.pod.model.spec import ClaimUse
@@ -43,73 +35,6 @@ if TYPE_CHECKING:
 VolumeAffinity = tuple[NodeTerm, ...] | None
 """The Nodes that can reach a volume or a reported capacity, as node selector terms. None means all Nodes."""
 _MAX_CACHED_MASKS: Final = 64
-
-T = TypeVar("T")
-_MAX_CACHED: Final = 256
-
-
-class FreeVolumes:
-    """The free volumes of one class as arrays, ordered by size and then by name.
-
-    A volume's *position* is its index in these arrays, so the lowest suitable position is the smallest suitable volume.
-    """
-
-    def __init__(self, volumes: Mapping[str, VolumeFacts]) -> None:
-        self.names = sorted(volumes, key=lambda name: (volumes[name].offer.size, name))
-        self.position = {name: position for position, name in enumerate(self.names)}
-        self._volumes = [volumes[name] for name in self.names]
-        self.sizes = np.array([volume.offer.size for volume in self._volumes], np.int64)
-
-        affinity_numbers: dict[VolumeAffinity, int] = {}
-        affinity_of_each_volume = []
-        for volume in self._volumes:
-            affinity_number = affinity_numbers.setdefault(volume.nodes, len(affinity_numbers))
-            affinity_of_each_volume.append(affinity_number)
-        self.affinities = list(affinity_numbers)
-        """The distinct node affinities of the volumes."""
-        self.affinity_of = np.array(affinity_of_each_volume, np.intp)
-        """For each volume, the index of its node affinity in `affinities`."""
-
-        self._is_free = np.ones(len(self.names), np.bool_)
-        self._cached_masks: dict[tuple[Storage, Selector], NDArray[np.bool_]] = {}
-
-    def mark_as_taken(self, name: str) -> None:
-        """Stop offering a volume. Each binding takes one, and this is cheaper than building the arrays again."""
-        self._is_free[self.position[name]] = False
-
-    def suitable(self, claim: ClaimFacts) -> NDArray[np.bool_]:
-        """Return a new mask, by position, of the free volumes that satisfy the claim on some Node or other."""
-        is_large_enough = self.sizes >= claim.request.size
-        return self._matching_apart_from_size(claim) & self._is_free & is_large_enough
-
-    def _matching_apart_from_size(self, claim: ClaimFacts) -> NDArray[np.bool_]:
-        """Return a cached mask. The size is left out, so that claims which differ only in size share the mask."""
-        request = replace(claim.request, size=0)
-        key = request, claim.selector
-        if key not in self._cached_masks:
-            if len(self._cached_masks) >= _MAX_CACHED_MASKS:
-                self._cached_masks.clear()
-            is_match = [
-                meets_request(volume.offer, request)
-                and request.access_modes <= volume.offer.access_modes
-                and claim.selector.matches(volume.labels)
-                for volume in self._volumes
-            ]
-            self._cached_masks[key] = np.array(is_match, np.bool_)
-        return self._cached_masks[key]
-
-
-def meets_request(offer: Storage, request: Storage) -> bool:
-    """Whether a volume has the size, volume mode and attributes class that a claim requests.
-
-    Access modes and the claim's selector are checked apart, because they do not apply to a volume whose `claimRef`
-    already names the claim.
-    """
-    return (
-        offer.volume_mode == request.volume_mode
-        and offer.attributes_class == request.attributes_class
-        and offer.size >= request.size
-    )
 
 
 class StorageIndex:
@@ -134,7 +59,7 @@ class StorageIndex:
         self._arrays: dict[str, FreeVolumes] = {}
         """`_free` as arrays, by class. They are built on first use, and again after a volume was added."""
 
-    def free_volumes(self, storage_class: str) -> FreeVolumes | None:
+    def free_volumes(self, storage_class: str) -> "FreeVolumes | None":
         """Return the free volumes of a class, or None if it has none. An added volume results in a new object."""
         if storage_class not in self._arrays and storage_class in self._free:
             self._arrays[storage_class] = FreeVolumes(self._free[storage_class])
@@ -215,58 +140,65 @@ def _discard(table: dict[Any, dict[Any, Any]], outer: Hashable, inner: Hashable)
         del table[outer]
 
 
-def cached(view: View, name: Hashable, version: object, compute: Callable[[], T]) -> T:
-    """Return `compute()`, cached under `name`. It is computed again if `version` differs or a Node's labels change."""
-    # The cache itself is a facet, so the view drops it when a Node's labels change.
-    cache: dict[Hashable, tuple[object, Any]] = view.facet("storage", lambda _: {})
-    value: T
-    if name in cache:
-        cached_version, value = cache[name]
-        if cached_version == version:
-            return value
-    if len(cache) >= _MAX_CACHED:
-        cache.clear()
-    value = compute()
-    cache[name] = version, value
-    return value
+class FreeVolumes:
+    """The free volumes of one class as arrays, ordered by size and then by name.
 
-
-def rows_matching_affinity(view: View, affinity: VolumeAffinity) -> Mask:
-    """Return a new mask of the Nodes that an affinity selects. The affinity None selects all Nodes."""
-    if affinity is None:
-        return np.ones(len(view.columns), np.bool_)
-    return any_term(view, affinity)
-
-
-def affinity_row_pairs(view: View, affinities: Sequence[VolumeAffinity]) -> tuple[Rows, Rows]:
-    """Return every pair of an affinity's index and one of its rows, as two arrays, ordered by affinity.
-
-    If affinity 0 has the rows 2 and 5, and affinity 1 has row 3, the result is [0, 0, 1] and [2, 5, 3].
+    A volume's *position* is its index in these arrays, so the lowest suitable position is the smallest suitable volume.
     """
-    rows_of_each_affinity = [_rows_of_affinity(view, affinity) for affinity in affinities]
-    row_counts = [len(affinity_rows) for affinity_rows in rows_of_each_affinity]
-    affinity_indexes = np.repeat(np.arange(len(affinities)), row_counts)
 
-    # `concatenate` needs at least one array. It takes an empty list for floats, which need the "unsafe" cast.
-    no_rows = np.zeros(0, np.intp)
-    rows = np.concatenate([no_rows, *rows_of_each_affinity], dtype=np.intp, casting="unsafe")
-    return affinity_indexes, rows
+    def __init__(self, volumes: Mapping[str, VolumeFacts]) -> None:
+        self.names = sorted(volumes, key=lambda name: (volumes[name].offer.size, name))
+        self.position = {name: position for position, name in enumerate(self.names)}
+        self._volumes = [volumes[name] for name in self.names]
+        self.sizes = np.array([volume.offer.size for volume in self._volumes], np.int64)
+
+        affinity_numbers: dict[VolumeAffinity, int] = {}
+        affinity_of_each_volume = []
+        for volume in self._volumes:
+            affinity_number = affinity_numbers.setdefault(volume.nodes, len(affinity_numbers))
+            affinity_of_each_volume.append(affinity_number)
+        self.affinities = list(affinity_numbers)
+        """The distinct node affinities of the volumes."""
+        self.affinity_of = np.array(affinity_of_each_volume, np.intp)
+        """For each volume, the index of its node affinity in `affinities`."""
+
+        self._is_free = np.ones(len(self.names), np.bool_)
+        self._cached_masks: dict[tuple[Storage, Selector], NDArray[np.bool_]] = {}
+
+    def mark_as_taken(self, name: str) -> None:
+        """Stop offering a volume. Each binding takes one, and this is cheaper than building the arrays again."""
+        self._is_free[self.position[name]] = False
+
+    def suitable(self, claim: ClaimFacts) -> NDArray[np.bool_]:
+        """Return a new mask, by position, of the free volumes that satisfy the claim on some Node or other."""
+        is_large_enough = self.sizes >= claim.request.size
+        return self._matching_apart_from_size(claim) & self._is_free & is_large_enough
+
+    def _matching_apart_from_size(self, claim: ClaimFacts) -> NDArray[np.bool_]:
+        """Return a cached mask. The size is left out, so that claims which differ only in size share the mask."""
+        request = replace(claim.request, size=0)
+        key = request, claim.selector
+        if key not in self._cached_masks:
+            if len(self._cached_masks) >= _MAX_CACHED_MASKS:
+                self._cached_masks.clear()
+            is_match = [
+                meets_request(volume.offer, request)
+                and request.access_modes <= volume.offer.access_modes
+                and claim.selector.matches(volume.labels)
+                for volume in self._volumes
+            ]
+            self._cached_masks[key] = np.array(is_match, np.bool_)
+        return self._cached_masks[key]
 
 
-def _rows_of_affinity(view: View, affinity: VolumeAffinity) -> Rows | list[int]:
-    match affinity:
-        case (NodeTerm(requirements=(NodeRequirement(key, NodeOperator.IN, (value,)),)),):
-            # The affinity requires a single value of a single label, such as one hostname. Local volumes have thousands
-            # of such affinities, so look the value up in a cached table, and avoid a pass over all Nodes for each.
-            rows_by_value = view.facet(("rows by label", key), lambda nodes: _group_rows_by_label(nodes, key))
-            return rows_by_value.get(value, [])
-    return np.flatnonzero(rows_matching_affinity(view, affinity))
+def meets_request(offer: Storage, request: Storage) -> bool:
+    """Whether a volume has the size, volume mode and attributes class that a claim requests.
 
-
-def _group_rows_by_label(nodes: Sequence[Candidate], key: str) -> dict[str | None, list[int]]:
-    """Return the rows of the Nodes, grouped by their value of the label `key`."""
-    rows_by_value: dict[str | None, list[int]] = {}
-    for row, node in enumerate(nodes):
-        labels = node.labels or {}
-        rows_by_value.setdefault(labels.get(key), []).append(row)
-    return rows_by_value
+    Access modes and the claim's selector are checked apart, because they do not apply to a volume whose `claimRef`
+    already names the claim.
+    """
+    return (
+        offer.volume_mode == request.volume_mode
+        and offer.attributes_class == request.attributes_class
+        and offer.size >= request.size
+    )

@@ -1,8 +1,9 @@
-"""Finds the Nodes that lack a Pod's CSI driver, or on which the Pod's volumes would exceed a driver's attach limit.
+"""Finds the Nodes that cannot attach a Pod's CSI volumes.
 
-The rules are those of kube-scheduler's NodeVolumeLimits. Each distinct volume on a Node counts once for its driver. The
-argument `wanted` maps each of the Pod's volumes to whether the volume is in-tree. A Pod's effects (`Item.effects`)
-include its claims and inline disks, from which `csi_volumes_of` finds its CSI volumes.
+Such a Node lacks the driver, or would exceed the driver's attach limit. The rules are those of kube-scheduler's
+NodeVolumeLimits. Each distinct volume on a Node counts once for its driver. The argument `wanted` maps each of the
+Pod's volumes to whether the volume is in-tree. A Pod's effects (`Item.effects`) include its claims and inline disks,
+from which `csi_volumes_of` finds its CSI volumes.
 
 Counting the volumes of every Node for every Pod would be slow. So the limit is checked in two steps:
 
@@ -10,13 +11,6 @@ Counting the volumes of every Node for every Pod would be slow. So the limit is 
    effect that a trial or a kept place adds. A Node whose bound is within the limit can take the Pod.
 2. Any other Node is counted exactly if its bound may be too high, and else rejected. For example, a Node has 25 of 25
    volumes, so its bound is 26. But if a Pod there already uses the wanted volume, the exact count is 25.
-
-JOINED unknown_limits (limit_blockers, limit_caveats):
-Reports that the attach limits of a Pod's CSI volumes cannot be checked, because Berth cannot list a resource.
-
-- `limit_blockers` keeps the Pod from being bound. That happens if CSINodes, which have the limits, cannot be listed for
-  any reason, or if the list of CSIDrivers, VolumeAttachments, claims or volumes has failed.
-- `limit_caveats` only warns. That happens if Berth lacks the right to list CSIDrivers or VolumeAttachments.
 """
 
 from collections import Counter
@@ -27,6 +21,7 @@ import numpy as np
 
 from berth_server.kinds.pod.model.node_selectors import Mask
 from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.volumes.affinities import cached
 from berth_server.kinds.pod.volumes.csi_volumes import CsiVolume, attached_csi_volumes, csi_volumes_of
 from berth_server.kinds.pod.volumes.facts import (
     CLAIM,
@@ -36,7 +31,7 @@ from berth_server.kinds.pod.volumes.facts import (
     driver_named,
     drivers_on,
 )
-from berth_server.kinds.pod.volumes.index import StorageIndex, cached
+from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.objects import CSIDriver, VolumeAttachment
 from berth_server.kinds.pod.volumes.volume_counts import VOLUME_EFFECTS, VolumeCounts
 from berth_server.objects.item import Item
@@ -46,24 +41,6 @@ from berth_server.state.view import View
 
 _NO_LIMIT: Final = 2**62
 _EffectsByNode = Mapping[str, Sequence[Hashable]]
-
-_PLUGIN: Final = "NodeVolumeLimits"
-
-
-def missing_drivers(view: View, wanted: dict[CsiVolume, bool]) -> dict[str, Mask]:
-    """Return each of the Pod's drivers that sets `preventPodSchedulingIfMissing`, with the rows that lack it."""
-    rows_by_driver: dict[str, Mask] = {}
-    for csi_volume, is_in_tree in wanted.items():
-        driver = csi_volume.driver
-        if not driver_named(view, driver).must_be_installed or view.is_forbidden(CSI_NODE):
-            continue
-        # A Node without a CSINode has no drivers. It has migrated nothing either, so an in-tree volume needs none.
-        lacks_driver = by_csi_node(view, _lacks_driver, driver, default=not is_in_tree).astype(np.bool_)
-        if driver in rows_by_driver:
-            rows_by_driver[driver] |= lacks_driver
-        else:
-            rows_by_driver[driver] = lacks_driver
-    return rows_by_driver
 
 
 def rows_over_attach_limit(view: View, wanted: dict[CsiVolume, bool]) -> Mask:
@@ -184,6 +161,22 @@ def _effects_of_recipients(kept_places: Sequence[KeptRow]) -> dict[int, list[Has
     return effects_by_row
 
 
+def missing_drivers(view: View, wanted: dict[CsiVolume, bool]) -> dict[str, Mask]:
+    """Return each of the Pod's drivers that sets `preventPodSchedulingIfMissing`, with the rows that lack it."""
+    rows_by_driver: dict[str, Mask] = {}
+    for csi_volume, is_in_tree in wanted.items():
+        driver = csi_volume.driver
+        if not driver_named(view, driver).must_be_installed or view.is_forbidden(CSI_NODE):
+            continue
+        # A Node without a CSINode has no drivers. It has migrated nothing either, so an in-tree volume needs none.
+        lacks_driver = by_csi_node(view, _lacks_driver, driver, default=not is_in_tree).astype(np.bool_)
+        if driver in rows_by_driver:
+            rows_by_driver[driver] |= lacks_driver
+        else:
+            rows_by_driver[driver] = lacks_driver
+    return rows_by_driver
+
+
 def by_csi_node(view: View, read_value: Callable[[NodeDrivers, str], int], name: str, *, default: int) -> Int64s:
     """Return `read_value(csi_node, name)` for each row, or `default` if the Node has no CSINode.
 
@@ -208,6 +201,11 @@ def _lacks_driver(csi_node: NodeDrivers, driver: str) -> bool:
 
 def _attach_limit(csi_node: NodeDrivers, driver: str) -> int:
     return csi_node.limits.get(driver, _NO_LIMIT)
+
+
+# --- when Berth cannot list what the limits depend on -------------------------------------------------------------
+
+_PLUGIN: Final = "NodeVolumeLimits"
 
 
 def limit_blockers(item: Item, view: View) -> Iterator[str]:

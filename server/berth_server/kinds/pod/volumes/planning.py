@@ -16,15 +16,6 @@ The first pass leaves a claim no free choice in three cases. The first that appl
 - A volume's `claimRef` names the claim.
 
 Both passes record in `VolumeRejections` the rows that they rule out. The rows that remain are feasible.
-
-JOINED scoring (storage_scores):
-Scores Nodes by how much of the storage a Pod's claims would use there, as kube-scheduler's VolumeBinding does.
-
-Each StorageClass has a utilization on each row: the bytes that the claims request, as a percentage of the bytes that
-are on offer. The plugin's configuration maps that percentage to a score. A row gets the mean score of its classes.
-
-JOINED rejections (VolumeRejections):
-Records on which Nodes a Pod's claims cannot get a volume, and why, so that the rejection can be explained later.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -39,6 +30,7 @@ from berth_server.kinds.pod.kept_places import Assumed, with_kept_claims
 from berth_server.kinds.pod.model.node_selectors import Mask
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING
+from berth_server.kinds.pod.volumes.affinities import rows_matching_affinity
 from berth_server.kinds.pod.volumes.capacity import ClassProvisioning
 from berth_server.kinds.pod.volumes.choices import VolumeChoice
 from berth_server.kinds.pod.volumes.claims import WaitingClaim, waiting_claims
@@ -49,19 +41,13 @@ from berth_server.kinds.pod.volumes.existing_volumes import (
     smallest_free_volumes,
 )
 from berth_server.kinds.pod.volumes.facts import NO_PROVISIONER, VOLUME, ClaimFacts, driver_named
-from berth_server.kinds.pod.volumes.index import StorageIndex, rows_matching_affinity
+from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.objects import CSIStorageCapacity
 from berth_server.objects.assumptions import Assumption, Assumptions, ClaimKey
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
-
-_FULL_PERCENT: Final = 100
-
-# The codes of the VolumeBinding plugin's reasons, in the order of its `REASONS`.
-_NO_VOLUME_TO_BIND: Final = 1
-_INSUFFICIENT_STORAGE: Final = 2
 
 
 def plan_volumes(item: Item, view: View) -> "VolumePlan | None":
@@ -275,86 +261,11 @@ class VolumePlan:
         )
 
 
-class _StorageUse(NamedTuple):
-    """The use of one class on each of the scored rows. The bytes are floats, so that their sums cannot overflow."""
+# --- the rejections of a plan -------------------------------------------------------------------------------------
 
-    requested_bytes: NDArray[np.float64]
-    offered_bytes: NDArray[np.float64]
-    is_used: Mask
-    """Whether a claim gets storage of this class on the row. If not, the class is left out of the row's mean."""
-
-    def plus(self, other: "_StorageUse") -> "_StorageUse":
-        return _StorageUse(
-            self.requested_bytes + other.requested_bytes,
-            self.offered_bytes + other.offered_bytes,
-            self.is_used | other.is_used,
-        )
-
-    def utilization(self) -> Int64s:
-        """Return the percentage from 0 to 100. Storage without a known capacity counts as full."""
-        percent = _FULL_PERCENT * self.requested_bytes // np.maximum(self.offered_bytes, 1)
-        bounded_percent = np.clip(percent, 0, _FULL_PERCENT).astype(np.int64)
-        return np.where(self.offered_bytes > 0, bounded_percent, _FULL_PERCENT)
-
-
-def storage_scores(
-    rows: Rows,
-    existing_volumes: Iterable[tuple[ClaimFacts, VolumeByRow]],
-    provisioned_classes: Sequence[ClassProvisioning],
-    score_by_utilization: Int64s,
-) -> Int64s:
-    """Return the score of each of `rows`.
-
-    On a row on which some claim gets an existing volume, the requests are compared with the sizes of those volumes.
-    On the other rows they are compared with the capacity that the drivers have reported.
-    """
-    volume_uses = _use_of_existing_volumes(existing_volumes, rows)
-    score_sums, class_counts = _sum_scores(volume_uses, len(rows), score_by_utilization)
-
-    if provisioned_classes:
-        capacity_uses = [_use_of_reported_capacity(provisioning, rows) for provisioning in provisioned_classes]
-        capacity_sums, capacity_counts = _sum_scores(capacity_uses, len(rows), score_by_utilization)
-        has_existing_volume = class_counts > 0
-        score_sums = np.where(has_existing_volume, score_sums, capacity_sums)
-        class_counts = np.where(has_existing_volume, class_counts, capacity_counts)
-
-    return _divide_and_round(score_sums, class_counts)
-
-
-def _use_of_existing_volumes(claims: Iterable[tuple[ClaimFacts, VolumeByRow]], rows: Rows) -> list[_StorageUse]:
-    """Add up the claims and their volumes for each class."""
-    use_by_class: dict[str, _StorageUse] = {}
-    for claim, volumes in claims:
-        has_volume, volume_sizes = volumes.sizes_on(rows)
-        requested_bytes = np.where(has_volume, float(claim.request.size), 0.0)
-        use = _StorageUse(requested_bytes, volume_sizes.astype(np.float64), has_volume)
-
-        earlier_use = use_by_class.get(claim.storage_class)
-        use_by_class[claim.storage_class] = use if earlier_use is None else earlier_use.plus(use)
-    return list(use_by_class.values())
-
-
-def _use_of_reported_capacity(provisioning: ClassProvisioning, rows: Rows) -> _StorageUse:
-    requested_bytes = provisioning.charged_bytes[rows].astype(np.float64)
-    reported_bytes = provisioning.capacity.last_charged_capacity[rows].astype(np.float64)
-    return _StorageUse(requested_bytes, reported_bytes, is_used=requested_bytes > 0)
-
-
-def _sum_scores(uses: Iterable[_StorageUse], row_count: int, score_by_utilization: Int64s) -> tuple[Int64s, Int64s]:
-    """Return each row's sum of the scores of its classes, and the number of classes in that sum."""
-    score_sums = np.zeros(row_count, np.int64)
-    class_counts = np.zeros(row_count, np.int64)
-    for use in uses:
-        scores = score_by_utilization[use.utilization()]
-        score_sums += np.where(use.is_used, scores, 0)
-        class_counts += use.is_used
-    return score_sums, class_counts
-
-
-def _divide_and_round(sums: Int64s, counts: Int64s) -> Int64s:
-    """Return `sums / counts`, rounded to the nearest integer. The mean of no scores is 0."""
-    means: Int64s = (2 * sums + counts) // np.maximum(2 * counts, 1)
-    return means
+# The codes of the VolumeBinding plugin's reasons, in the order of its `REASONS`.
+_NO_VOLUME_TO_BIND: Final = 1
+_INSUFFICIENT_STORAGE: Final = 2
 
 
 class _Rejection(NamedTuple):
@@ -409,3 +320,94 @@ class VolumeRejections:
                 available_bytes = rejection.available_bytes[short_rows]
                 return int(short_rows[available_bytes.argmax()])
         return int(rows[0])
+
+
+# --- the scores of a plan -----------------------------------------------------------------------------------------
+
+_FULL_PERCENT: Final = 100
+
+
+def storage_scores(
+    rows: Rows,
+    existing_volumes: Iterable[tuple[ClaimFacts, VolumeByRow]],
+    provisioned_classes: Sequence[ClassProvisioning],
+    score_by_utilization: Int64s,
+) -> Int64s:
+    """Score each of `rows` by how much of its storage the claims would use, as kube-scheduler does.
+
+    On a row on which some claim gets an existing volume, the requests are compared with the sizes of those volumes.
+    On the other rows they are compared with the capacity that the drivers have reported.
+
+    Each StorageClass has a utilization on each row: the bytes that the claims request, as a percentage of the bytes
+    that are on offer. The plugin's configuration maps that percentage to a score. A row gets the mean score of its
+    classes.
+    """
+    volume_uses = _use_of_existing_volumes(existing_volumes, rows)
+    score_sums, class_counts = _sum_scores(volume_uses, len(rows), score_by_utilization)
+
+    if provisioned_classes:
+        capacity_uses = [_use_of_reported_capacity(provisioning, rows) for provisioning in provisioned_classes]
+        capacity_sums, capacity_counts = _sum_scores(capacity_uses, len(rows), score_by_utilization)
+        has_existing_volume = class_counts > 0
+        score_sums = np.where(has_existing_volume, score_sums, capacity_sums)
+        class_counts = np.where(has_existing_volume, class_counts, capacity_counts)
+
+    return _divide_and_round(score_sums, class_counts)
+
+
+class _StorageUse(NamedTuple):
+    """The use of one class on each of the scored rows. The bytes are floats, so that their sums cannot overflow."""
+
+    requested_bytes: NDArray[np.float64]
+    offered_bytes: NDArray[np.float64]
+    is_used: Mask
+    """Whether a claim gets storage of this class on the row. If not, the class is left out of the row's mean."""
+
+    def plus(self, other: "_StorageUse") -> "_StorageUse":
+        return _StorageUse(
+            self.requested_bytes + other.requested_bytes,
+            self.offered_bytes + other.offered_bytes,
+            self.is_used | other.is_used,
+        )
+
+    def utilization(self) -> Int64s:
+        """Return the percentage from 0 to 100. Storage without a known capacity counts as full."""
+        percent = _FULL_PERCENT * self.requested_bytes // np.maximum(self.offered_bytes, 1)
+        bounded_percent = np.clip(percent, 0, _FULL_PERCENT).astype(np.int64)
+        return np.where(self.offered_bytes > 0, bounded_percent, _FULL_PERCENT)
+
+
+def _use_of_existing_volumes(claims: Iterable[tuple[ClaimFacts, VolumeByRow]], rows: Rows) -> list[_StorageUse]:
+    """Add up the claims and their volumes for each class."""
+    use_by_class: dict[str, _StorageUse] = {}
+    for claim, volumes in claims:
+        has_volume, volume_sizes = volumes.sizes_on(rows)
+        requested_bytes = np.where(has_volume, float(claim.request.size), 0.0)
+        use = _StorageUse(requested_bytes, volume_sizes.astype(np.float64), has_volume)
+
+        earlier_use = use_by_class.get(claim.storage_class)
+        use_by_class[claim.storage_class] = use if earlier_use is None else earlier_use.plus(use)
+    return list(use_by_class.values())
+
+
+def _use_of_reported_capacity(provisioning: ClassProvisioning, rows: Rows) -> _StorageUse:
+    requested_bytes = provisioning.charged_bytes[rows].astype(np.float64)
+    reported_bytes = provisioning.capacity.last_charged_capacity[rows].astype(np.float64)
+    return _StorageUse(requested_bytes, reported_bytes, is_used=requested_bytes > 0)
+
+
+def _sum_scores(uses: Iterable[_StorageUse], row_count: int, score_by_utilization: Int64s) -> tuple[Int64s, Int64s]:
+    """Return each row's sum of the scores of its classes, and the number of classes in that sum."""
+    score_sums = np.zeros(row_count, np.int64)
+    class_counts = np.zeros(row_count, np.int64)
+    for use in uses:
+        scores = score_by_utilization[use.utilization()]
+        score_sums += np.where(use.is_used, scores, 0)
+        class_counts += use.is_used
+    return score_sums, class_counts
+
+
+def _divide_and_round(sums: Int64s, counts: Int64s) -> Int64s:
+    """Return `sums / counts`, rounded to the nearest integer. The mean of no scores is 0."""
+    means: Int64s = (2 * sums + counts) // np.maximum(2 * counts, 1)
+    return means

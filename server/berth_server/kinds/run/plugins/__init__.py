@@ -16,9 +16,8 @@ The scores:
 
 The helpers of `least_loaded`:
 
-- `load_order`: orders Pods exactly by load, as `integer_loads` or as `float_loads`.
-- `exact_loads`: compares as Fractions the loads that those cannot tell apart.
-- `rank_beside`: finds the best Pod without sorting, when other scores count too.
+- `load_order`: orders Pods exactly by load.
+- `integer_loads`: the usual, fast way to do that.
 
 A Pod's *load* is the pair (largest utilization, sum of utilizations) over the resources for which it has capacity.
 """

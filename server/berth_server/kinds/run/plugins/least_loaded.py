@@ -12,19 +12,6 @@ with the largest utilization and the sum of utilizations of each row.
 - `leader` picks the best row by this score alone, and `leader_beside` the best row if other scores are added.
 - `comparables` gives them as integers, which can still be compared after the use of other rows has changed.
 
-JOINED rank_beside (best_beside):
-Finds the best row (Runtime Pod) when the LeastLoaded score is added to other scores, without sorting the rows.
-
-A row's LeastLoaded score follows from its *rank*: the number of rows with a smaller load. Ranking all rows needs a
-sort. But the other scores usually have few distinct sums, such as 100 with a preferred affinity and 0 without. So:
-
-1. Split the rows into *tiers* with equal sums of the other scores. Within a tier, the least loaded row has the best
-   total, and one count gives that row's rank. Go through the tiers from the highest sum down, until no further tier can
-   win.
-2. Scores are rounded down, so rows of different ranks can share the best total. That tie must be broken by name, which
-   is the order of the rows. So for each winning tier, find the largest load that still gets the winning score, and take
-   the tier's first row whose load is no larger.
-
 Throughout, `item(argmax())` is used as a faster `max()`.
 """
 
@@ -46,24 +33,6 @@ from berth_server.state.view import Rows, View
 
 _MILLION = 1_000_000
 _MAX_RAW = 2**63 - 1
-
-Loads = tuple[Int64s, Int64s]
-"""The largest utilization and the sum of utilizations of each row, compared in that order."""
-_VISITED: Final = -1
-"""Replaces the other scores of the rows whose tier has been visited. Real scores are at least 0."""
-_MAX_TIERS: Final = 24
-"""With more tiers than this, sorting is cheaper."""
-
-
-def load_order_of(view: View, requests: tuple[tuple[str, int], ...]) -> LoadOrder:
-    """Compare loads as integers if the pool's capacities have a small common denominator, or else as floats."""
-    pool_cache = view.pool.derived
-    if "scale" not in pool_cache:
-        pool_cache["scale"] = load_scale(view.columns)
-    scale = pool_cache["scale"]
-    if scale is None:
-        return FloatLoadOrder(view, requests)
-    return IntegerLoadOrder(view, requests, scale)
 
 
 class LeastLoaded(Comparable, RowArgmaxScore):
@@ -138,6 +107,27 @@ class LeastLoaded(Comparable, RowArgmaxScore):
         return prepared.least_loaded(measures)
 
 
+def load_order_of(view: View, requests: tuple[tuple[str, int], ...]) -> LoadOrder:
+    """Compare loads as integers if the pool's capacities have a small common denominator, or else as floats."""
+    pool_cache = view.pool.derived
+    if "scale" not in pool_cache:
+        pool_cache["scale"] = load_scale(view.columns)
+    scale = pool_cache["scale"]
+    if scale is None:
+        return FloatLoadOrder(view, requests)
+    return IntegerLoadOrder(view, requests, scale)
+
+
+# --- the best row beside other scores, without a sort -------------------------------------------------------------
+
+Loads = tuple[Int64s, Int64s]
+"""The largest utilization and the sum of utilizations of each row, compared in that order."""
+_VISITED: Final = -1
+"""Replaces the other scores of the rows whose tier has been visited. Real scores are at least 0."""
+_MAX_TIERS: Final = 24
+"""With more tiers than this, sorting is cheaper."""
+
+
 class _Tier(Frozen):
     """The rows that have the same sum of the other scores."""
 
@@ -152,6 +142,16 @@ def best_beside(loads: Loads, other_scores: Int64s, weight: int) -> int | None:
     """Return the first row with the highest total, or None if the caller should sort.
 
     A row's total is its entry in `other_scores` plus `weight` times its LeastLoaded score.
+
+    A row's LeastLoaded score follows from its *rank*: the number of rows with a smaller load. Ranking all rows needs a
+    sort. But the other scores usually have few distinct sums, such as 100 with a preferred affinity and 0 without. So:
+
+    1. Split the rows into *tiers* with equal sums of the other scores. Within a tier, the least loaded row has the best
+       total, and one count gives that row's rank. Go through the tiers from the highest sum down, until no further tier
+       can win.
+    2. Scores are rounded down, so rows of different ranks can share the best total. That tie must be broken by name,
+       which is the order of the rows. So for each winning tier, find the largest load that still gets the winning
+       score, and take the tier's first row whose load is no larger.
     """
     if len(other_scores) == 1:
         return 0

@@ -4,19 +4,8 @@ A Pod that uses 1 of 2 `runs` and 1 of 3 GPUs has the load (1/2, 5/6). Floats co
 ones, and Fractions are slow. So the rows are first ordered by their loads as numpy numbers, from `measure`. Only the
 rows that these measures cannot tell apart are then compared as Fractions.
 
-This module has what the two types of measures share. `integer_loads` has the usual type, and `float_loads` the other.
-
-JOINED float_loads (FloatLoadOrder):
-Orders the loads of Runtime Pods as floats, for a pool whose capacities have no small common denominator.
-
-Rounding can split equal loads or merge different ones. So rows whose largest utilizations are nearly equal are compared
-again as Fractions.
-
-JOINED exact_loads (ExactLoads):
-Compares the loads of Runtime Pods as Fractions, where int64 would overflow or floats are too close to tell apart.
-
-A Pod that uses 1 of 2 `runs` and 1 of 3 GPUs has the load (1/2, 5/6). Fractions are slow, so a load is computed only
-once for all Pods with the same use and capacity, such as the idle Pods of a Deployment.
+`LoadOrder` has what the two types of measures share. `integer_loads` has the usual type, and `FloatLoadOrder` the
+other. `ExactLoads` has the Fractions.
 """
 
 import math
@@ -156,7 +145,11 @@ def _uncertain_stretches(is_uncertain: NDArray[np.bool_]) -> list[tuple[int, int
 
 
 class FloatLoadOrder(LoadOrder):
-    """Measures utilizations as float64."""
+    """Measures utilizations as float64, for a pool whose capacities have no small common denominator.
+
+    Rounding can split equal loads or merge different ones. So rows whose largest utilizations are nearly equal are
+    compared again as Fractions.
+    """
 
     __slots__ = ()
 
@@ -200,7 +193,11 @@ class FloatLoadOrder(LoadOrder):
 
 
 class ExactLoads:
-    """The loads that the rows of a pool would have with one Run's requests added."""
+    """The loads that the rows of a pool would have with one Run's requests added.
+
+    They are Fractions, for where int64 would overflow or floats are too close to tell apart. Fractions are slow, so a
+    load is computed only once for all Pods with the same use and capacity, such as the idle Pods of a Deployment.
+    """
 
     __slots__ = ("_capacity", "_requested", "_used")
 

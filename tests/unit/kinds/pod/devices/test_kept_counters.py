@@ -3,7 +3,7 @@
 import pytest
 
 from berth_server.api.requests import FilterRequest
-from berth_server.kinds.pod.devices.stored_counters import KEPT_COUNTERS
+from berth_server.kinds.pod.devices.stored import KEPT_COUNTERS
 from testkit.calls.replays import check_replay
 from testkit.groups.group_objects import stage
 from testkit.objects.devices import CLAIM, allocated, device_claim, device_class, device_slice, results_of, uses

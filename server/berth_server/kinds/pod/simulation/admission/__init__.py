@@ -10,11 +10,10 @@ seem to fit anywhere. In reading order:
 - `defaults`: the API server's defaults.
 - `limits`: the LimitRanger plugin.
 - `class_plugins`: the Priority and RuntimeClass plugins.
-- `validation`: the API server's validation. `resource_validation` and `label_syntax` have parts of it.
+- `validation`: the API server's validation.
 - `quotas`: the ResourceQuota plugin.
-- `claims`: the same steps for PersistentVolumeClaims and ResourceClaims. `claim_usage` has what they count in quotas.
-- `cost`: refuses a manifest that would take too long to evaluate.
+- `claims`: the same steps for PersistentVolumeClaims and ResourceClaims.
 
-Everything here works on plain JSON, and only `cost` raises. A value of the wrong type is left unchanged, and
+Everything here works on plain JSON, and only `chain` raises. A value of the wrong type is left unchanged, and
 `model.spec_parser` reports it when the Pod is parsed.
 """

@@ -1,16 +1,11 @@
-"""Runs the API server's defaults and admission plugins on the manifest of a Pod, in the API server's order.
+"""Admits a manifest by the API server's steps, in the API server's order.
 
 A question about a manifest must be answered for the Pod that would be stored. For example, a RuntimeClass adds overhead
 and a node selector. The result, an `Admitted`, has the changed manifest, the first reason for a refusal, and the
 *charges*: what the Pod counts against each quota. The caller checks whether the quotas have enough left.
 
-JOINED cost (check_policies, check_constraints):
-Refuses a manifest that would block the event loop. One Pod is admitted, and then evaluated, without a pause.
-
-The size of a manifest does not bound that time, because some entries are compared with every Node, Pod or policy.
-
-So the constraints of a Pod are weighed by the time that they take. `model.points` has the weights. These limits are
-Berth's own, and no rule of the API server.
+One Pod is admitted, and then evaluated, without a pause, so a manifest that would block the event loop is refused. The
+size of a manifest does not bound that time, because some entries are compared with every Node, Pod or policy.
 """
 
 import itertools
@@ -35,13 +30,6 @@ from berth_server.objects.admission import Admitted, TooCostlyError
 from berth_server.objects.related import FORBIDDEN, Related, RelatedKey
 from berth_server.objects.template import at
 from berth_server.state.indexes import Indexes
-
-MAX_COMPARED_BYTES: Final = 256 * 2**10
-"""The limit on the size of a namespace's LimitRanges and quotas, times the containers and claims of one manifest."""
-MAX_POINTS: Final = 256
-"""The limit on the constraints of a manifest's Pod. A caller can send any number of manifests, so it is low."""
-_DISKS: Final = frozenset(("awsElasticBlockStore", "gcePersistentDisk", "iscsi", "rbd"))
-"""The volumes that can conflict with those of other Pods."""
 
 
 def admit(manifest: bytes, related: Mapping[RelatedKey, Related], indexes: Indexes) -> Admitted:
@@ -140,6 +128,16 @@ def admit_related(resource: str, manifest: bytes, related: Mapping[RelatedKey, R
     if resource == Namespace.kind:
         fill_missing(content, ("metadata", "labels"), {"kubernetes.io/metadata.name": content["metadata"]["name"]})
     return Admitted(msgspec.json.encode(content))
+
+
+# --- refusing a manifest that costs too much ----------------------------------------------------------------------
+
+MAX_COMPARED_BYTES: Final = 256 * 2**10
+"""The limit on the size of a namespace's LimitRanges and quotas, times the containers and claims of one manifest."""
+MAX_POINTS: Final = 256
+"""The limit on the constraints of a manifest's Pod. A caller can send any number of manifests, so it is low."""
+_DISKS: Final = frozenset(("awsElasticBlockStore", "gcePersistentDisk", "iscsi", "rbd"))
+"""The volumes that can conflict with those of other Pods."""
 
 
 def check_policies(spec: JSON, namespace: str, policies: Policies) -> None:

@@ -1,16 +1,11 @@
-"""Predicts the admission of PersistentVolumeClaims and ResourceClaims: defaults, validation, LimitRanges and quotas.
+"""Predicts what the API server's admission would do with a claim for a volume or for devices.
 
 A claim comes as a manifest of its own, or from a template in a Pod. Either can keep a workload from starting. For
 example, each Pod of a StatefulSet gets a claim of 100Gi, and a quota allows 250Gi of `requests.storage`.
 
-`claim_usage` computes what a claim counts against each key of a quota's `spec.hard`. A `Charge` is that amount for one
-key of one quota.
-
-JOINED claim_usage (usage_of_stored_claim, usage_of_volume_claim, usage_of_device_claim, ClusterClaimUsage):
-What PersistentVolumeClaims and ResourceClaims count against ResourceQuotas.
-
 A claim's *usage* is a Counter whose keys are those of a quota's `spec.hard`. For example, a claim of 100Gi counts 1
-against `persistentvolumeclaims`, and 100Gi against `requests.storage`.
+against `persistentvolumeclaims`, and 100Gi against `requests.storage`. A `Charge` is that amount for one key of one
+quota.
 """
 
 from collections import Counter
@@ -35,32 +30,7 @@ from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.template import at
 from berth_server.state.indexes import Indexes
 
-CLAIM_KINDS: Final = (CLAIM, ResourceClaim.kind)
 STORAGE_KEY: Final = "requests.storage"
-_ALL_DEVICES: Final = 32
-"""What a quota counts for the allocation mode All: the most devices that a claim can get."""
-
-
-class _DefaultClasses:
-    """The StorageClasses that are marked as the default. It is a `RelatedIndex`, which the state keeps current."""
-
-    KINDS: ClassVar[frozenset[str]] = frozenset({StorageClass.kind})
-
-    def __init__(self) -> None:
-        self._marked: dict[str, ClassFacts] = {}
-        self.name = ""
-        """The class that a claim without one gets."""
-
-    def apply(self, before: Related | None, after: Related | None) -> None:
-        if before is not None and before.name in self._marked:
-            del self._marked[before.name]
-            self.name = default_class(self._marked)
-
-        if after is not None and after.value.is_default:
-            self._marked[after.name] = after.value
-            # Only the new class can displace the current default, so the others need not be compared.
-            contenders = {name: self._marked[name] for name in (self.name, after.name) if name}
-            self.name = default_class(contenders)
 
 
 class _CheckedClaim(NamedTuple):
@@ -196,6 +166,35 @@ def _storage_growth(existing: Related, new_usage: Counter[str]) -> Counter[str]:
         return Counter()
     # The keys come from the existing claim, because its class cannot change, whatever the default is now.
     return Counter({key: growth for key in old_usage if key.endswith(STORAGE_KEY)})
+
+
+class _DefaultClasses:
+    """The StorageClasses that are marked as the default. It is a `RelatedIndex`, which the state keeps current."""
+
+    KINDS: ClassVar[frozenset[str]] = frozenset({StorageClass.kind})
+
+    def __init__(self) -> None:
+        self._marked: dict[str, ClassFacts] = {}
+        self.name = ""
+        """The class that a claim without one gets."""
+
+    def apply(self, before: Related | None, after: Related | None) -> None:
+        if before is not None and before.name in self._marked:
+            del self._marked[before.name]
+            self.name = default_class(self._marked)
+
+        if after is not None and after.value.is_default:
+            self._marked[after.name] = after.value
+            # Only the new class can displace the current default, so the others need not be compared.
+            contenders = {name: self._marked[name] for name in (self.name, after.name) if name}
+            self.name = default_class(contenders)
+
+
+# --- what a claim counts against quotas ---------------------------------------------------------------------------
+
+CLAIM_KINDS: Final = (CLAIM, ResourceClaim.kind)
+_ALL_DEVICES: Final = 32
+"""What a quota counts for the allocation mode All: the most devices that a claim can get."""
 
 
 def usage_of_stored_claim(claim: Related) -> Counter[str]:

@@ -4,14 +4,6 @@ For example, a container requests more cpu than its limit. Such a Pod may fit on
 rules that `model.spec_parser` checks when it parses a Pod are not repeated here.
 
 Each function yields a message for each violation in one part of the spec.
-
-JOINED resource_validation (container_violations, pod_level_violations):
-The API server's validation of `resources`, both in the containers of a Pod and at the Pod level.
-
-For example, a container must not request more cpu than its limit. Each function yields a message for each violation.
-
-JOINED label_syntax (label_violations):
-Checks the syntax of the label keys and values in a Pod's selectors, as the API server's validation does.
 """
 
 from collections import Counter
@@ -33,13 +25,6 @@ from berth_server.objects.faults import shown
 from berth_server.objects.quantity import parse_quantity
 from berth_server.objects.selectors import LABEL_KEY, LABEL_VALUE
 from berth_server.objects.template import at
-
-_HUGE_PAGES: Final = "hugepages-"
-_SWAP: Final = "swap"
-"""A feature gate decides whether this resource is allowed, so Berth lets it pass."""
-
-_MAX_DEPTH: Final = 10
-"""How deep the search for selectors goes."""
 
 
 def violations(spec: JSON) -> Iterator[str]:
@@ -106,6 +91,13 @@ def _resource_claim_violations(spec: JSON) -> Iterator[str]:
         names_template = bool(claim.get("resourceClaimTemplateName"))
         if names_claim == names_template:
             yield f"the claim {claim.get('name')} must set one of resourceClaimName and resourceClaimTemplateName"
+
+
+# --- resources ----------------------------------------------------------------------------------------------------
+
+_HUGE_PAGES: Final = "hugepages-"
+_SWAP: Final = "swap"
+"""A feature gate decides whether this resource is allowed, so Berth lets it pass."""
 
 
 def container_violations(spec: JSON) -> Iterator[str]:
@@ -197,6 +189,12 @@ def _can_be_overcommitted(name: str) -> bool:
 def _is_whole_pages(name: str, amount: Amount) -> bool:
     page_size = parse_quantity(name.removeprefix(_HUGE_PAGES))
     return page_size is not None and page_size > 0 and amount % page_size == 0
+
+
+# --- the syntax of labels -----------------------------------------------------------------------------------------
+
+_MAX_DEPTH: Final = 10
+"""How deep the search for selectors goes."""
 
 
 class _NamedLabel(NamedTuple):
