@@ -121,26 +121,33 @@ class Steering:
         """Whether the item's own spec prefers some candidates."""
         return any(score.has_preference(self._cycle.item) for score in self._cycle.profile.preference_scores.values())
 
-    def must_spare(self) -> NDArray[np.bool_]:
+    def must_avoid(self) -> NDArray[np.bool_]:
         """Return for each row whether it is a new Node of a gang that the item does not outrank."""
         view = self._cycle.view
         priority, _own_nomination = view.rank_among_kept_places(self._cycle.item)
-        must_spare = np.zeros(len(view.columns), np.bool_)
-        must_spare[self._wanted.rows] = self._wanted.priority_for_new >= priority
-        return must_spare
+        must_avoid = np.zeros(len(view.columns), np.bool_)
+        must_avoid[self._wanted.rows] = self._wanted.priority_for_new >= priority
+        return must_avoid
 
     def costs_with_preferences(self, rows: Rows, totals: Int64s, *, capacity_only: bool = False) -> Int64s:
         """Return the costs of the feasible `rows`, raised so that no row wins against the item's preferences."""
         costs = self.costs(capacity_only=capacity_only)[rows]
         if not self.has_preferences or not costs.any():
             return costs
-        fits_without_cost = not costs.all()
-        is_spared = self.must_spare()[rows] & (costs > 0) & fits_without_cost
-        favourite = int(np.where(is_spared, _RULED_OUT, totals).argmax())
-        if costs[favourite]:
-            # At the same cost, the favourite wins by its total.
-            costs = np.where(self._is_less_preferred(rows, favourite), np.maximum(costs, costs[favourite]), costs)
-        return np.where(is_spared, costs + DISPLACES, costs)
+        # The exception to the item's preferences: it avoids a gang's new Nodes if it fits on a row without a cost.
+        has_cost = costs > 0
+        fits_without_cost = not has_cost.all()
+        is_avoided = self.must_avoid()[rows] & has_cost & fits_without_cost
+
+        # The favourite is the top-scoring one of the other rows. A row that the item prefers less must not be cheaper.
+        # At the same cost, the favourite wins by its total.
+        favourite = int(np.where(is_avoided, _RULED_OUT, totals).argmax())
+        if has_cost[favourite]:
+            is_less_preferred = self._is_less_preferred(rows, favourite)
+            costs = np.where(is_less_preferred, np.maximum(costs, costs[favourite]), costs)
+
+        # DISPLACES is the highest cost, so adding it puts the avoided rows after all others.
+        return np.where(is_avoided, costs + DISPLACES, costs)
 
     def _is_less_preferred(self, rows: Rows, position: int) -> NDArray[np.bool_]:
         """Return for each of `rows` whether it meets one of the item's preferences less than the row at `position`."""

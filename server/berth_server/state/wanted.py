@@ -100,7 +100,7 @@ class Wanted(Mutable):
         capacity = self.columns.capacity.take(self.rows, axis=1)
         free = np.maximum(capacity - taken, 0)
         needed = np.maximum(self.kept, self.gathered)
-        # Once a Pod has taken a member's place, that row only DELAYS. So the next Pod goes there, and spares the rest.
+        # Once a Pod has taken a member's place, that row only DELAYS. So the next Pod goes there, and avoids the rest.
         members_still_fit = self.gathered.any(axis=0) & (free >= self.gathered).all(axis=0)
         costs = np.where(members_still_fit, DISPLACES, DELAYS)
 

@@ -134,7 +134,7 @@ class PlacementContext:
         The result is the sum of the members' costs in `framework.steering`. The members must not be in the trial.
 
         Pass `of_domain` to compare topology domains. Another domain may suit the preferences of a member less, so such
-        a member then counts only on the Nodes that it must spare.
+        a member then counts only on the Nodes that it must avoid.
         """
         wanted_candidates = self._candidates_wanted_by_gangs(placed)
         if not wanted_candidates:
@@ -171,7 +171,7 @@ class PlacementContext:
         row = cycle.view.columns.row_of_uid.get(member.candidate)
         if steering is None or row is None:
             return None
-        if of_domain and steering.has_preferences and not steering.must_spare()[row]:
+        if of_domain and steering.has_preferences and not steering.must_avoid()[row]:
             return 0
         return steering.costs().item(row)
 
