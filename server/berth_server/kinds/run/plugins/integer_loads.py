@@ -3,14 +3,12 @@
 A Pod that uses 1 of 2 `runs` and 1 of 3 GPUs has the load (1/2, 5/6). If all capacities of the pool divide 6, that load
 is measured as (3, 5).
 
-Two measures are special, and sort after all others:
+So a utilization is `(used + requested) * factor`, where the factor is that denominator divided by the capacity.
 
-- _OVERFLOW marks a Pod that is so overcommitted that its load might overflow int64. Such Pods are compared with each
-  other as Fractions.
-- INFEASIBLE, which is larger still, marks a Pod that a filter has rejected.
+A Pod may be so overcommitted that this would overflow int64. It gets _OVERFLOW in place of its measures, and such Pods
+are compared with each other as Fractions. The largest utilizations thus sort in this order:
 
-The same formula is written three times: for the usual case in which no row can overflow, for the case in which some
-can, and in `measure_row` for a single row.
+    real loads  <  _OVERFLOW  <  INFEASIBLE (a filter has rejected the Pod)
 """
 
 import math
@@ -85,21 +83,20 @@ class IntegerLoadOrder(LoadOrder):
     @override
     def measure(self, rows: Rows | slice) -> Measures:
         used = of_rows(self._used, rows)
-        # `_may_overflow` and `_measure_without_overflow` cannot take an empty array.
-        if used.size == 0 or self._may_overflow(used):
-            return self._measure_and_mark_overflows(used, rows)
-        return self._measure_without_overflow(used, rows)
+        if used.size == 0:  # no rows, or no resources
+            row_count = used.shape[-1]
+            return [np.zeros(row_count, np.int64), np.zeros(row_count, np.int64)]
 
-    def _may_overflow(self, used: Int64s) -> bool:
-        """A cheap, pessimistic test: it compares each resource's highest use with the lowest bound of any row."""
-        for resource, requested in enumerate(self._requested):
-            most_used = used.item(resource, used[resource].argmax())
-            if most_used + requested > self._scale.max_units_on_all_rows.item(resource):
-                return True
-        return False
+        measures = self._scaled_loads(used, rows)
+        if self._may_overflow(used):
+            overflows = self._overflowing_rows(used, rows)
+            for measure in measures:
+                measure[overflows] = _OVERFLOW
+        return measures
 
-    def _measure_without_overflow(self, used: Int64s, rows: Rows | slice) -> Measures:
-        """This works in place and on one resource at a time, to stay in the CPU cache."""
+    def _scaled_loads(self, used: Int64s, rows: Rows | slice) -> Measures:
+        """Return each row's largest utilization, and the sum of them all. Both are meaningless if the row overflows."""
+        # Work in place and on one resource at a time, to stay in the CPU cache.
         factors = of_rows(self._scale.factors, rows)
         largest = used[0] + self._requested[0]
         largest *= factors[0]
@@ -112,22 +109,23 @@ class IntegerLoadOrder(LoadOrder):
             totals += utilizations
         return [largest, totals]
 
-    def _measure_and_mark_overflows(self, used: Int64s, rows: Rows | slice) -> Measures:
-        """Give the rows that exceed their `max_units` the measures _OVERFLOW, and measure the others as usual."""
-        units = self._add_requests(used)
-        factors = self._scale.factors[:, rows]
-        has_too_many_units = units > self._scale.max_units[:, rows]
-        utilizations = np.where(has_too_many_units, 0, units) * factors
+    def _may_overflow(self, used: Int64s) -> bool:
+        """A cheap, pessimistic test: it compares each resource's highest use with the lowest bound of any row."""
+        for resource, requested in enumerate(self._requested):
+            most_used = used.item(resource, used[resource].argmax())
+            if most_used + requested > self._scale.max_units_on_all_rows.item(resource):
+                return True
+        return False
 
-        has_capacity = factors > 0  # the other resources are no part of the row's load
-        row_overflows = (has_too_many_units & has_capacity).any(axis=0)
-        largest = np.where(row_overflows, _OVERFLOW, utilizations.max(axis=0, initial=0))
-        totals = np.where(row_overflows, _OVERFLOW, utilizations.sum(axis=0))
-        return [largest, totals]
+    def _overflowing_rows(self, used: Int64s, rows: Rows | slice) -> NDArray[np.bool_]:
+        """Return a mask of the rows that exceed their `max_units`."""
+        has_too_many_units = self._add_requests(used) > self._scale.max_units[:, rows]
+        has_capacity = self._scale.factors[:, rows] > 0  # the other resources are no part of the row's load
+        return np.asarray((has_too_many_units & has_capacity).any(axis=0))
 
     @override
     def measure_row(self, row: int, *, feasible: bool) -> tuple[float, float]:
-        # For a single row, Python's integers are faster than numpy's arrays.
+        # This repeats `measure`, because for a single row Python's integers are faster than numpy's arrays.
         scale = self._scale
         largest = 0
         total = 0
