@@ -1,4 +1,6 @@
-"""The composition root: it wires the server together, and is the only package that imports `kube`.
+"""The composition root: it wires the server together.
+
+The scheduler does not import `kube`: this package connects the two. The only other user of `kube` is `inspection.gate`.
 
 Building and running a server:
 
