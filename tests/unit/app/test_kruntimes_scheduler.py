@@ -61,6 +61,20 @@ async def test_when_runs_are_left(readings, want_paused, want_warnings):
     assert sum("cannot tell" in line for line, _ in harness.log.lines) == want_warnings
 
 
+@pytest.mark.parametrize(("seconds_after_expiry", "want_paused"), [(4.9, True), (5.1, False)])
+async def test_a_standby_of_kruntimes_gets_five_seconds_to_take_an_expired_lease(seconds_after_expiry, want_paused):
+    harness = await stage()
+    leases = held()
+    watch = watch_of(harness, leases, leases)
+    await watch.check()
+
+    await harness.advance(leases["kr"].duration + seconds_after_expiry)
+    await watch.check()
+
+    is_paused = "places no Run" in (await harness.inspector.server_info()).brake
+    assert is_paused == want_paused
+
+
 async def test_no_run_is_written_until_the_lease_is_free_and_pods_go_on():
     runs = [
         run("a"),
