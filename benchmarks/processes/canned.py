@@ -1,7 +1,7 @@
 """A fake API server that serves only 10,000 Runtime Pods, each with a heartbeat every 5 s.
 
-`python -m benchmarks.processes.canned CERTIFICATE KEY` serves HTTPS on a free loopback port and prints the port. Like a real API
-server, it writes each event separately.
+`python -m benchmarks.processes.canned CERTIFICATE KEY` serves HTTPS on a free loopback port and prints the port.
+Like a real API server, it writes each event separately.
 """
 
 import asyncio

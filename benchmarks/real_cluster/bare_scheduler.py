@@ -1,6 +1,6 @@
 """A minimal scheduler that watches for new Runs and patches each one, without making any decision.
 
-`python -m benchmarks.real_cluster.bare_scheduler KUBECONFIG NAMESPACE` is the baseline of `benchmarks.real_cluster.latency`.
+`python -m benchmarks.real_cluster.bare_scheduler KUBECONFIG NAMESPACE` is the baseline of `latency`.
 """
 
 import sys

@@ -1,4 +1,4 @@
-"""Places 2,000 Runs on a real API server, each once and with no overcommit. `benchmarks/real_cluster/cluster.py` has the speed."""
+"""Places 2,000 Runs on a real API server, each once and with no overcommit."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Fuzzes Simulate with almost valid requests. The fully random ones of `make soak NAME=fuzz` rarely pass the decoder."""
+"""Fuzzes Simulate with almost valid requests. The fully random ones of the soak `fuzz` rarely pass the decoder."""
 
 from collections import Counter
 from typing import Any

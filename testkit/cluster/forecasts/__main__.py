@@ -3,7 +3,7 @@
     python -m testkit.cluster.forecasts SEED CASES FOLDER [helm [OTHER_BERTH]]
 
 The real outcomes are kept in the folder, so a second run only asks Berth again. With `helm`, the real Helm upgrades
-generated charts beside Kueue, which `make agree NAME=gate` builds. The gate needs the cluster, so its answers are kept too.
+generated charts beside Kueue, which `make agree NAME=gate` builds. The gate needs the cluster, so its answers stay too.
 OTHER_BERTH is the path of the `berth` of another version, which then answers the same cases.
 """
 

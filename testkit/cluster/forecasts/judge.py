@@ -64,7 +64,7 @@ async def court(binaries: Binaries, folder: Path) -> AsyncIterator["Court"]:
         "--pvclaimbinder-sync-period=3s",
         f"--flex-volume-plugin-dir={folder}/flex",
     )
-    # The network namespace of make agree NAME=gate has no default route from which the API server could take its address.
+    # The network namespace of this judge has no default route from which the API server could take its address.
     api_flags = (*admission_flags(), "--advertise-address=127.0.0.1")
     with (
         running(binaries, folder, folder / "none", flags=api_flags) as cluster,
