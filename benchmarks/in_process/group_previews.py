@@ -1,6 +1,6 @@
 """Times previews of groups on random crowded clusters of 3 to 30 Nodes, with budgets, affinity and spread.
 
-`python -m benchmarks.in_process.group_previews PYTHON` compares this Berth with the one that another interpreter has installed.
+`python -m benchmarks.in_process.group_previews PYTHON` compares this Berth with that of another interpreter.
 Both run at the same time. A faster search must not choose worse victims, so their costs are compared too.
 """
 
