@@ -1,7 +1,7 @@
 """The CPU cost of the heartbeats of 10,000 Runtime Pods, beside that of reading the same watch without decoding it.
 
-A server in another process sends them over HTTPS at the real rate. The bare reader batches its reads as Berth does, and
-runs before and after Berth, because machine speed drifts.
+A server in another process sends them over HTTPS at the real rate. The bare reader runs before and after Berth,
+because machine speed drifts.
 """
 
 import asyncio
@@ -21,7 +21,6 @@ import uvloop
 
 from benchmarks.processes.canned import PERIOD_SECONDS, PODS
 from benchmarks.support.measure import Figure
-from benchmarks.support.worlds import KINDS
 from berth_server.kube.client.exchange import abort
 from berth_server.kube.client.sessions import READ_BUFFER_BYTES
 from berth_server.state.heartbeats import TRUST_SECONDS
@@ -78,14 +77,8 @@ async def _only_read(url: str) -> float:
 
     async def read(response: aiohttp.ClientResponse) -> None:
         nonlocal lines
-        assert response.connection is not None
-        transport = response.connection.transport
-        assert transport is not None
         while chunk := await response.content.readany():
             lines += len(chunk.split(b"\n")) - 1
-            transport.pause_reading()
-            await asyncio.sleep(KINDS.followed["Pod"].moderation)
-            transport.resume_reading()
 
     async with (
         aiohttp.ClientSession(read_bufsize=READ_BUFFER_BYTES) as session,

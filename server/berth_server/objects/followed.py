@@ -104,8 +104,6 @@ class Followed(Frozen):
     """The label selector of the list and the watch. Empty selects all objects."""
     metadata_only: bool = False
     """Whether to request only the metadata, which saves transferring fields that Berth would skip."""
-    moderation: float = 0.01
-    """The seconds to pause between reads of a busy watch. A watch is busy if it has several events in that time."""
     heartbeat: Callable[[Any], str | None] = no_heartbeat
     """Returns the RFC 3339 timestamp of an object's last heartbeat."""
     addon: bool = False
@@ -177,7 +175,6 @@ def _merge_pair(first: Followed, second: Followed) -> Followed:
         first,
         selector=selector,
         metadata_only=is_metadata_only,
-        moderation=max(first.moderation, second.moderation),
         heartbeat=heartbeat,
         writes=first.writes or second.writes,
         write_limitation=first.write_limitation or second.write_limitation,

@@ -107,15 +107,7 @@ def heartbeat_of(pod: BasePod) -> str | None:
 
 FOLLOWS: Final = (
     Followed(Api("Node", plural="nodes", namespaced=False), BaseNode, Role.RELATED, metadata_only=True),
-    # Ten thousand Pods send two thousand heartbeats per second. None is urgent, so they are batched for 0.04 s.
-    Followed(
-        Api("Pod", plural="pods"),
-        BasePod,
-        Role.CANDIDATE,
-        selector=RUNTIME_LABEL,
-        moderation=0.04,
-        heartbeat=heartbeat_of,
-    ),
+    Followed(Api("Pod", plural="pods"), BasePod, Role.CANDIDATE, selector=RUNTIME_LABEL, heartbeat=heartbeat_of),
     Followed(
         Api("PersistentWorkspace", "kruntimes.io", "v1alpha1", "persistentworkspaces"),
         PersistentWorkspace,

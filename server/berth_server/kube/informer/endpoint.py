@@ -4,7 +4,6 @@ An older cluster may serve a resource in another API version than Berth declares
 Nothing is retried here. Each request raises a KubeError if it fails.
 """
 
-import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import AbstractAsyncContextManager
 from http import HTTPStatus
@@ -134,23 +133,15 @@ class ResourceEndpoint:
 
             splitter = LineSplitter()
             yield_to_other_tasks = ShortSteps(self._clock)
-            previous_chunk_done_at = 0.0
             while chunk := await response.content.readany():
-                arrived_at = self._monotonic()
                 if feeds_view:
-                    self._health.last_data_at = arrived_at
+                    self._health.last_data_at = self._monotonic()
 
                 for line in splitter.feed(chunk):
                     yield event_of(self._kind, line, self._decoder)
                     await yield_to_other_tasks()  # `readany` never yields while it has data
                 if feeds_view:
                     self.is_inside_event = splitter.has_unfinished_line
-
-                # `moderation` is in seconds: both the gap below which a watch is busy, and the length of its pause.
-                is_busy = arrived_at - previous_chunk_done_at < self._followed.moderation
-                if is_busy:
-                    await _pause_reading(response, self._followed.moderation)
-                previous_chunk_done_at = self._monotonic()
 
     def _open_watch(self, since: int, seconds: int) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
         params = {
@@ -168,17 +159,3 @@ class ResourceEndpoint:
 async def _raise_for_status(response: aiohttp.ClientResponse) -> None:
     if response.status != HTTPStatus.OK:
         raise read_failure(response.status, await response.read(), response.headers.get("Retry-After"))
-
-
-async def _pause_reading(response: aiohttp.ClientResponse, seconds: float) -> None:
-    """Pause a busy stream, so that its events arrive in batches.
-
-    Waking up to read the socket costs twice as much as handling an event.
-    """
-    if response.connection is None:
-        return
-    transport = response.connection.transport
-    if transport is not None:
-        transport.pause_reading()
-        await asyncio.sleep(seconds)
-        transport.resume_reading()

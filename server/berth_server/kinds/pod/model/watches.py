@@ -24,8 +24,7 @@ FOLLOWS: Final = (
     ),
     # Unlike a Runtime Pod, a Node does not change with each heartbeat. Its kubelet renews a separate Lease, and writes
     # an unchanged status only every five minutes. So this watch declares no `heartbeat`.
-    # `moderation` is the pause, in seconds, between two reads of a busy watch.
-    Followed(Api("Node", plural="nodes", namespaced=False), Node, Role.CANDIDATE, moderation=0.04),
+    Followed(Api("Node", plural="nodes", namespaced=False), Node, Role.CANDIDATE),
     Followed(
         Api("CSINode", "storage.k8s.io", "v1", "csinodes", namespaced=False, has_status=False),
         CSINode,
