@@ -87,6 +87,25 @@ def _describe_missing_keys(workload: TriedObject, configuration: JSON) -> str | 
     return shown(f"which has no key {', '.join(keys)}; add it, or correct the reference")
 
 
+def awaits_pods(workload: TriedObject, objects: Sequence[TriedObject], namespace: str) -> bool:
+    """Whether `helm upgrade --wait` may depend on the Pods of a workload. `objects` are those of the release."""
+    match api_group(workload.body), workload.body["kind"]:
+        case "batch", "CronJob":
+            return False
+        case "batch", "Job" if not workload.is_hook:
+            # Only --wait-for-jobs waits for such a Job. But Helm waits for a claim that the Job's Pod is to bind.
+            return any(each.is_unbound_claim and needs(workload.body, each.body, namespace) for each in objects)
+        case "apps", _:  # of hooks, Helm awaits only Jobs and Pods, but these may wait for a pre-upgrade hook
+            return workload.events != ["post-upgrade"]
+    return True
+
+
+def describe_unawaited(kind: str, problem: str) -> str:
+    """Return the warning about Pods that would not start, and for which Helm does not wait."""
+    condition = " without --wait-for-jobs" if kind == "Job" else ""
+    return f"Helm does not wait for its Pods{condition}, but {problem}"
+
+
 def needs(workload: JSON, dependency: JSON, default_namespace: str) -> bool:
     """Whether the Pods of a workload need the object `dependency`, such as a claim, a Secret or a ServiceAccount."""
     namespace = text(workload, "metadata", "namespace") or default_namespace

@@ -17,7 +17,7 @@ HOOK: Final = "helm.sh/hook"
 class TriedObject:
     """An object of a release after a dry run. `body` is what the API server would store, or else the manifest.
 
-    `refusal` and `doubt` say that the upgrade will or may fail. The other texts only inform the user.
+    `refusal` and `stall` say that the upgrade will fail, and `doubt` that it may. The other texts only inform the user.
     """
 
     body: JSON
@@ -37,6 +37,8 @@ class TriedObject:
     """The API server's warnings that stop no upgrade, such as one about a deprecated field."""
     caveats: tuple[str, ...] = ()
     """Berth's own findings that suggest no failure, such as that a DaemonSet selects no Node yet."""
+    stall: str = ""
+    """Why `--wait` would time out at this object, although the API server accepts it, or empty."""
 
     def with_caveat(self, caveat: str) -> "TriedObject":
         """Return a copy with one more caveat."""
@@ -63,6 +65,11 @@ class TriedObject:
         return bool(self.events)
 
     @property
+    def is_unbound_claim(self) -> bool:
+        """Whether the object is a PersistentVolumeClaim that has no volume yet."""
+        return self.body["kind"] == "PersistentVolumeClaim" and text(self.live, "status", "phase") != "Bound"
+
+    @property
     def title(self) -> str:
         """The object's kind and name, for messages."""
         name = text(self.body, "metadata", "name") or text(self.body, "metadata", "generateName")
@@ -71,7 +78,7 @@ class TriedObject:
     @property
     def creates_pods(self) -> bool:
         """Whether the object is a built-in workload that gets new Pods in this upgrade."""
-        if self.refusal or self.is_dropped or not _is_active_workload(self.body):
+        if self.refusal or self.is_dropped or not is_active_workload(self.body):
             return False
         if self.is_hook or not self.live:
             return True
@@ -97,7 +104,7 @@ class TriedObject:
         return get(self.live, "status", status_field) or 0
 
 
-def _is_active_workload(body: JSON) -> bool:
+def is_active_workload(body: JSON) -> bool:
     """Whether the object is a built-in workload that asks for at least one Pod, and is not suspended."""
     if api_group(body) not in ("", "apps", "batch") or body["kind"] == "PodTemplate":
         return False

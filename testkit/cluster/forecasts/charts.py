@@ -232,6 +232,33 @@ def _object_quota(random: Random, chart: Chart) -> None:
     chart.room = {resource: random.choice((0, 1, 1, 2, 4)) for resource in random.sample(_COUNTED, 4)}
 
 
+def _cron_job(random: Random, chart: Chart) -> None:
+    """The upgrade adds a CronJob, whose Pods may be too large."""
+    job = {"spec": hook_of(chart.world.name, "", cpu=random.choice((100, 100, 9000)))["spec"]}
+    chart.new.append(_object("batch/v1", "CronJob", "nightly", spec={"schedule": "0 3 29 2 *", "jobTemplate": job}))
+
+
+def _claim(random: Random, chart: Chart) -> None:
+    """The upgrade adds a claim for a CronJob, a Deployment or nobody. Its class may wait for a Pod, or be missing."""
+    world = chart.world.name
+    mode = random.choice(("WaitForFirstConsumer", "WaitForFirstConsumer", "Immediate"))
+    rules = {"provisioner": "kubernetes.io/no-provisioner", "volumeBindingMode": mode}
+    volume, _ = volumes_of(random, App(world, "archive", "Job", disk="ReadWriteOnce"))
+    volume["spec"]["storageClassName"] = world
+    chart.world.installed.extend([_object("storage.k8s.io/v1", "StorageClass", world, **rules), volume])
+    class_name = random.choice((world,) * 5 + ("misspelled",))
+    chart.new.append(_object("v1", "PersistentVolumeClaim", "archive", spec=_CLAIM | {"storageClassName": class_name}))
+
+    kind = random.choice(("CronJob", "CronJob", "Deployment", ""))
+    user = hook_of(world, "") if kind == "CronJob" else App(world, "archive", "Deployment", cpu=100).manifest()
+    _pod(user)["volumes"] = [{"name": "archive", "persistentVolumeClaim": {"claimName": "archive"}}]
+    if kind == "CronJob":
+        spec = {"schedule": "0 3 29 2 *", "jobTemplate": {"spec": user["spec"]}}
+        chart.new.append(_object("batch/v1", "CronJob", "archive", spec=spec))
+    elif kind:
+        chart.new.append(user)
+
+
 def _any_workload(random: Random, chart: Chart) -> JSON:
     return random.choice([thing for thing in chart.new if "template" in thing.get("spec", ())])
 
@@ -273,6 +300,8 @@ _TRAITS: Final[dict[Callable[[Random, Chart], None], float]] = {
     _reference: 0.25,
     _services: 0.4,
     _object_quota: 0.35,
+    _cron_job: 0.3,
+    _claim: 0.35,
 }
 
 

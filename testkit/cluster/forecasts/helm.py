@@ -1,11 +1,12 @@
 """Lets the real Helm install and upgrade charts, and runs the manual's gate before each upgrade.
 
-An upgrade is harmless if Helm succeeds and all its workloads roll out. It is stuck if Helm still waits for a hook when
-the cluster has come to rest.
+An upgrade is harmless if `helm upgrade --wait` succeeds and all its workloads roll out. It is stuck if Helm still waits
+when the cluster has come to rest.
 """
 
 import asyncio
 import json
+import re
 import shlex
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
@@ -13,9 +14,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from berth_server.api.ports import NotFoundError
 from testkit.cluster.binaries import Binaries
 from testkit.cluster.forecasts.charts import Chart, definition_of, guard, template_of
 from testkit.cluster.forecasts.judge import Court, court, is_rolled_out
+from testkit.cluster.forecasts.worlds import JSON
 from testkit.cluster.kruntimes import in_parallel
 from testkit.cluster.processes import install_crd
 from testkit.cluster.realistic.objects import eventually
@@ -25,6 +28,10 @@ from testkit.neighbours.programs import kueue
 
 HARMLESS, REFUSED, STUCK = "harmless", "refused", "stuck"
 _ARGUMENTS: Final = '"$RELEASE" "$CHART" --namespace "$NAMESPACE" --values values.yaml'
+_AWAITED: Final = re.compile(
+    r'"waiting for resource" .* name=(?P<name>\S+) kind=(?P<kind>\S+) .*Status=(?P<status>\w+)'
+)
+_SLOW_KINDS: Final = ("Job", "PersistentVolumeClaim", "Deployment", "StatefulSet", "DaemonSet")
 
 
 @dataclass
@@ -142,7 +149,7 @@ class _Release:
         self.other_exit_code = (await self.terminal.run(f"{redefinition}\n{gate}")).returncode
 
     async def start_upgrade(self) -> None:
-        command = f"exec helm upgrade {_ARGUMENTS} --timeout 1h > helm.log 2>&1"
+        command = f"exec helm upgrade {_ARGUMENTS} --wait --debug --timeout 1h > helm.log 2>&1"
         self._helm = await asyncio.create_subprocess_shell(command, cwd=self._folder, env=self.terminal.environment)
 
         async def has_got_far() -> bool:
@@ -152,13 +159,19 @@ class _Release:
         await eventually("Helm's writes", has_got_far)
 
     async def is_busy(self) -> bool:
-        """Whether Helm runs, and does not wait for a Job."""
+        """Whether Helm runs, and does not wait for an object that is unready."""
         if self._helm.returncode is not None:
             return False
-        jobs = [
-            job for job in await self._objects.listed("Job") if job["metadata"]["namespace"] == self.chart.world.name
-        ]
-        return all(job["status"].get("succeeded") for job in jobs)
+        last_line = (self._folder / "helm.log").read_text().rstrip().rpartition("\n")[2]
+        awaited = _AWAITED.search(last_line)
+        if awaited is None or awaited["status"] == "Unknown":
+            return True
+        thing = {"kind": awaited["kind"], "metadata": {"name": awaited["name"], "namespace": self.chart.world.name}}
+        # Helm may not have seen yet that the object is ready.
+        try:
+            return _is_surely_ready(await self._objects.get(thing)) if awaited["kind"] in _SLOW_KINDS else True
+        except NotFoundError:
+            return True
 
     async def outcome(self) -> tuple[str, str]:
         said = (self._folder / "helm.log").read_text()
@@ -173,3 +186,11 @@ class _Release:
         if self._helm is not None and self._helm.returncode is None:
             self._helm.kill()
             await self._helm.wait()
+
+
+def _is_surely_ready(thing: JSON) -> bool:
+    status = thing["status"]
+    if thing["kind"] in ("Job", "PersistentVolumeClaim"):
+        return bool(status.get("succeeded")) or status.get("phase") == "Bound"
+    has_old_daemons = status.get("updatedNumberScheduled", 0) < status.get("desiredNumberScheduled", 0)
+    return is_rolled_out(thing) and not has_old_daemons and not thing["spec"].get("paused")

@@ -13,6 +13,7 @@ from berth.application.values import put
 from berth.cli.simulate import helm_upgrade
 from testkit.cli import Cluster, berth
 from testkit.cluster.forecasts.charts import WIDGET
+from testkit.fakes.helm import app
 from testkit.forecasting.releases import RAY, release, running
 from testkit.pods import node_json
 
@@ -102,6 +103,7 @@ def test_it_needs_a_real_cluster(flag):
     assert (result.exit_code, f"{flag} needs" in result.stderr) == (2, True)
 
 
+LARGE = {"resources": {"requests": {"cpu": "9"}}}
 LAST_LINES = {
     "harmless": (TriedObject(release(cpu="1", name="new")), 0, "1 of 1 workload fits"),
     "no-workload": (TriedObject(WIDGET, is_unchanged=True), 0, "The upgrade changes no workload"),
@@ -112,6 +114,11 @@ LAST_LINES = {
         4,
         "Not certain: Deployment ns/w: not evaluated",
     ),
+    "stall": (TriedObject(WIDGET, stall="no"), 3, "The upgrade would fail: Widget widget stays Pending"),
+    **{
+        kind: (TriedObject(app(kind, main=LARGE)), 4, f"Not certain: {kind} ns/web: Helm does not wait for its Pods")
+        for kind in ("CronJob", "Job")
+    },
     "doubt": (TriedObject(release(cpu="1"), doubt="a doubt"), 4, "Not certain: Deployment w: a doubt"),
 }
 

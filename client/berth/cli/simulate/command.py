@@ -62,7 +62,7 @@ def _count(value: str) -> int | Literal["max"]:
     help="Remove a run, pod, group, node or candidate.",
 )
 @click.option("--update", is_flag=True, help="Replace the Pods of workloads that exist.")
-@click.option("--helm", is_flag=True, help="Like --update, for a dry run of Helm.")
+@click.option("--helm", is_flag=True, help="Predict helm upgrade --wait from its dry run.")
 @click.option("--force-conflicts", is_flag=True, help="With --helm, if the upgrade has this flag too.")
 @click.option("--preempt", is_flag=True, help="Evict lower priorities to make things fit.")
 @options.profile_option
@@ -97,9 +97,9 @@ def simulate(
         from berth.cli.simulate import helm_upgrade  # noqa: PLC0415 - imports yaml
 
         upgrade = helm_upgrade.read(session, files, kinds_file, force=force_conflicts)
-        application = upgrade.application
         scenario_fields["update"] = True
-        report = upgrade.add_findings_to(Scenario(session, application, **scenario_fields).run(profile))
+        report = upgrade.add_findings_to(Scenario(session, upgrade.application, **scenario_fields).run(profile))
+        application = report.application
     else:
         application = inputs.read_manifests(session, files, kinds_file, required=not places_existing_objects)
         report = Scenario(session, application, **scenario_fields).run(profile)

@@ -13,16 +13,20 @@ from dataclasses import dataclass, replace
 import click
 
 from berth.application import Application, InputError, helm
+from berth.application.helm_needs import awaits_pods, describe_unawaited
 from berth.application.helm_objects import TriedObject
 from berth.application.values import text
 from berth.cli.arguments import inputs
 from berth.cli.connection.session import KUBERNETES, Kubernetes, Session
 from berth.cli.failures import CliError
+from berth.cli.output.printing import print_line
 from berth.cli.output.table import abridged_list, printable
 from berth.cli.simulate.simulation_report import SimulationReport
-from berth.cli.simulate.simulation_text import may_get_stuck
+from berth.cli.simulate.simulation_sums import sum_of_workload
+from berth.cli.simulate.simulation_text import is_stuck, may_get_stuck
+from berth.cli.wording.verdicts import first_negative
 from berth.embedded import EmbeddedError, try_release
-from berth.v1.resources_pb2 import VERDICT_CODE_REFUSED, Verdict
+from berth.v1.resources_pb2 import VERDICT_CODE_REFUSED, VERDICT_CODE_UNSCHEDULABLE, Verdict
 from berth.v1.simulation_pb2 import SimulationResult
 
 
@@ -35,26 +39,59 @@ class TriedUpgrade:
         refused: A result for each object that the API server has refused.
         dropped: The titles of the workloads and limits that the upgrade deletes.
         cluster_name: Where the dry runs were made, such as "context staging".
+        stalled: Why Helm would wait in vain, by the title of the object.
+        unawaited: The kind, namespace and name of each workload for whose Pods Helm does not wait.
     """
 
     application: Application
     refused: list[SimulationResult]
     dropped: list[str]
     cluster_name: str
+    stalled: dict[str, str]
+    unawaited: set[tuple[str, str, str]]
 
     def add_findings_to(self, report: SimulationReport) -> SimulationReport:
         """Return the report with what only the dry runs show. Refusals are written into `report.answer` in place."""
+        report = self._warn_of_unawaited(report)
         # The simulation still counts the workloads, ResourceQuotas and LimitRanges that the upgrade deletes.
         if self.dropped and _predicts_trouble(report):
             titles = abridged_list(self.dropped, 80)
             report = _extend_conclusion(report, f"this still counts {titles}, which the upgrade deletes")
         if self.cluster_name:
             report = _extend_conclusion(report, f"checked in {self.cluster_name}")
+        if self.stalled:
+            report = replace(report, stalled=self.stalled)
+            report.answer.fits = False
+            report.answer.verdict.CopyFrom(Verdict(code=VERDICT_CODE_UNSCHEDULABLE))
         if self.refused:
             report.answer.fits = False
             report.answer.refused.extend(self.refused)
             report.answer.verdict.CopyFrom(self.refused[0].verdict)
         return report
+
+    def _warn_of_unawaited(self, report: SimulationReport) -> SimulationReport:
+        """Turn the failures of Pods for which Helm does not wait into warnings, and take them out of the verdict."""
+        answer = report.answer
+        warnings = {}
+        deciding = [*answer.refused, *answer.evicted]
+        for workload, steps in report.steps_by_workload():
+            if workload is None or workload.parts[0][0].origin.name not in self.unawaited:
+                deciding += steps
+                continue
+            total = sum_of_workload(workload, steps)
+            if not total.fits or is_stuck(total):
+                problem = describe_unawaited(total.kind, "they would not start now")
+                warnings[total.title] = f"{total.title}: {problem}"
+                print_line(f"warning: {warnings[total.title]}", err=True)
+                for step in steps:  # no rollout gets stuck
+                    step.ClearField("forecast")
+                    step.ClearField("rollout")
+        if not warnings:
+            return report
+
+        answer.verdict.CopyFrom(first_negative(step.verdict for step in deciding))
+        application = replace(report.application, warnings=[*report.application.warnings, *warnings.values()])
+        return replace(report, application=application, unawaited=tuple(warnings))
 
 
 def _predicts_trouble(report: SimulationReport) -> bool:
@@ -93,6 +130,12 @@ def read(session: Session, files: Sequence[str], kinds_file: str, *, force: bool
         refused=[_result_of_refusal(resource) for resource in tried if resource.refusal],
         dropped=helm.dropped_obstacles(tried),
         cluster_name=cluster_name,
+        stalled={resource.title: resource.stall for resource in tried if resource.stall},
+        unawaited={
+            (resource.body["kind"], resource.namespace or release.namespace, text(resource.body, "metadata", "name"))
+            for resource in tried
+            if not awaits_pods(resource, tried, release.namespace)
+        },
     )
 
 

@@ -77,6 +77,8 @@ class SimulationReport:
         pod_set_reports: By the title of a gang that does not fit, the report of a second simulation, which has placed
             the gang's Pod sets without the gang. A Pod set is the Pods of one role, such as the workers.
         objection: Why a gate fails, or empty.
+        stalled: Why Helm would wait in vain for an object other than a workload, by the object's title.
+        unawaited: The titles of the workloads that do not fit, but for which Helm does not wait.
     """
 
     application: Application
@@ -89,6 +91,8 @@ class SimulationReport:
     is_update: bool = False
     pod_set_reports: Mapping[str, "SimulationReport"] = field(default_factory=dict)
     objection: str = ""
+    stalled: Mapping[str, str] = field(default_factory=dict)
+    unawaited: Sequence[str] = ()
 
     @property
     def verdict(self) -> Verdict:
@@ -102,10 +106,11 @@ class SimulationReport:
         if not names_failure:
             return self
         failures = [f"{refusal.title} is refused" for refusal in self.answer.refused]
+        failures += [f"{title} stays Pending" for title in self.stalled]
         for result in self.results():
             if simulation_text.is_stuck(result):
                 failures.append(f"{result.title} gets stuck")
-            elif not result.fits:
+            elif not result.fits and result.title not in self.unawaited:
                 failures.append(f"{result.title} does not fit")
         return replace(
             self, objection=f"The upgrade would fail: {abridged_list(failures or [self.verdict.message], 400)}"
@@ -129,6 +134,7 @@ class SimulationReport:
 
         output = ["The last copy that was tried:"] if self.repeats_input else []
         output += [f"{refusal.title}: {refusal.message}" for refusal in self.answer.refused]
+        output += [f"{title}: {message}" for title, message in self.stalled.items()]
         if is_brief:
             output += self._brief_lines(sections, remedies=remedies)
         else:
@@ -174,6 +180,8 @@ class SimulationReport:
         for skipped in self.application.left_out:
             kind, namespace, name = skipped.name
             data.setdefault("leftOut", []).append({"kind": kind, "namespace": namespace, "name": name})
+        if self.stalled:
+            data["stalled"] = [{"title": title, "message": message} for title, message in self.stalled.items()]
         # The last line takes the place of the response's own `verdict`, because scripts read it under that name.
         data["verdict"] = self._last_line(sections)
         return data
@@ -187,17 +195,23 @@ class SimulationReport:
             if result.verdict.invalid_fields:
                 result.message = f"see the warning about {result.verdict.invalid_fields[0].field}"
 
-    def _sections(self) -> list[_ReportSection]:
-        """Split the results of the steps into sections. The steps that no workload accounts for come first."""
+    def steps_by_workload(self) -> Iterator[tuple[Workload | None, list[pb.SimulationResult]]]:
+        """Yield each workload with the results of its steps. The named objects come first, and have no workload."""
         workloads = self.application.workloads
         manifest_step_count = sum(len(workload.parts) for workload in workloads)  # each part is one step
         named_step_count = len(self.answer.results) - manifest_step_count
 
         remaining_steps = iter(self.answer.results)
-        sections = [_ReportSection(step) for step in islice(remaining_steps, named_step_count)]
+        for step in islice(remaining_steps, named_step_count):
+            yield None, [step]
         for workload in workloads:
-            steps = list(islice(remaining_steps, len(workload.parts)))
-            sections.append(self._section_of_workload(workload, steps))
+            yield workload, list(islice(remaining_steps, len(workload.parts)))
+
+    def _sections(self) -> list[_ReportSection]:
+        sections = [
+            self._section_of_workload(workload, steps) if workload else _ReportSection(steps[0])
+            for workload, steps in self.steps_by_workload()
+        ]
         sections += [_ReportSection(result, change="drain") for result in self.answer.evicted]
         return sections
 

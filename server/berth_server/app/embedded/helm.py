@@ -11,6 +11,7 @@ from berth_server.inspection.gate.history import HistoryError, check_new_revisio
 from berth_server.inspection.gate.pods import PodChecks
 from berth_server.inspection.gate.quotas import ObjectQuotas
 from berth_server.inspection.gate.upgrade import HelmUpgrade
+from berth_server.inspection.gate.waits import HelmWaits
 from berth_server.kube.client.connection import RetryingConnection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.dry_run import DryRunClient
@@ -42,7 +43,8 @@ async def try_release(
             quotas = ObjectQuotas(client, release.namespace)
             helm_secret = await check_new_revision(release, quotas)
             counted_objects = await quotas.check(tried_objects)
-            return helm_secret + await PodChecks(client, counted_objects, release.namespace).run()
+            checked_objects = await PodChecks(client, counted_objects, release.namespace).run()
+            return helm_secret + await HelmWaits(client, release, checked_objects).run()
     except (CredentialsError, HistoryError) as error:
         raise StartError(str(error)) from None
     except KubeError as error:

@@ -7,6 +7,7 @@ the gate sends each object as a dry run, and then one Pod of each workload that 
 - `upgrade`: sends each object of the release, and interprets the response.
 - `quotas`: counts the new objects against the quotas on objects.
 - `pods`: checks one Pod of each workload.
+- `waits`: finds what else keeps `--wait` waiting, such as a claim that no Pod uses.
 - `pod_requests`: builds and sends that Pod.
 - `pod_refusal`: decides whether a refused Pod makes the upgrade fail.
 - `messages`: tells from a message which check has refused a Pod.

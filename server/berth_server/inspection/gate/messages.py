@@ -18,6 +18,8 @@ _FULL_QUOTA: Final = re.compile(r"is forbidden: (exceeded quota|status unknown f
 _QUOTA_RULE: Final = re.compile(r"(failed|insufficient) quota")
 """Matches the refusals of a quota for another cause than being full."""
 _LIMIT_RANGE: Final = re.compile(r"(usage|ratio) per (Container|Pod)|must be less than")
+_INVALID_VALUE: Final = "Invalid value: "
+_LONGEST_VALUE: Final = 200
 
 
 def message_of(response: Response) -> str:
@@ -103,3 +105,26 @@ def _stage_of_webhook(message: str, changes: Sequence[TriedObject]) -> Admission
         if change.body["kind"] == "ValidatingWebhookConfiguration" and is_from_webhook_of(change, message):
             return AdmissionStage.WEBHOOKS
     return AdmissionStage.MUTATION
+
+
+def without_long_values(message: str) -> str:
+    """Leave out the large structures that a refusal quotes, such as a Job's whole Pod template."""
+    first, *others = message.split(_INVALID_VALUE)
+    parts = [first]
+    for part in others:
+        length = _length_of_structure(part)
+        parts.append(part[length:] if length > _LONGEST_VALUE else part)
+    return _INVALID_VALUE.join(parts)
+
+
+def _length_of_structure(text: str) -> int:
+    """Return the length of the Go or JSON structure that starts `text`, with the colon after it, or else 0."""
+    depth = 0
+    for token in re.finditer(r'"(?:[^"\\]|\\.)*"|[][{}]|: ', text):
+        if token[0] in "[{":
+            depth += 1
+        elif token[0] in "]}":
+            depth -= 1
+        elif depth == 0:
+            return token.end() if token[0] == ": " else 0
+    return 0

@@ -18,7 +18,7 @@ from dataclasses import replace
 from typing import Final
 from urllib.parse import quote
 
-from berth.application.helm_needs import required_configuration
+from berth.application.helm_needs import awaits_pods, describe_unawaited, required_configuration
 from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, sequence, text
 from berth_server.inspection.gate import messages
@@ -93,6 +93,9 @@ class PodChecks:
             return checked_alone.with_caveat(
                 f"it selects no Node and so creates no Pod; once it selects one, {problems}"
             )
+        if checked_with_pod.refusal and not awaits_pods(tried, self._release_objects, self._release_namespace):
+            warning = describe_unawaited(tried.body["kind"], checked_with_pod.refusal)
+            return replace(checked_with_pod, refusal="").with_doubt(warning)
         return checked_with_pod
 
     async def _check_workload(self, workload: TriedObject, pod: JSON, changes: list[TriedObject]) -> TriedObject:

@@ -350,7 +350,7 @@ def describe_refusal(response: Response, manifest: JSON) -> str:
         invalid_fields = ", ".join(field for field in status.fields if field != "patch")
         fix = invalid_fields or "its quoting and its base64"
         return f"the API server refuses it; check {fix} (the message is hidden, because it may quote the Secret)"
-    message = status.message or f"HTTP {response.code}"
+    message = messages.without_long_values(status.message or f"HTTP {response.code}")
     return f"the API server refuses it: {message}"
 
 

@@ -46,7 +46,8 @@ async def test_one_pod_of_each_workload_that_gets_pods_is_sent(old, new, want_po
     cluster = HelmCluster(old, answer=refusing(SECURITY))
     (tried,) = await cluster.upgrade(revision(2, [new]))
     assert [pod["metadata"]["labels"]["app"] for pod in cluster.pods] == ["web"] * want_pods
-    assert ("violates PodSecurity" in tried.refusal) == bool(want_pods)
+    finding = tried.doubt if "Job" in new["kind"] else tried.refusal  # Helm does not wait for these Pods
+    assert ("violates PodSecurity" in finding) == bool(want_pods)
 
 
 REFUSALS = {
