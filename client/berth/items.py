@@ -12,9 +12,19 @@ from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import queue_service_pb2 as queue_pb
 from berth.v1 import resources_pb2 as pb
+from berth.v1.placement_service_pb2 import FilterResponse, ScoreResponse
 
-ItemLike = str | Mapping[str, Any] | Model | pb.Item | inspection_pb.PodSummary | inspection_pb.RunSummary
-"""What `to_item` accepts: a name, a manifest, a model of the `kubernetes` client, an Item, or a row of a list."""
+ItemLike = (
+    str
+    | Mapping[str, Any]
+    | Model
+    | pb.Item
+    | inspection_pb.PodSummary
+    | inspection_pb.RunSummary
+    | FilterResponse
+    | ScoreResponse
+)
+"""What `to_item` accepts: a name, a manifest, a model of `kubernetes`, an Item, a row of a list, or a response."""
 GroupLike = str | pb.Item | inspection_pb.GroupSummary | queue_pb.PoppedItem | group_pb.PlanGroupRequest
 """What `to_group` accepts. An Item stands for the tree of groups that it is a member of."""
 _MAX_MANIFEST_LEVELS: Final = 30
@@ -187,7 +197,7 @@ def to_item(item: ItemLike) -> pb.Item:
     """Convert any ItemLike to an Item.
 
     A string is the `name` or `namespace/name` of a Run, or `pod/name` or `pod/namespace/name` for a Pod. A row of
-    `list_pods` or `list_runs` includes the uid.
+    `list_pods` or `list_runs` includes the uid, and so does the response of `filter` or `score`.
     """
     if isinstance(item, pb.Item):
         return item
@@ -197,6 +207,10 @@ def to_item(item: ItemLike) -> pb.Item:
         return pb.Item(pod=item.key)
     if isinstance(item, inspection_pb.RunSummary):
         return pb.Item(run=item.key)
+    if isinstance(item, FilterResponse | ScoreResponse):
+        if not item.HasField("item"):
+            raise ValueError("this response names no Run or Pod: it is about a manifest, or from a server before 0.5")
+        return item.item
     return manifest(item)
 
 

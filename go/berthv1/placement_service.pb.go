@@ -217,7 +217,10 @@ type FilterRequest struct {
 	// Rows per page. Defaults to 10; at most 1000.
 	PageSize int32 `protobuf:"varint,4,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The `next_page_token` of the previous page, or empty for the first page.
-	PageToken     string `protobuf:"bytes,5,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	PageToken string `protobuf:"bytes,5,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// Answer for a person: `brief` replaces `rows`, and `snapshot` and `pool` are left out. `verdict` is left out if the
+	// item fits, and `diagnosis` has only its caveats.
+	Brief         bool `protobuf:"varint,6,opt,name=brief,proto3" json:"brief,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -285,6 +288,13 @@ func (x *FilterRequest) GetPageToken() string {
 		return x.PageToken
 	}
 	return ""
+}
+
+func (x *FilterRequest) GetBrief() bool {
+	if x != nil {
+		return x.Brief
+	}
+	return false
 }
 
 // The filters' result for one candidate.
@@ -359,7 +369,11 @@ type FilterResponse struct {
 	NextPageToken string   `protobuf:"bytes,5,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	Verdict       *Verdict `protobuf:"bytes,6,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	// Set if `rows` is withheld, because the caller lacks this right. `diagnosis` still has the counts.
-	MissingRight  string `protobuf:"bytes,7,opt,name=missing_right,json=missingRight,proto3" json:"missing_right,omitempty"`
+	MissingRight string `protobuf:"bytes,7,opt,name=missing_right,json=missingRight,proto3" json:"missing_right,omitempty"`
+	// The item with its UID, as Reserve needs it. Unset for a manifest.
+	Item *Item `protobuf:"bytes,8,opt,name=item,proto3" json:"item,omitempty"`
+	// In a brief answer, a line for each row: the name, and "fits" or the reasons.
+	Brief         []string `protobuf:"bytes,9,rep,name=brief,proto3" json:"brief,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -443,6 +457,20 @@ func (x *FilterResponse) GetMissingRight() string {
 	return ""
 }
 
+func (x *FilterResponse) GetItem() *Item {
+	if x != nil {
+		return x.Item
+	}
+	return nil
+}
+
+func (x *FilterResponse) GetBrief() []string {
+	if x != nil {
+		return x.Brief
+	}
+	return nil
+}
+
 // Names the item to rank the candidates for.
 type ScoreRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -451,7 +479,12 @@ type ScoreRequest struct {
 	// The most rows to return. Defaults to 10; at most 1000.
 	Limit int32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
 	// Score only the candidates with these names, feasible or not. At most 1000. Defaults to all feasible candidates.
-	Candidates    []string `protobuf:"bytes,4,rep,name=candidates,proto3" json:"candidates,omitempty"`
+	Candidates []string `protobuf:"bytes,4,rep,name=candidates,proto3" json:"candidates,omitempty"`
+	// Answer for a person: `brief` replaces `rows`, and `snapshot` and `pool` are left out. `verdict` is left out if the
+	// item fits, and `diagnosis` has only its caveats.
+	Brief bool `protobuf:"varint,5,opt,name=brief,proto3" json:"brief,omitempty"`
+	// Let each score say in words what it measured.
+	Details       bool `protobuf:"varint,6,opt,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -514,6 +547,20 @@ func (x *ScoreRequest) GetCandidates() []string {
 	return nil
 }
 
+func (x *ScoreRequest) GetBrief() bool {
+	if x != nil {
+		return x.Brief
+	}
+	return false
+}
+
+func (x *ScoreRequest) GetDetails() bool {
+	if x != nil {
+		return x.Details
+	}
+	return false
+}
+
 // The ranking, best first.
 type ScoreResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -527,7 +574,11 @@ type ScoreResponse struct {
 	UnknownCandidates []string `protobuf:"bytes,6,rep,name=unknown_candidates,json=unknownCandidates,proto3" json:"unknown_candidates,omitempty"`
 	Verdict           *Verdict `protobuf:"bytes,7,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	// Set if `chosen` and `rows` are withheld, because the caller lacks this right. `diagnosis` still has the counts.
-	MissingRight  string `protobuf:"bytes,8,opt,name=missing_right,json=missingRight,proto3" json:"missing_right,omitempty"`
+	MissingRight string `protobuf:"bytes,8,opt,name=missing_right,json=missingRight,proto3" json:"missing_right,omitempty"`
+	// The item with its UID, as Reserve needs it. Unset for a manifest.
+	Item *Item `protobuf:"bytes,9,opt,name=item,proto3" json:"item,omitempty"`
+	// In a brief answer, a line for each row: the name, and the total or the reason.
+	Brief         []string `protobuf:"bytes,10,rep,name=brief,proto3" json:"brief,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -616,6 +667,20 @@ func (x *ScoreResponse) GetMissingRight() string {
 		return x.MissingRight
 	}
 	return ""
+}
+
+func (x *ScoreResponse) GetItem() *Item {
+	if x != nil {
+		return x.Item
+	}
+	return nil
+}
+
+func (x *ScoreResponse) GetBrief() []string {
+	if x != nil {
+		return x.Brief
+	}
+	return nil
 }
 
 // Names the item to place.
@@ -1506,7 +1571,7 @@ func (x *PlanBatchResponse) GetResults() []*PlanBatchResult {
 // Names the item and the candidate to reserve capacity on.
 type ReserveRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// `run.uid` or `pod.uid` is required.
+	// The item that Filter or Score returned. `run.uid` or `pod.uid` is required.
 	Item *Item `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
 	// The name and uid that Filter or Score returned.
 	Candidate *CandidateRef `protobuf:"bytes,2,opt,name=candidate,proto3" json:"candidate,omitempty"`
@@ -2682,7 +2747,7 @@ var File_berth_v1_placement_service_proto protoreflect.FileDescriptor
 
 const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\n" +
-	" berth/v1/placement_service.proto\x12\bberth.v1\x1a\x18berth/v1/resources.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbb\x01\n" +
+	" berth/v1/placement_service.proto\x12\bberth.v1\x1a\x18berth/v1/resources.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd1\x01\n" +
 	"\rFilterRequest\x12\"\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemR\x04item\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\x12\x1f\n" +
@@ -2690,13 +2755,14 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"allPlugins\x12\x1b\n" +
 	"\tpage_size\x18\x04 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x05 \x01(\tR\tpageToken\"\x92\x01\n" +
+	"page_token\x18\x05 \x01(\tR\tpageToken\x12\x14\n" +
+	"\x05brief\x18\x06 \x01(\bR\x05brief\"\x92\x01\n" +
 	"\tFilterRow\x124\n" +
 	"\tcandidate\x18\x01 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12\x1a\n" +
 	"\bfeasible\x18\x02 \x01(\bR\bfeasible\x123\n" +
 	"\n" +
 	"rejections\x18\x03 \x03(\v2\x13.berth.v1.RejectionR\n" +
-	"rejections\"\xba\x02\n" +
+	"rejections\"\xf4\x02\n" +
 	"\x0eFilterResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\"\n" +
 	"\x04pool\x18\x02 \x01(\v2\x0e.berth.v1.PoolR\x04pool\x121\n" +
@@ -2704,14 +2770,18 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\x04rows\x18\x04 \x03(\v2\x13.berth.v1.FilterRowR\x04rows\x12&\n" +
 	"\x0fnext_page_token\x18\x05 \x01(\tR\rnextPageToken\x12+\n" +
 	"\averdict\x18\x06 \x01(\v2\x11.berth.v1.VerdictR\averdict\x12#\n" +
-	"\rmissing_right\x18\a \x01(\tR\fmissingRight\"\x93\x01\n" +
+	"\rmissing_right\x18\a \x01(\tR\fmissingRight\x12\"\n" +
+	"\x04item\x18\b \x01(\v2\x0e.berth.v1.ItemR\x04item\x12\x14\n" +
+	"\x05brief\x18\t \x03(\tR\x05brief\"\xc3\x01\n" +
 	"\fScoreRequest\x12\"\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemR\x04item\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\x05R\x05limit\x12\x1e\n" +
 	"\n" +
 	"candidates\x18\x04 \x03(\tR\n" +
-	"candidates\"\xf6\x02\n" +
+	"candidates\x12\x14\n" +
+	"\x05brief\x18\x05 \x01(\bR\x05brief\x12\x18\n" +
+	"\adetails\x18\x06 \x01(\bR\adetails\"\xb0\x03\n" +
 	"\rScoreResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\"\n" +
 	"\x04pool\x18\x02 \x01(\v2\x0e.berth.v1.PoolR\x04pool\x121\n" +
@@ -2720,7 +2790,10 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\x04rows\x18\x05 \x03(\v2\x19.berth.v1.ScoredCandidateR\x04rows\x12-\n" +
 	"\x12unknown_candidates\x18\x06 \x03(\tR\x11unknownCandidates\x12+\n" +
 	"\averdict\x18\a \x01(\v2\x11.berth.v1.VerdictR\averdict\x12#\n" +
-	"\rmissing_right\x18\b \x01(\tR\fmissingRight\"\xe4\x01\n" +
+	"\rmissing_right\x18\b \x01(\tR\fmissingRight\x12\"\n" +
+	"\x04item\x18\t \x01(\v2\x0e.berth.v1.ItemR\x04item\x12\x14\n" +
+	"\x05brief\x18\n" +
+	" \x03(\tR\x05brief\"\xe4\x01\n" +
 	"\vPlanRequest\x12\"\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemR\x04item\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\x12-\n" +
@@ -2981,98 +3054,100 @@ var file_berth_v1_placement_service_proto_depIdxs = []int32{
 	46, // 6: berth.v1.FilterResponse.diagnosis:type_name -> berth.v1.Diagnosis
 	4,  // 7: berth.v1.FilterResponse.rows:type_name -> berth.v1.FilterRow
 	47, // 8: berth.v1.FilterResponse.verdict:type_name -> berth.v1.Verdict
-	40, // 9: berth.v1.ScoreRequest.item:type_name -> berth.v1.Item
-	41, // 10: berth.v1.ScoreRequest.read:type_name -> berth.v1.ReadOptions
-	44, // 11: berth.v1.ScoreResponse.snapshot:type_name -> berth.v1.Snapshot
-	45, // 12: berth.v1.ScoreResponse.pool:type_name -> berth.v1.Pool
-	46, // 13: berth.v1.ScoreResponse.diagnosis:type_name -> berth.v1.Diagnosis
-	42, // 14: berth.v1.ScoreResponse.chosen:type_name -> berth.v1.CandidateRef
-	48, // 15: berth.v1.ScoreResponse.rows:type_name -> berth.v1.ScoredCandidate
-	47, // 16: berth.v1.ScoreResponse.verdict:type_name -> berth.v1.Verdict
-	40, // 17: berth.v1.PlanRequest.item:type_name -> berth.v1.Item
-	41, // 18: berth.v1.PlanRequest.read:type_name -> berth.v1.ReadOptions
-	49, // 19: berth.v1.PlanRequest.hold:type_name -> google.protobuf.Duration
-	42, // 20: berth.v1.Fits.candidate:type_name -> berth.v1.CandidateRef
-	50, // 21: berth.v1.Fits.reservation:type_name -> berth.v1.Reservation
-	50, // 22: berth.v1.Unschedulable.reservation:type_name -> berth.v1.Reservation
-	0,  // 23: berth.v1.Ineligible.why:type_name -> berth.v1.IneligibleReason
-	51, // 24: berth.v1.Ineligible.until:type_name -> google.protobuf.Timestamp
-	42, // 25: berth.v1.AlreadyAssigned.candidate:type_name -> berth.v1.CandidateRef
-	14, // 26: berth.v1.Invalid.violations:type_name -> berth.v1.Violation
-	44, // 27: berth.v1.PlanResponse.snapshot:type_name -> berth.v1.Snapshot
-	45, // 28: berth.v1.PlanResponse.pool:type_name -> berth.v1.Pool
-	46, // 29: berth.v1.PlanResponse.diagnosis:type_name -> berth.v1.Diagnosis
-	48, // 30: berth.v1.PlanResponse.best:type_name -> berth.v1.ScoredCandidate
-	50, // 31: berth.v1.PlanResponse.reserved:type_name -> berth.v1.Reservation
-	9,  // 32: berth.v1.PlanResponse.fits:type_name -> berth.v1.Fits
-	10, // 33: berth.v1.PlanResponse.unschedulable:type_name -> berth.v1.Unschedulable
-	11, // 34: berth.v1.PlanResponse.ineligible:type_name -> berth.v1.Ineligible
-	50, // 35: berth.v1.PlanResponse.already_reserved:type_name -> berth.v1.Reservation
-	12, // 36: berth.v1.PlanResponse.already_assigned:type_name -> berth.v1.AlreadyAssigned
-	13, // 37: berth.v1.PlanResponse.invalid:type_name -> berth.v1.Invalid
-	47, // 38: berth.v1.PlanResponse.verdict:type_name -> berth.v1.Verdict
-	8,  // 39: berth.v1.PlanBatchRequest.plans:type_name -> berth.v1.PlanRequest
-	38, // 40: berth.v1.Failure.metadata:type_name -> berth.v1.Failure.MetadataEntry
-	15, // 41: berth.v1.PlanBatchResult.response:type_name -> berth.v1.PlanResponse
-	17, // 42: berth.v1.PlanBatchResult.failure:type_name -> berth.v1.Failure
-	18, // 43: berth.v1.PlanBatchResponse.results:type_name -> berth.v1.PlanBatchResult
-	40, // 44: berth.v1.ReserveRequest.item:type_name -> berth.v1.Item
-	42, // 45: berth.v1.ReserveRequest.candidate:type_name -> berth.v1.CandidateRef
-	49, // 46: berth.v1.ReserveRequest.hold:type_name -> google.protobuf.Duration
-	44, // 47: berth.v1.ReserveResponse.snapshot:type_name -> berth.v1.Snapshot
-	50, // 48: berth.v1.ReserveResponse.reservation:type_name -> berth.v1.Reservation
-	49, // 49: berth.v1.RenewReservationRequest.hold:type_name -> google.protobuf.Duration
-	50, // 50: berth.v1.RenewReservationResponse.reservation:type_name -> berth.v1.Reservation
-	50, // 51: berth.v1.GetReservationResponse.reservation:type_name -> berth.v1.Reservation
-	27, // 52: berth.v1.RenewReservationsRequest.renewals:type_name -> berth.v1.Renewal
-	49, // 53: berth.v1.Renewal.hold:type_name -> google.protobuf.Duration
-	39, // 54: berth.v1.RenewReservationsResponse.failures:type_name -> berth.v1.RenewReservationsResponse.FailuresEntry
-	40, // 55: berth.v1.WaitForReservationRequest.item:type_name -> berth.v1.Item
-	52, // 56: berth.v1.WaitForReservationRequest.pod_group:type_name -> berth.v1.ObjectKey
-	52, // 57: berth.v1.WaitForReservationRequest.composite_pod_group:type_name -> berth.v1.ObjectKey
-	49, // 58: berth.v1.WaitForReservationRequest.wait:type_name -> google.protobuf.Duration
-	49, // 59: berth.v1.WaitForReservationRequest.hold:type_name -> google.protobuf.Duration
-	2,  // 60: berth.v1.WaitForReservationRequest.scope:type_name -> berth.v1.WaitScope
-	50, // 61: berth.v1.WaitForReservationResponse.reservations:type_name -> berth.v1.Reservation
-	40, // 62: berth.v1.TransferReservationRequest.item:type_name -> berth.v1.Item
-	49, // 63: berth.v1.TransferReservationRequest.hold:type_name -> google.protobuf.Duration
-	50, // 64: berth.v1.TransferReservationResponse.reservation:type_name -> berth.v1.Reservation
-	40, // 65: berth.v1.ReleaseRequest.item:type_name -> berth.v1.Item
-	40, // 66: berth.v1.BindTarget.item:type_name -> berth.v1.Item
-	42, // 67: berth.v1.BindTarget.candidate:type_name -> berth.v1.CandidateRef
-	35, // 68: berth.v1.BindRequest.target:type_name -> berth.v1.BindTarget
-	1,  // 69: berth.v1.BindResponse.outcome:type_name -> berth.v1.BindOutcome
-	42, // 70: berth.v1.BindResponse.candidate:type_name -> berth.v1.CandidateRef
-	17, // 71: berth.v1.RenewReservationsResponse.FailuresEntry.value:type_name -> berth.v1.Failure
-	3,  // 72: berth.v1.PlacementService.Filter:input_type -> berth.v1.FilterRequest
-	6,  // 73: berth.v1.PlacementService.Score:input_type -> berth.v1.ScoreRequest
-	8,  // 74: berth.v1.PlacementService.Plan:input_type -> berth.v1.PlanRequest
-	16, // 75: berth.v1.PlacementService.PlanBatch:input_type -> berth.v1.PlanBatchRequest
-	20, // 76: berth.v1.PlacementService.Reserve:input_type -> berth.v1.ReserveRequest
-	22, // 77: berth.v1.PlacementService.RenewReservation:input_type -> berth.v1.RenewReservationRequest
-	24, // 78: berth.v1.PlacementService.GetReservation:input_type -> berth.v1.GetReservationRequest
-	26, // 79: berth.v1.PlacementService.RenewReservations:input_type -> berth.v1.RenewReservationsRequest
-	29, // 80: berth.v1.PlacementService.WaitForReservation:input_type -> berth.v1.WaitForReservationRequest
-	31, // 81: berth.v1.PlacementService.TransferReservation:input_type -> berth.v1.TransferReservationRequest
-	33, // 82: berth.v1.PlacementService.Release:input_type -> berth.v1.ReleaseRequest
-	36, // 83: berth.v1.PlacementService.Bind:input_type -> berth.v1.BindRequest
-	5,  // 84: berth.v1.PlacementService.Filter:output_type -> berth.v1.FilterResponse
-	7,  // 85: berth.v1.PlacementService.Score:output_type -> berth.v1.ScoreResponse
-	15, // 86: berth.v1.PlacementService.Plan:output_type -> berth.v1.PlanResponse
-	19, // 87: berth.v1.PlacementService.PlanBatch:output_type -> berth.v1.PlanBatchResponse
-	21, // 88: berth.v1.PlacementService.Reserve:output_type -> berth.v1.ReserveResponse
-	23, // 89: berth.v1.PlacementService.RenewReservation:output_type -> berth.v1.RenewReservationResponse
-	25, // 90: berth.v1.PlacementService.GetReservation:output_type -> berth.v1.GetReservationResponse
-	28, // 91: berth.v1.PlacementService.RenewReservations:output_type -> berth.v1.RenewReservationsResponse
-	30, // 92: berth.v1.PlacementService.WaitForReservation:output_type -> berth.v1.WaitForReservationResponse
-	32, // 93: berth.v1.PlacementService.TransferReservation:output_type -> berth.v1.TransferReservationResponse
-	34, // 94: berth.v1.PlacementService.Release:output_type -> berth.v1.ReleaseResponse
-	37, // 95: berth.v1.PlacementService.Bind:output_type -> berth.v1.BindResponse
-	84, // [84:96] is the sub-list for method output_type
-	72, // [72:84] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	40, // 9: berth.v1.FilterResponse.item:type_name -> berth.v1.Item
+	40, // 10: berth.v1.ScoreRequest.item:type_name -> berth.v1.Item
+	41, // 11: berth.v1.ScoreRequest.read:type_name -> berth.v1.ReadOptions
+	44, // 12: berth.v1.ScoreResponse.snapshot:type_name -> berth.v1.Snapshot
+	45, // 13: berth.v1.ScoreResponse.pool:type_name -> berth.v1.Pool
+	46, // 14: berth.v1.ScoreResponse.diagnosis:type_name -> berth.v1.Diagnosis
+	42, // 15: berth.v1.ScoreResponse.chosen:type_name -> berth.v1.CandidateRef
+	48, // 16: berth.v1.ScoreResponse.rows:type_name -> berth.v1.ScoredCandidate
+	47, // 17: berth.v1.ScoreResponse.verdict:type_name -> berth.v1.Verdict
+	40, // 18: berth.v1.ScoreResponse.item:type_name -> berth.v1.Item
+	40, // 19: berth.v1.PlanRequest.item:type_name -> berth.v1.Item
+	41, // 20: berth.v1.PlanRequest.read:type_name -> berth.v1.ReadOptions
+	49, // 21: berth.v1.PlanRequest.hold:type_name -> google.protobuf.Duration
+	42, // 22: berth.v1.Fits.candidate:type_name -> berth.v1.CandidateRef
+	50, // 23: berth.v1.Fits.reservation:type_name -> berth.v1.Reservation
+	50, // 24: berth.v1.Unschedulable.reservation:type_name -> berth.v1.Reservation
+	0,  // 25: berth.v1.Ineligible.why:type_name -> berth.v1.IneligibleReason
+	51, // 26: berth.v1.Ineligible.until:type_name -> google.protobuf.Timestamp
+	42, // 27: berth.v1.AlreadyAssigned.candidate:type_name -> berth.v1.CandidateRef
+	14, // 28: berth.v1.Invalid.violations:type_name -> berth.v1.Violation
+	44, // 29: berth.v1.PlanResponse.snapshot:type_name -> berth.v1.Snapshot
+	45, // 30: berth.v1.PlanResponse.pool:type_name -> berth.v1.Pool
+	46, // 31: berth.v1.PlanResponse.diagnosis:type_name -> berth.v1.Diagnosis
+	48, // 32: berth.v1.PlanResponse.best:type_name -> berth.v1.ScoredCandidate
+	50, // 33: berth.v1.PlanResponse.reserved:type_name -> berth.v1.Reservation
+	9,  // 34: berth.v1.PlanResponse.fits:type_name -> berth.v1.Fits
+	10, // 35: berth.v1.PlanResponse.unschedulable:type_name -> berth.v1.Unschedulable
+	11, // 36: berth.v1.PlanResponse.ineligible:type_name -> berth.v1.Ineligible
+	50, // 37: berth.v1.PlanResponse.already_reserved:type_name -> berth.v1.Reservation
+	12, // 38: berth.v1.PlanResponse.already_assigned:type_name -> berth.v1.AlreadyAssigned
+	13, // 39: berth.v1.PlanResponse.invalid:type_name -> berth.v1.Invalid
+	47, // 40: berth.v1.PlanResponse.verdict:type_name -> berth.v1.Verdict
+	8,  // 41: berth.v1.PlanBatchRequest.plans:type_name -> berth.v1.PlanRequest
+	38, // 42: berth.v1.Failure.metadata:type_name -> berth.v1.Failure.MetadataEntry
+	15, // 43: berth.v1.PlanBatchResult.response:type_name -> berth.v1.PlanResponse
+	17, // 44: berth.v1.PlanBatchResult.failure:type_name -> berth.v1.Failure
+	18, // 45: berth.v1.PlanBatchResponse.results:type_name -> berth.v1.PlanBatchResult
+	40, // 46: berth.v1.ReserveRequest.item:type_name -> berth.v1.Item
+	42, // 47: berth.v1.ReserveRequest.candidate:type_name -> berth.v1.CandidateRef
+	49, // 48: berth.v1.ReserveRequest.hold:type_name -> google.protobuf.Duration
+	44, // 49: berth.v1.ReserveResponse.snapshot:type_name -> berth.v1.Snapshot
+	50, // 50: berth.v1.ReserveResponse.reservation:type_name -> berth.v1.Reservation
+	49, // 51: berth.v1.RenewReservationRequest.hold:type_name -> google.protobuf.Duration
+	50, // 52: berth.v1.RenewReservationResponse.reservation:type_name -> berth.v1.Reservation
+	50, // 53: berth.v1.GetReservationResponse.reservation:type_name -> berth.v1.Reservation
+	27, // 54: berth.v1.RenewReservationsRequest.renewals:type_name -> berth.v1.Renewal
+	49, // 55: berth.v1.Renewal.hold:type_name -> google.protobuf.Duration
+	39, // 56: berth.v1.RenewReservationsResponse.failures:type_name -> berth.v1.RenewReservationsResponse.FailuresEntry
+	40, // 57: berth.v1.WaitForReservationRequest.item:type_name -> berth.v1.Item
+	52, // 58: berth.v1.WaitForReservationRequest.pod_group:type_name -> berth.v1.ObjectKey
+	52, // 59: berth.v1.WaitForReservationRequest.composite_pod_group:type_name -> berth.v1.ObjectKey
+	49, // 60: berth.v1.WaitForReservationRequest.wait:type_name -> google.protobuf.Duration
+	49, // 61: berth.v1.WaitForReservationRequest.hold:type_name -> google.protobuf.Duration
+	2,  // 62: berth.v1.WaitForReservationRequest.scope:type_name -> berth.v1.WaitScope
+	50, // 63: berth.v1.WaitForReservationResponse.reservations:type_name -> berth.v1.Reservation
+	40, // 64: berth.v1.TransferReservationRequest.item:type_name -> berth.v1.Item
+	49, // 65: berth.v1.TransferReservationRequest.hold:type_name -> google.protobuf.Duration
+	50, // 66: berth.v1.TransferReservationResponse.reservation:type_name -> berth.v1.Reservation
+	40, // 67: berth.v1.ReleaseRequest.item:type_name -> berth.v1.Item
+	40, // 68: berth.v1.BindTarget.item:type_name -> berth.v1.Item
+	42, // 69: berth.v1.BindTarget.candidate:type_name -> berth.v1.CandidateRef
+	35, // 70: berth.v1.BindRequest.target:type_name -> berth.v1.BindTarget
+	1,  // 71: berth.v1.BindResponse.outcome:type_name -> berth.v1.BindOutcome
+	42, // 72: berth.v1.BindResponse.candidate:type_name -> berth.v1.CandidateRef
+	17, // 73: berth.v1.RenewReservationsResponse.FailuresEntry.value:type_name -> berth.v1.Failure
+	3,  // 74: berth.v1.PlacementService.Filter:input_type -> berth.v1.FilterRequest
+	6,  // 75: berth.v1.PlacementService.Score:input_type -> berth.v1.ScoreRequest
+	8,  // 76: berth.v1.PlacementService.Plan:input_type -> berth.v1.PlanRequest
+	16, // 77: berth.v1.PlacementService.PlanBatch:input_type -> berth.v1.PlanBatchRequest
+	20, // 78: berth.v1.PlacementService.Reserve:input_type -> berth.v1.ReserveRequest
+	22, // 79: berth.v1.PlacementService.RenewReservation:input_type -> berth.v1.RenewReservationRequest
+	24, // 80: berth.v1.PlacementService.GetReservation:input_type -> berth.v1.GetReservationRequest
+	26, // 81: berth.v1.PlacementService.RenewReservations:input_type -> berth.v1.RenewReservationsRequest
+	29, // 82: berth.v1.PlacementService.WaitForReservation:input_type -> berth.v1.WaitForReservationRequest
+	31, // 83: berth.v1.PlacementService.TransferReservation:input_type -> berth.v1.TransferReservationRequest
+	33, // 84: berth.v1.PlacementService.Release:input_type -> berth.v1.ReleaseRequest
+	36, // 85: berth.v1.PlacementService.Bind:input_type -> berth.v1.BindRequest
+	5,  // 86: berth.v1.PlacementService.Filter:output_type -> berth.v1.FilterResponse
+	7,  // 87: berth.v1.PlacementService.Score:output_type -> berth.v1.ScoreResponse
+	15, // 88: berth.v1.PlacementService.Plan:output_type -> berth.v1.PlanResponse
+	19, // 89: berth.v1.PlacementService.PlanBatch:output_type -> berth.v1.PlanBatchResponse
+	21, // 90: berth.v1.PlacementService.Reserve:output_type -> berth.v1.ReserveResponse
+	23, // 91: berth.v1.PlacementService.RenewReservation:output_type -> berth.v1.RenewReservationResponse
+	25, // 92: berth.v1.PlacementService.GetReservation:output_type -> berth.v1.GetReservationResponse
+	28, // 93: berth.v1.PlacementService.RenewReservations:output_type -> berth.v1.RenewReservationsResponse
+	30, // 94: berth.v1.PlacementService.WaitForReservation:output_type -> berth.v1.WaitForReservationResponse
+	32, // 95: berth.v1.PlacementService.TransferReservation:output_type -> berth.v1.TransferReservationResponse
+	34, // 96: berth.v1.PlacementService.Release:output_type -> berth.v1.ReleaseResponse
+	37, // 97: berth.v1.PlacementService.Bind:output_type -> berth.v1.BindResponse
+	86, // [86:98] is the sub-list for method output_type
+	74, // [74:86] is the sub-list for method input_type
+	74, // [74:74] is the sub-list for extension type_name
+	74, // [74:74] is the sub-list for extension extendee
+	0,  // [0:74] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_placement_service_proto_init() }

@@ -1226,7 +1226,10 @@ type PluginScore struct {
 	Normalized int64 `protobuf:"varint,3,opt,name=normalized,proto3" json:"normalized,omitempty"`
 	Weight     int64 `protobuf:"varint,4,opt,name=weight,proto3" json:"weight,omitempty"`
 	// normalized * weight.
-	Weighted      int64 `protobuf:"varint,5,opt,name=weighted,proto3" json:"weighted,omitempty"`
+	Weighted int64 `protobuf:"varint,5,opt,name=weighted,proto3" json:"weighted,omitempty"`
+	// What the plugin measured, such as "3 of 4 slots". Amounts include the item. Set by Explain, and by Score with
+	// `details`. Empty for a custom plugin, and for one that does not apply to the item.
+	Detail        string `protobuf:"bytes,6,opt,name=detail,proto3" json:"detail,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1294,6 +1297,13 @@ func (x *PluginScore) GetWeighted() int64 {
 		return x.Weighted
 	}
 	return 0
+}
+
+func (x *PluginScore) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
 }
 
 // A candidate with its scores, or with the reason why it was rejected.
@@ -2113,7 +2123,7 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\bfeasible\x18\x02 \x01(\x05R\bfeasible\x12/\n" +
 	"\areasons\x18\x03 \x03(\v2\x15.berth.v1.ReasonCountR\areasons\x12\x18\n" +
 	"\amessage\x18\x04 \x01(\tR\amessage\x12\x18\n" +
-	"\acaveats\x18\x05 \x03(\tR\acaveats\"\x8b\x01\n" +
+	"\acaveats\x18\x05 \x03(\tR\acaveats\"\xa3\x01\n" +
 	"\vPluginScore\x12\x16\n" +
 	"\x06plugin\x18\x01 \x01(\tR\x06plugin\x12\x10\n" +
 	"\x03raw\x18\x02 \x01(\x03R\x03raw\x12\x1e\n" +
@@ -2121,7 +2131,8 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"normalized\x18\x03 \x01(\x03R\n" +
 	"normalized\x12\x16\n" +
 	"\x06weight\x18\x04 \x01(\x03R\x06weight\x12\x1a\n" +
-	"\bweighted\x18\x05 \x01(\x03R\bweighted\"\xd9\x01\n" +
+	"\bweighted\x18\x05 \x01(\x03R\bweighted\x12\x16\n" +
+	"\x06detail\x18\x06 \x01(\tR\x06detail\"\xd9\x01\n" +
 	"\x0fScoredCandidate\x124\n" +
 	"\tcandidate\x18\x01 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x03R\x05total\x12-\n" +

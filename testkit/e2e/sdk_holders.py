@@ -20,6 +20,7 @@ class Flags:
     server: str
     pod: str
     group: bool = False
+    score: bool = False
     transfer: str = ""
     wait: float = 0
     term: float = 0
@@ -125,6 +126,10 @@ class PythonHolder(Holder):
             await self._closing
 
     async def _live(self, flags):
+        if flags.score:
+            reserved = await self._client.reserve(await self._client.score(_item_of(flags.pod)))
+            await self._client.bind(reserved)
+            return "bound"
         hold = self._client.hold_group if flags.group else self._client.hold
         wait = math.inf if flags.wait < 0 else flags.wait
         async with hold(_item_of(flags.pod), wait=wait, hold=flags.term or None, profile=flags.profile) as held:

@@ -523,3 +523,9 @@ def test_go_has_a_constant_for_each_cause():
 
 def test_the_tests_on_the_virtual_clock_of_go_pass():
     go.run("test", "-vet=off", "./berth")
+
+
+async def test_reserve_takes_the_answer_of_a_score_by_name(world):
+    await world.launch(ITEM, pod="ns,alone,,", score=True)
+    assert await world.result("bind") == "bound"
+    assert await world.left() == (ITEM.bound, [])

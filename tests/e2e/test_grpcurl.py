@@ -109,3 +109,26 @@ def test_a_deployment_on_a_dump_from_stdin(grpcurl: str) -> None:
         answer = json.loads(call(grpcurl, "-d", ask, server.until_serving(), "berth.v1.PlacementService/Filter"))
     diagnosis = answer["diagnosis"]
     assert (diagnosis["feasible"], [each["reason"] for each in diagnosis["reasons"]]) == (1, ["InsufficientCPU"])
+
+
+@pytest.mark.parametrize("brief", [False, True], ids=["plain", "brief"])
+def test_each_answer_is_enough_for_the_next_call(grpcurl: str, *, brief: bool) -> None:
+    with serving("--driver", "off") as (_, address):
+
+        def ask(method: str, **request: Any) -> Any:
+            return json.loads(call(grpcurl, "-d", json.dumps(request), address, f"berth.v1.PlacementService/{method}"))
+
+        filtered = ask("Filter", item={"run": {"namespace": "data", "name": "my-task"}}, brief=brief)
+        scored = ask("Score", item=filtered["item"], brief=brief)
+        reserved = ask("Reserve", item=scored["item"], candidate=scored["chosen"])
+        bound = ask("Bind", reservation_id=reserved["reservation"]["id"])
+    assert filtered["item"] == scored["item"]
+    assert (bound["outcome"], bound["candidate"]) == ("BIND_OUTCOME_BOUND", scored["chosen"])
+
+
+def test_a_brief_score_fits_on_a_screen(grpcurl: str, address: str) -> None:
+    ask = json.dumps({"item": {"run": {"namespace": "data", "name": "my-task"}}, "limit": 3, "brief": True})
+    printed = call(grpcurl, "-d", ask, address, "berth.v1.PlacementService/Score")
+    rows = score(grpcurl, address, "my-task")["rows"][:3]
+    assert json.loads(printed)["brief"] == [f"{row['candidate']['name']}: {row['total']}" for row in rows]
+    assert len(printed.splitlines()) <= 30

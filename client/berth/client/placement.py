@@ -51,6 +51,7 @@ class PlacementCalls(Transport):
         profile: str = "",
         max_view_age: DurationLike | None = None,
         any_replica: bool = False,
+        brief: bool = False,
     ) -> placement_pb.FilterResponse:
         """Report whether each candidate can take the item and, if not, why. Changes nothing."""
         request = placement_pb.FilterRequest(
@@ -59,6 +60,7 @@ class PlacementCalls(Transport):
             all_plugins=all_plugins,
             page_size=page_size,
             page_token=page_token,
+            brief=brief,
         )
         return await self._call(lambda stubs: stubs.placement.Filter, request)
 
@@ -71,13 +73,20 @@ class PlacementCalls(Transport):
         profile: str = "",
         max_view_age: DurationLike | None = None,
         any_replica: bool = False,
+        brief: bool = False,
+        details: bool = False,
     ) -> placement_pb.ScoreResponse:
-        """Rank the feasible or named candidates, and report which one `plan` would choose. Changes nothing."""
+        """Rank the feasible or named candidates, and report which one `plan` would choose. Changes nothing.
+
+        `reserve` takes the response. With `details`, each score says what it measured. With `brief`, the rows are text.
+        """
         request = placement_pb.ScoreRequest(
             item=to_item(item),
             read=read_options(profile, max_view_age, any_replica=any_replica),
             limit=limit,
             candidates=candidates,
+            brief=brief,
+            details=details,
         )
         return await self._call(lambda stubs: stubs.placement.Score, request)
 
@@ -123,7 +132,7 @@ class PlacementCalls(Transport):
     async def reserve(
         self,
         item: ItemLike,
-        candidate: CandidateLike,
+        candidate: CandidateLike | None = None,
         *,
         hold: DurationLike | None = None,
         owner_token: str = "",
@@ -131,8 +140,15 @@ class PlacementCalls(Transport):
     ) -> placement_pb.ReserveResponse:
         """Reserve capacity on a candidate for `hold` seconds (default 30). Repeating the call restarts that time.
 
-        The item must include its uid. If `candidate` is a name, it means the Node or Runtime Pod with that name now.
+        `item` is the response of `score`, whose choice is the default `candidate`, or any other item with its uid. If
+        `candidate` is a name, it means the Node or Runtime Pod with that name now.
+
+        Callers that score at the same time get the same choice. `plan` and `hold` choose and reserve in one step.
         """
+        if candidate is None:
+            if not isinstance(item, placement_pb.ScoreResponse):
+                raise TypeError("reserve needs a candidate, or the response of `score`; `plan` chooses by itself")
+            candidate = item.chosen
         request = placement_pb.ReserveRequest(
             item=to_item(item),
             candidate=await self._resolve_candidate(item, candidate),

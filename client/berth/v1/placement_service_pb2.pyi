@@ -127,12 +127,17 @@ class FilterRequest(_message.Message):
     ALL_PLUGINS_FIELD_NUMBER: _builtins.int
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    BRIEF_FIELD_NUMBER: _builtins.int
     all_plugins: _builtins.bool
     """Run every filter on every candidate instead of stopping at the first rejection."""
     page_size: _builtins.int
     """Rows per page. Defaults to 10; at most 1000."""
     page_token: _builtins.str
     """The `next_page_token` of the previous page, or empty for the first page."""
+    brief: _builtins.bool
+    """Answer for a person: `brief` replaces `rows`, and `snapshot` and `pool` are left out. `verdict` is left out if the
+    item fits, and `diagnosis` has only its caveats.
+    """
     @_builtins.property
     def item(self) -> _resources_pb2.Item: ...
     @_builtins.property
@@ -145,10 +150,11 @@ class FilterRequest(_message.Message):
         all_plugins: _builtins.bool = ...,
         page_size: _builtins.int = ...,
         page_token: _builtins.str = ...,
+        brief: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["item", b"item", "read", b"read"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_plugins", b"all_plugins", "item", b"item", "page_size", b"page_size", "page_token", b"page_token", "read", b"read"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_plugins", b"all_plugins", "brief", b"brief", "item", b"item", "page_size", b"page_size", "page_token", b"page_token", "read", b"read"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -196,6 +202,8 @@ class FilterResponse(_message.Message):
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     VERDICT_FIELD_NUMBER: _builtins.int
     MISSING_RIGHT_FIELD_NUMBER: _builtins.int
+    ITEM_FIELD_NUMBER: _builtins.int
+    BRIEF_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
     """Empty on the last page."""
     missing_right: _builtins.str
@@ -210,6 +218,14 @@ class FilterResponse(_message.Message):
     def rows(self) -> _containers.RepeatedCompositeFieldContainer[Global___FilterRow]: ...
     @_builtins.property
     def verdict(self) -> _resources_pb2.Verdict: ...
+    @_builtins.property
+    def item(self) -> _resources_pb2.Item:
+        """The item with its UID, as Reserve needs it. Unset for a manifest."""
+
+    @_builtins.property
+    def brief(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """In a brief answer, a line for each row: the name, and "fits" or the reasons."""
+
     def __init__(
         self,
         *,
@@ -220,10 +236,12 @@ class FilterResponse(_message.Message):
         next_page_token: _builtins.str = ...,
         verdict: _resources_pb2.Verdict | None = ...,
         missing_right: _builtins.str = ...,
+        item: _resources_pb2.Item | None = ...,
+        brief: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "pool", b"pool", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "item", b"item", "pool", b"pool", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "missing_right", b"missing_right", "next_page_token", b"next_page_token", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "diagnosis", b"diagnosis", "item", b"item", "missing_right", b"missing_right", "next_page_token", b"next_page_token", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -239,8 +257,16 @@ class ScoreRequest(_message.Message):
     READ_FIELD_NUMBER: _builtins.int
     LIMIT_FIELD_NUMBER: _builtins.int
     CANDIDATES_FIELD_NUMBER: _builtins.int
+    BRIEF_FIELD_NUMBER: _builtins.int
+    DETAILS_FIELD_NUMBER: _builtins.int
     limit: _builtins.int
     """The most rows to return. Defaults to 10; at most 1000."""
+    brief: _builtins.bool
+    """Answer for a person: `brief` replaces `rows`, and `snapshot` and `pool` are left out. `verdict` is left out if the
+    item fits, and `diagnosis` has only its caveats.
+    """
+    details: _builtins.bool
+    """Let each score say in words what it measured."""
     @_builtins.property
     def item(self) -> _resources_pb2.Item: ...
     @_builtins.property
@@ -256,10 +282,12 @@ class ScoreRequest(_message.Message):
         read: _resources_pb2.ReadOptions | None = ...,
         limit: _builtins.int = ...,
         candidates: _abc.Iterable[_builtins.str] | None = ...,
+        brief: _builtins.bool = ...,
+        details: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["item", b"item", "read", b"read"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidates", b"candidates", "item", b"item", "limit", b"limit", "read", b"read"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "candidates", b"candidates", "details", b"details", "item", b"item", "limit", b"limit", "read", b"read"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -279,6 +307,8 @@ class ScoreResponse(_message.Message):
     UNKNOWN_CANDIDATES_FIELD_NUMBER: _builtins.int
     VERDICT_FIELD_NUMBER: _builtins.int
     MISSING_RIGHT_FIELD_NUMBER: _builtins.int
+    ITEM_FIELD_NUMBER: _builtins.int
+    BRIEF_FIELD_NUMBER: _builtins.int
     missing_right: _builtins.str
     """Set if `chosen` and `rows` are withheld, because the caller lacks this right. `diagnosis` still has the counts."""
     @_builtins.property
@@ -299,6 +329,14 @@ class ScoreResponse(_message.Message):
 
     @_builtins.property
     def verdict(self) -> _resources_pb2.Verdict: ...
+    @_builtins.property
+    def item(self) -> _resources_pb2.Item:
+        """The item with its UID, as Reserve needs it. Unset for a manifest."""
+
+    @_builtins.property
+    def brief(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """In a brief answer, a line for each row: the name, and the total or the reason."""
+
     def __init__(
         self,
         *,
@@ -310,10 +348,12 @@ class ScoreResponse(_message.Message):
         unknown_candidates: _abc.Iterable[_builtins.str] | None = ...,
         verdict: _resources_pb2.Verdict | None = ...,
         missing_right: _builtins.str = ...,
+        item: _resources_pb2.Item | None = ...,
+        brief: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["chosen", b"chosen", "diagnosis", b"diagnosis", "pool", b"pool", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["chosen", b"chosen", "diagnosis", b"diagnosis", "item", b"item", "pool", b"pool", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["chosen", b"chosen", "diagnosis", b"diagnosis", "missing_right", b"missing_right", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "unknown_candidates", b"unknown_candidates", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "chosen", b"chosen", "diagnosis", b"diagnosis", "item", b"item", "missing_right", b"missing_right", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "unknown_candidates", b"unknown_candidates", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -744,7 +784,7 @@ class ReserveRequest(_message.Message):
     profile: _builtins.str
     @_builtins.property
     def item(self) -> _resources_pb2.Item:
-        """`run.uid` or `pod.uid` is required."""
+        """The item that Filter or Score returned. `run.uid` or `pod.uid` is required."""
 
     @_builtins.property
     def candidate(self) -> _resources_pb2.CandidateRef:

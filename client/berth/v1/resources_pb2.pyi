@@ -626,6 +626,7 @@ class PluginScore(_message.Message):
     NORMALIZED_FIELD_NUMBER: _builtins.int
     WEIGHT_FIELD_NUMBER: _builtins.int
     WEIGHTED_FIELD_NUMBER: _builtins.int
+    DETAIL_FIELD_NUMBER: _builtins.int
     plugin: _builtins.str
     raw: _builtins.int
     """The score in the plugin's own unit. It saturates at 2^63-1."""
@@ -634,6 +635,10 @@ class PluginScore(_message.Message):
     weight: _builtins.int
     weighted: _builtins.int
     """normalized * weight."""
+    detail: _builtins.str
+    """What the plugin measured, such as "3 of 4 slots". Amounts include the item. Set by Explain, and by Score with
+    `details`. Empty for a custom plugin, and for one that does not apply to the item.
+    """
     def __init__(
         self,
         *,
@@ -642,10 +647,11 @@ class PluginScore(_message.Message):
         normalized: _builtins.int = ...,
         weight: _builtins.int = ...,
         weighted: _builtins.int = ...,
+        detail: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["normalized", b"normalized", "plugin", b"plugin", "raw", b"raw", "weight", b"weight", "weighted", b"weighted"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "normalized", b"normalized", "plugin", b"plugin", "raw", b"raw", "weight", b"weight", "weighted", b"weighted"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -29,6 +29,7 @@ var (
 	server    = flag.String("server", "", "the address of Berth")
 	pod       = flag.String("pod", "", "the Pod to hold, as NAMESPACE,NAME,UID,VERSION; the version may be empty")
 	isMember  = flag.Bool("group", false, "hold the group of the Pod")
+	scores    = flag.Bool("score", false, "reserve the answer of Score")
 	successor = flag.String("transfer", "", "the Pod that gets the place before the bind")
 	wait      = flag.Duration("wait", 0, "how long to wait in line; negative for ever")
 	abandon   = flag.Bool("abandon", false, "let SIGUSR1 cancel the transfer, so that the hold must find out its result")
@@ -107,6 +108,11 @@ func live(ctx context.Context, client *berth.Client) (string, error) {
 	var err error
 	if *isMember {
 		hold, err = client.HoldGroup(ctx, berth.GroupOf(itemOf(*pod)), options)
+	} else if *scores {
+		var scored *berthv1.ScoreResponse
+		if scored, err = client.Score(ctx, itemOf(*pod)); err == nil {
+			hold, err = client.Reserve(ctx, scored, options)
+		}
 	} else {
 		hold, err = client.Hold(ctx, itemOf(*pod), options)
 	}

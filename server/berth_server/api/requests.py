@@ -104,6 +104,8 @@ class ScoreRequest(Frozen):
     read: ReadOptions = _DEFAULT_READ
     limit: int = 10
     candidates: tuple[str, ...] = ()
+    details: bool = False
+    """Whether each score says in words what it measured."""
 
 
 class PlanRequest(Frozen):

@@ -90,6 +90,8 @@ class FilterResult(Frozen):
     verdict: Verdict = FITS
     missing_right: str = ""
     """The right that the caller lacks, if `rows` is withheld for that reason."""
+    item: ExistingItem | None = None
+    """The item with its UID, or None for a manifest."""
 
 
 class PluginScore(Frozen):
@@ -99,6 +101,7 @@ class PluginScore(Frozen):
     raw: int
     normalized: int
     weight: int
+    detail: str = ""
 
     @property
     def weighted(self) -> int:
@@ -129,6 +132,8 @@ class ScoreResult(Frozen):
     verdict: Verdict = FITS
     missing_right: str = ""
     """The right that the caller lacks, if `chosen` and `rows` are withheld for that reason."""
+    item: ExistingItem | None = None
+    """The item with its UID, or None for a manifest."""
 
 
 class ReservationState(Enum):

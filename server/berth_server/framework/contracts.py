@@ -234,6 +234,15 @@ class Score(Plugin, Protocol):
 
 
 @runtime_checkable
+class WordedScore(Protocol):
+    """A score that can explain itself to a person."""
+
+    def measured(self, prepared: Prepared, view: View, row: int) -> str:
+        """Say what the score of one feasible row rests on, such as `3 of 4 slots`."""
+        ...
+
+
+@runtime_checkable
 class PreferenceScore(Protocol):
     """A score through which an item's own spec can state a preference. Steering respects such preferences."""
 

@@ -51,12 +51,12 @@ class PlacementServicer(PlacementServiceServicer):
     @override
     async def Filter(self, request: pb.FilterRequest, context: Context) -> pb.FilterResponse:
         decoded = decode.filter_request(request, deadline=self._deadlines.until(context))
-        return encode.filter_response(await self._service.filter(decoded))
+        return encode.filter_response(await self._service.filter(decoded), brief=request.brief)
 
     @override
     async def Score(self, request: pb.ScoreRequest, context: Context) -> pb.ScoreResponse:
         decoded = decode.score_request(request, deadline=self._deadlines.until(context))
-        return encode.score_response(await self._service.score(decoded))
+        return encode.score_response(await self._service.score(decoded), brief=request.brief)
 
     @override
     async def Plan(self, request: pb.PlanRequest, context: Context) -> pb.PlanResponse:

@@ -86,8 +86,8 @@ def _raw_score_columns(plugins: Sequence[str], rows: "Sequence[inspection_pb.Mat
     columns = {}
     for position, plugin in enumerate(plugins):  # the scores of a row are in the order of the plugins
         scores = [row.scores[position] for row in rows]
-        # Raw scores have no common unit or direction, so the bar shows the normalized score.
-        columns[plugin] = [Cell(str(score.raw), share=score.normalized / 100) for score in scores]
+        # Raw scores have no common unit or direction, so a bar would mislead.
+        columns[plugin] = [Cell(str(score.raw), detail=score.detail, share=0) for score in scores]
     return columns
 
 

@@ -125,7 +125,7 @@ def score(
 ) -> None:
     """Rank the Runtime Pods or Nodes that a Run or Pod fits on, with each plugin's score.
 
-    If you name candidates, only those are ranked. Berth would choose the first row. -o wide adds the raw scores.
+    If you name candidates, only those are ranked. Berth would choose the first row. -o wide adds what was measured.
     For the manifest of a workload, the answer is about one of its Pods, not about all replicas. Changes nothing.
     """
     # The first word names the item, unless -f gives the item. All other words name candidates.
@@ -137,7 +137,7 @@ def score(
     asked = OneItem.of(session, item, files, kinds_file)
 
     async def call(client: "Client", item_to_score: "pb.Item") -> "placement_pb.ScoreResponse":
-        return await client.score(item_to_score, limit=limit, candidates=candidates, profile=profile)
+        return await client.score(item_to_score, limit=limit, candidates=candidates, profile=profile, details=True)
 
     show = partial(_print_score_response, output_format=output_format)
     asked.ask(call, show, profile, exit_code=exit_code, strict=strict)
@@ -180,7 +180,8 @@ def ranking(rows: "Sequence[pb.ScoredCandidate]", *, raw: bool = False) -> Table
 def _score_cell(row: "pb.ScoredCandidate", plugin: str, *, raw: bool) -> str:
     for result in row.scores:
         if result.plugin == plugin:
-            return f"{result.weighted} ({result.raw})" if raw else str(result.weighted)
+            measured = f"{result.raw}: {result.detail}" if result.detail else result.raw
+            return f"{result.weighted} ({measured})" if raw else str(result.weighted)
     return ""
 
 

@@ -44,7 +44,7 @@ from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS, with_nearest
 from berth_server.placement.cycle.dry_run import build_plan_result, dry_run
 from berth_server.placement.cycle.evaluation import RESERVED, Evaluation
 from berth_server.placement.cycle.left_to_callers import is_left_to_caller
-from berth_server.placement.cycle.rows import best_rows, candidate_at, rejection_at
+from berth_server.placement.cycle.rows import best_rows, candidate_at, rejection_at, with_details
 from berth_server.state.reservations import Reservations
 
 
@@ -240,7 +240,7 @@ def build_matrix(cycle: Cycle, limit: int) -> Matrix:
 
     feasible_rows = np.flatnonzero(rejection_counts == 0)
     best = best_rows(cycle, ranking(cycle, feasible_rows), limit)
-    matrix_rows = [MatrixRow(scored) for scored in best]
+    matrix_rows = [MatrixRow(with_details(cycle, scored)) for scored in best]
 
     rejected_rows = np.flatnonzero(rejection_counts)
     fewest_rejections_first = np.argsort(rejection_counts[rejected_rows], kind="stable")

@@ -116,7 +116,8 @@ def conflict(item: Item, candidate: str, rejection: results.Rejection) -> Placem
     detail = f" ({rejection.detail})" if rejection.detail else ""
     return PlacementError(
         Reason.RESERVATION_CONFLICT,
-        f"{item.title} does not fit on {candidate}: {rejection.reason}{detail}. Filter again.",
+        f"{item.title} does not fit on {candidate}: {rejection.reason}{detail}. Filter again."
+        " If several callers choose at once, use Plan, or `hold` without a candidate.",
         metadata={
             "plugin": rejection.plugin,
             "reason": rejection.reason,

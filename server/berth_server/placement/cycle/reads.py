@@ -4,11 +4,11 @@ A row is the index of a candidate in the item's pool. A code is the number of a 
 """
 
 from berth_server.api import paging, results
-from berth_server.api.requests import FilterRequest, ScoreRequest
+from berth_server.api.requests import ExistingItem, FilterRequest, ItemRef, ScoreRequest
 from berth_server.framework.contracts import NO_ROW
 from berth_server.placement.cycle.diagnosis import invalid_spec_diagnosis
 from berth_server.placement.cycle.evaluation import Evaluation
-from berth_server.placement.cycle.rows import best_rows, candidate_at, filter_row, named_rows
+from berth_server.placement.cycle.rows import best_rows, candidate_at, filter_row, named_rows, with_details
 
 
 def filter_result(evaluation: Evaluation, request: FilterRequest) -> results.FilterResult:
@@ -17,18 +17,21 @@ def filter_result(evaluation: Evaluation, request: FilterRequest) -> results.Fil
     cycle = evaluation.cycle
     snapshot = evaluation.reader.snapshot(cycle)
     verdict = evaluation.verdict()
+    stored = _with_uid(request.item, item.uid)
 
     if fault := evaluation.kind.eligibility.unevaluable(item):
         # The filters cannot run on an invalid spec, so the result has no rows.
         reason, detail = fault
-        return results.FilterResult(snapshot, item.pool, invalid_spec_diagnosis(reason, detail), (), verdict=verdict)
+        return results.FilterResult(
+            snapshot, item.pool, invalid_spec_diagnosis(reason, detail), (), verdict=verdict, item=stored
+        )
 
     codes = evaluation.codes
     columns = cycle.view.columns
     # The epoch changes with the pool's set of candidates. The page token records it.
     page, token = paging.page(columns.names, request.page_size, request.page_token, str(columns.epoch))
     rows = [filter_row(cycle, codes, row, all_plugins=request.all_plugins) for row in page]
-    return results.FilterResult(snapshot, item.pool, evaluation.diagnosis(), rows, token, verdict)
+    return results.FilterResult(snapshot, item.pool, evaluation.diagnosis(), rows, token, verdict, item=stored)
 
 
 def score_result(evaluation: Evaluation, request: ScoreRequest) -> results.ScoreResult:
@@ -37,13 +40,14 @@ def score_result(evaluation: Evaluation, request: ScoreRequest) -> results.Score
     cycle = evaluation.cycle
     snapshot = evaluation.reader.snapshot(cycle)
     verdict = evaluation.verdict()
+    stored = _with_uid(request.item, item.uid)
     names = list(dict.fromkeys(request.candidates))
 
     if fault := evaluation.kind.eligibility.unevaluable(item):
         # The filters cannot run on an invalid spec. So nothing is chosen or scored, and all names are listed apart.
         reason, detail = fault
         return results.ScoreResult(
-            snapshot, item.pool, invalid_spec_diagnosis(reason, detail), None, (), names, verdict
+            snapshot, item.pool, invalid_spec_diagnosis(reason, detail), None, (), names, verdict, item=stored
         )
 
     codes = evaluation.codes
@@ -52,7 +56,18 @@ def score_result(evaluation: Evaluation, request: ScoreRequest) -> results.Score
     known_names = [name for name in names if name in pool_names]
     unknown_names = [name for name in names if name not in pool_names]
     rows = named_rows(cycle, codes, ranked, known_names) if names else best_rows(cycle, ranked, request.limit)
+    if request.details:
+        rows = [with_details(cycle, row) for row in rows]
 
     chosen_row = evaluation.row
     chosen = None if chosen_row == NO_ROW else candidate_at(cycle, chosen_row)
-    return results.ScoreResult(snapshot, item.pool, evaluation.diagnosis(), chosen, rows, unknown_names, verdict)
+    return results.ScoreResult(
+        snapshot, item.pool, evaluation.diagnosis(), chosen, rows, unknown_names, verdict, item=stored
+    )
+
+
+def _with_uid(asked: ItemRef, uid: str) -> ExistingItem | None:
+    """Return the reference that Reserve needs, or None for a manifest, which cannot be reserved."""
+    if not isinstance(asked, ExistingItem):
+        return None
+    return ExistingItem(asked.kind, asked.namespace, asked.name, uid)

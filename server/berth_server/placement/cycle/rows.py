@@ -4,12 +4,13 @@ A row is the index of a candidate in those arrays. A code is the number of a rej
 candidate is feasible.
 """
 
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
 
 from berth_server.api import results
-from berth_server.framework.contracts import FEASIBLE, Codes
+from berth_server.framework.contracts import FEASIBLE, Codes, WordedScore
 from berth_server.framework.cycle import Cycle, Ranked
 from berth_server.framework.steering import steering_of
 from berth_server.objects.candidate import CandidateRef
@@ -72,6 +73,20 @@ def named_rows(cycle: Cycle, codes: Codes, ranked: Ranked, names: list[str]) -> 
             rejection = rejection_at(cycle, row, code)
             candidates.append(results.ScoredCandidate(candidate_at(cycle, row), rejection=rejection))
     return candidates
+
+
+def with_details(cycle: Cycle, scored: results.ScoredCandidate) -> results.ScoredCandidate:
+    """Add to each score of a candidate the plugin's words for what it has measured."""
+    if not scored.scores:
+        return scored
+    row = cycle.view.columns.row_of_name[scored.candidate.name]
+    scores = []
+    for score, (plugin, _, prepared) in zip(scored.scores, cycle.cycle_state.scores, strict=True):
+        detail = ""
+        if prepared is not None and isinstance(plugin, WordedScore):
+            detail = plugin.measured(prepared, cycle.view, row)
+        scores.append(replace(score, detail=detail[:_MAX_DETAIL]))
+    return replace(scored, scores=scores)
 
 
 def _scored_candidate(cycle: Cycle, ranked: Ranked, position: int) -> results.ScoredCandidate:

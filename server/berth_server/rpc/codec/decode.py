@@ -69,6 +69,7 @@ def score_request(request: pb.ScoreRequest, *, deadline: float | None) -> ScoreR
         read=parts.read_options(request.read, deadline, check),
         limit=fields.row_count(request.limit, "limit", check, default=DEFAULT_ROWS),
         candidates=parts.names(request.candidates, "candidates", check),
+        details=request.details,
     )
     return check.result_or_raise(decoded)
 

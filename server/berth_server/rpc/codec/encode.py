@@ -12,7 +12,8 @@ from typing import Any, Final
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
 from berth_server.api import results
-from berth_server.api.verdict import Verdict
+from berth_server.api.requests import ExistingItem
+from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid
 from berth_server.objects.candidate import CandidateRef
 from berth_server.rpc.codec.by_name import enum_numbers, put_instant, put_span
@@ -32,9 +33,14 @@ def int32(value: int) -> int:
     return max(_MIN_INT32, min(value, _MAX_INT32))
 
 
-def filter_response(result: results.FilterResult) -> placement_pb.FilterResponse:
+def filter_response(result: results.FilterResult, *, brief: bool = False) -> placement_pb.FilterResponse:
     """Encode one page of filter results."""
     response = placement_pb.FilterResponse(next_page_token=result.next_page_token, missing_right=result.missing_right)
+    _put_item(response.item, result.item)
+    if brief:
+        _put_brief(response, result, map(_line_of_filtered, result.rows))
+        return response
+
     _put_common_fields(response, result)
     for row in result.rows:
         into = response.rows.add(feasible=not row.rejections)
@@ -44,16 +50,62 @@ def filter_response(result: results.FilterResult) -> placement_pb.FilterResponse
     return response
 
 
-def score_response(result: results.ScoreResult) -> placement_pb.ScoreResponse:
+def score_response(result: results.ScoreResult, *, brief: bool = False) -> placement_pb.ScoreResponse:
     """Encode a ranking."""
     response = placement_pb.ScoreResponse(
         unknown_candidates=result.unknown_candidates, missing_right=result.missing_right
     )
-    _put_common_fields(response, result)
+    _put_item(response.item, result.item)
     if result.chosen is not None:
         put_candidate(response.chosen, result.chosen)
+    if brief:
+        _put_brief(response, result, map(_line_of_scored, result.rows))
+        return response
+
+    _put_common_fields(response, result)
     _add_scored(response.rows.add, result.rows)
     return response
+
+
+def _put_item(into: pb.Item, item: ExistingItem | None) -> None:
+    if item is None:
+        return
+    key = into.pod if item.kind == "Pod" else into.run
+    key.namespace = item.namespace
+    key.name = item.name
+    key.uid = item.uid
+
+
+def _put_brief(
+    response: placement_pb.FilterResponse | placement_pb.ScoreResponse,
+    result: results.FilterResult | results.ScoreResult,
+    lines: Iterable[str],
+) -> None:
+    """Fill a brief answer. It keeps whatever says that the item may not be placed."""
+    response.brief.extend(lines)
+    if result.verdict.code is not VerdictCode.FITS:
+        put_verdict(response.verdict, result.verdict)
+    for caveat in result.diagnosis.caveats:
+        response.diagnosis.caveats.append(caveat_text(caveat))
+
+
+def _line_of_filtered(row: results.FilterRow) -> str:
+    reasons = "; ".join(_with_remarks(rejection.reason, [rejection.detail]) for rejection in row.rejections)
+    return f"{row.candidate.name}: {reasons or 'fits'}"
+
+
+def _line_of_scored(row: results.ScoredCandidate) -> str:
+    if row.rejection is not None:
+        return _line_of_filtered(results.FilterRow(row.candidate, [row.rejection]))
+    remarks = [score.detail for score in row.scores]
+    if row.steered:
+        remarks.append(f"used last: {row.steered}")
+    return _with_remarks(f"{row.candidate.name}: {row.total}", remarks)
+
+
+def _with_remarks(text: str, remarks: Sequence[str]) -> str:
+    joined = "; ".join(remark for remark in remarks if remark)
+    return f"{text} ({joined})" if joined else text
 
 
 def plan_response(result: results.PlanResult) -> placement_pb.PlanResponse:
@@ -217,13 +269,15 @@ def put_rejection(into: pb.Rejection, rejection: results.Rejection) -> None:
 def add_scores(add: Callable[..., Any], scores: Sequence[results.PluginScore]) -> None:
     """Add each plugin's score for one candidate."""
     for score in scores:
-        add(
+        into = add(
             plugin=score.plugin,
             raw=min(score.raw, _MAX_INT64),
             normalized=score.normalized,
             weight=score.weight,
             weighted=score.weighted,
         )
+        if score.detail:
+            into.detail = score.detail
 
 
 def _put_outcome(response: placement_pb.PlanResponse, result: results.PlanOutcome) -> None:

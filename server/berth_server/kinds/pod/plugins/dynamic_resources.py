@@ -19,6 +19,7 @@ from berth_server.framework.contracts import (
     Releaser,
     Score,
     WarmsUp,
+    WordedScore,
 )
 from berth_server.framework.fast_paths import Alike
 from berth_server.kinds.pod.devices import claim_writes, explain, extended
@@ -52,7 +53,7 @@ _INSUFFICIENT: Final = REASONS[DeviceReason.INSUFFICIENT - 1]  # the codes count
 """The reason for too few free devices. The end or eviction of another Pod can resolve it."""
 
 
-class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
+class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score, WordedScore):
     """Filter: Nodes on which all claims can be allocated. Score: Nodes with earlier entries of prioritized lists."""
 
     NAME: ClassVar[str] = DYNAMIC_RESOURCES
@@ -139,6 +140,10 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score):
     def raw(self, prepared: Demand, view: View, row: int) -> int:
         """Return the sum of 8 for each first choice, 7 for each second choice, and so on."""
         return int(self.score(prepared, view, np.array([row]))[0])
+
+    @override
+    def measured(self, prepared: Demand, view: View, row: int) -> str:
+        return f"{self.raw(prepared, view, row)} points for devices, at 8 for a first choice"
 
     @override
     def build_indexes(self, item: Item, current_view: Callable[[], View]) -> Iterable[None]:

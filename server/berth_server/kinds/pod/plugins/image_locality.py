@@ -10,7 +10,7 @@ from typing import ClassVar, Final, NamedTuple
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE
+from berth_server.framework.contracts import MAX_NODE_SCORE, WordedScore
 from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.candidate import Candidate
@@ -25,7 +25,7 @@ _SIZE_PER_IMAGE_FOR_MAX: Final = 1000 * _MIB
 """A total of this size for each of the Pod's images scores 100."""
 
 
-class ImageLocality(IncrementalScore):
+class ImageLocality(IncrementalScore, WordedScore):
     """Score: the total size of the Pod's images on the Node, each weighted by the fraction of Nodes with that image."""
 
     NAME: ClassVar[str] = "ImageLocality"
@@ -65,6 +65,10 @@ class ImageLocality(IncrementalScore):
     def raw(self, prepared: Int64s, view: View, row: int) -> int:
         """Return the score of one row, for display."""
         return int(prepared[row])
+
+    @override
+    def measured(self, prepared: Int64s, view: View, row: int) -> str:
+        return "has images of the Pod" if self.raw(prepared, view, row) else "has no large image of the Pod"
 
 
 class _ImageCopies(NamedTuple):

@@ -24,7 +24,7 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE, Codes, PreferenceScore, Score
+from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE, Codes, PreferenceScore, Score, WordedScore
 from berth_server.framework.fast_paths import Alike, Excluding, Repeatable
 from berth_server.kinds.pod.kept_places import kept_domains
 from berth_server.kinds.pod.model.affinity import Affinities, PlacedTerm, Term, TermRole
@@ -61,7 +61,7 @@ class _Prepared(Frozen):
     """int64[N]: the sum of the weights of the matching terms, both the Pod's own and those of existing Pods."""
 
 
-class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, PreferenceScore):
+class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, PreferenceScore, WordedScore):
     """Filter: the Pod's required terms and existing Pods' anti-affinity. Score: the weights of preferred terms.
 
     `prepare` does all the work, for all rows, and `filter` and `score` only read its arrays. The methods `class_key`,
@@ -214,6 +214,10 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, PreferenceScor
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:
         """Return the sum of weights."""
         return int(prepared.weight_sums[row])
+
+    @override
+    def measured(self, prepared: _Prepared, view: View, row: int) -> str:
+        return f"weight {self.raw(prepared, view, row)} from Pods nearby"
 
 
 def _existing_terms(item: Item, view: View) -> CountedTerms:

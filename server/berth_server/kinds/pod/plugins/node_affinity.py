@@ -14,6 +14,7 @@ from berth_server.framework.contracts import (
     Filter,
     PreferenceScore,
     Refusal,
+    WordedScore,
 )
 from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.kinds.pod.model.affinity import HOSTNAME
@@ -56,7 +57,7 @@ class _Prepared(Frozen):
     weights: Int64s
 
 
-class NodeAffinity(Flat, Configurable, Filter, IncrementalScore, PreferenceScore):
+class NodeAffinity(Flat, Configurable, Filter, IncrementalScore, PreferenceScore, WordedScore):
     """Filter: nodeSelector and required node affinity. Score: the sum of the weights of the preferred terms."""
 
     NAME: ClassVar[str] = "NodeAffinity"
@@ -171,6 +172,10 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore, PreferenceScore
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:
         """Return the sum of weights."""
         return int(prepared.weights[row])
+
+    @override
+    def measured(self, prepared: _Prepared, view: View, row: int) -> str:
+        return f"meets preferences of weight {self.raw(prepared, view, row)}"
 
 
 def _sum_weights(preferred: Sequence[tuple[int, NodeTerm]], view: View) -> Int64s:

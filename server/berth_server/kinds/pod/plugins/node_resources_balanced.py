@@ -14,7 +14,7 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError
+from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, WordedScore
 from berth_server.framework.fast_paths import RowScore
 from berth_server.kinds.pod.model.requests import CPU, MEMORY
 from berth_server.kinds.pod.plugins.arguments import WeightedResource, parse_argument
@@ -36,7 +36,7 @@ from berth_server.state.view import Rows, View
 _HALF = MAX_NODE_SCORE // 2
 
 
-class NodeResourcesBalancedAllocation(RowScore):
+class NodeResourcesBalancedAllocation(RowScore, WordedScore):
     """Score: 75 if the Pod does not change the balance between the resources, and more if it improves the balance."""
 
     NAME: ClassVar[str] = "NodeResourcesBalancedAllocation"
@@ -101,6 +101,10 @@ class NodeResourcesBalancedAllocation(RowScore):
     def raw(self, prepared: Int64s | ScoredResources, view: View, row: int) -> int:
         """Return the score."""
         return int(self.score(prepared, view, slice(row, row + 1))[0])
+
+    @override
+    def measured(self, prepared: Int64s | ScoredResources, view: View, row: int) -> str:
+        return f"balance of resources {self.raw(prepared, view, row)} of 100"
 
 
 # --- any resources, in arrays of the shape [resources, rows] ---------------------------------------------------------

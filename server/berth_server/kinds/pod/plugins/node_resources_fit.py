@@ -12,6 +12,7 @@ from typing import ClassVar, Final
 import numpy as np
 from typing_extensions import override
 
+from berth.amounts import needed, rounded
 from berth.manifests.schema import Text
 from berth_server.framework.contracts import (
     AN_OBJECT,
@@ -23,9 +24,11 @@ from berth_server.framework.contracts import (
     Configurable,
     Lack,
     Nearest,
+    WordedScore,
 )
 from berth_server.framework.fast_paths import RowFilter, RowScore
 from berth_server.kinds.pod.devices.extended import delegated_resources, nodes_lacking_resource
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.arguments import ScoringStrategy, ShapePoint, parse_argument, score_table
@@ -70,7 +73,7 @@ class _Prepared(Frozen):
     scored: "ScoredRequests"
 
 
-class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
+class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore, WordedScore):
     """Filter: every request must fit. Score: the utilization that the Node would have with the Pod."""
 
     NAME: ClassVar[str] = "NodeResourcesFit"
@@ -164,6 +167,10 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore):
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:
         """Return the score."""
         return int(self.score(prepared, view, slice(row, row + 1))[0])
+
+    @override
+    def measured(self, prepared: _Prepared, view: View, row: int) -> str:
+        return self._scorer.describe(prepared.scored, view, row)
 
 
 def _parse_strategy(value: object) -> ScoringStrategy:
@@ -363,12 +370,27 @@ class UtilizationScorer:
         if self._can_use_fast_path(capacities):
             return _mean_free_percentages(requests.assumed, capacities, view, rows)
 
-        resources = requests.resources
-        if resources is None:
-            # The strategy is the default, but the Nodes rule out its fast path.
-            cpu, memory = requests.assumed[:, 0].tolist()
-            resources = self._select_resources((), cpu, memory, view)
-        return self._weighted_mean(resources, view, rows)
+        return self._weighted_mean(self._resources_of(requests, view), view, rows)
+
+    def describe(self, requests: ScoredRequests, view: View, row: int) -> str:
+        """Return the use of each scored resource with the Pod on the Node, such as `3 of 4 cpu`."""
+        resources = self._resources_of(requests, view)
+        rows = slice(row, row + 1)
+        used = resources.usage(view, rows) + resources.requested
+        capacity = resources.capacity(view, rows)
+        name_of_column = {column: name for name, column in view.columns.resources.items()}
+        phrases = []
+        for position, column in enumerate(resources.capacity_columns):
+            if total := capacity.item(position):
+                name = name_of_column[column]
+                phrases.append(f"{needed(POD, name, used.item(position))} of {rounded(POD, name, total)} {name}")
+        return ", ".join(phrases)
+
+    def _resources_of(self, requests: ScoredRequests, view: View) -> ScoredResources:
+        if requests.resources is not None:
+            return requests.resources
+        cpu, memory = requests.assumed[:, 0].tolist()  # the default strategy has prepared only its fast path
+        return self._select_resources((), cpu, memory, view)
 
     def score_row(self, requests: ScoredRequests, view: View, row: int) -> int:
         """Like `score`, for a single Node. The fast path then avoids the overhead of numpy."""

@@ -15,7 +15,15 @@ import numpy as np
 from numpy.typing import NDArray
 from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Configurable, PreferenceScore, Score
+from berth_server.framework.contracts import (
+    MAX_NODE_SCORE,
+    ArgumentError,
+    Codes,
+    Configurable,
+    PreferenceScore,
+    Score,
+    WordedScore,
+)
 from berth_server.framework.fast_paths import Skippable
 from berth_server.kinds.pod.model.affinity import HOSTNAME, DeclaringPod
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
@@ -27,6 +35,7 @@ from berth_server.kinds.pod.plugins.nodes import Mask, nodes_selected_by, tolera
 from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
+from berth_server.objects.plural import counted
 from berth_server.objects.selectors import Selector
 from berth_server.queue.events import QueueingHints
 from berth_server.state.domains import ABSENT
@@ -48,7 +57,7 @@ class _Spreading(Frozen):
     soft: "SoftSpreads"
 
 
-class PodTopologySpread(Flat, Configurable, Skippable, Score, PreferenceScore):
+class PodTopologySpread(Flat, Configurable, Skippable, Score, PreferenceScore, WordedScore):
     """Filter: rejects Nodes that would violate a constraint. Score: domains with fewer matching Pods are better."""
 
     NAME: ClassVar[str] = "PodTopologySpread"
@@ -147,6 +156,10 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score, PreferenceScore):
     @override
     def raw(self, prepared: _Spreading, view: View, row: int) -> int:
         return prepared.soft.matching_pods_around(view, row)
+
+    @override
+    def measured(self, prepared: _Spreading, view: View, row: int) -> str:
+        return counted(self.raw(prepared, view, row), "matching Pod") + " in its domains"
 
 
 def _prepare_own_constraints(needs: PodNeeds, item: Item, view: View) -> _Spreading:

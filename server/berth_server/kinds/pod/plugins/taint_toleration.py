@@ -6,7 +6,7 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Filter
+from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Filter, WordedScore
 from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.kinds.pod.model.neighbours import is_being_set_up
 from berth_server.kinds.pod.model.pod import tolerations_of
@@ -22,6 +22,7 @@ from berth_server.kinds.pod.plugins.nodes import Mask, evaluate_taints
 from berth_server.kinds.pod.plugins.nodes import tolerated as tolerated_rows
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
+from berth_server.objects.plural import counted
 from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
@@ -37,7 +38,7 @@ class _Prepared(Frozen):
     """int64[N]: the number of untolerated PreferNoSchedule taints."""
 
 
-class TaintToleration(Flat, Filter, IncrementalScore):
+class TaintToleration(Flat, Filter, IncrementalScore, WordedScore):
     """Filter: the Pod must tolerate the Node's taints. Score: fewer untolerated PreferNoSchedule taints are better."""
 
     NAME: ClassVar[str] = "TaintToleration"
@@ -105,6 +106,10 @@ class TaintToleration(Flat, Filter, IncrementalScore):
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:
         """Return the number of untolerated PreferNoSchedule taints."""
         return int(prepared.penalties[row])
+
+    @override
+    def measured(self, prepared: _Prepared, view: View, row: int) -> str:
+        return counted(self.raw(prepared, view, row), "PreferNoSchedule taint")
 
 
 def _penalty_per_node(view: View, tolerations: tuple[Toleration, ...]) -> Int64s:

@@ -11,7 +11,7 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Nearest, PreBindStep, Reserve, Score
+from berth_server.framework.contracts import Codes, Nearest, PreBindStep, Reserve, Score, WordedScore
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING, needs_of
 from berth_server.kinds.pod.plugins.arguments import ShapePoint, parse_argument, score_table
 from berth_server.kinds.pod.plugins.base import STORAGE_CHANGED, Flat
@@ -27,7 +27,7 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 
-class VolumeBinding(Flat, Reserve, Score):
+class VolumeBinding(Flat, Reserve, Score, WordedScore):
     """Filter: Nodes on which each waiting claim can get a volume.
 
     Score: by default, more storage to spare is better.
@@ -96,6 +96,10 @@ class VolumeBinding(Flat, Reserve, Score):
     @override
     def raw(self, prepared: VolumePlan, view: View, row: int) -> int:
         return int(self.score(prepared, view, np.array([row]))[0])
+
+    @override
+    def measured(self, prepared: VolumePlan, view: View, row: int) -> str:
+        return f"fit of storage {self.raw(prepared, view, row)} of 100"
 
     @override
     def reserve(self, prepared: VolumePlan, view: View, row: int) -> Assumptions:

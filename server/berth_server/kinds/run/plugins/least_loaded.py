@@ -16,13 +16,15 @@ Throughout, `item(argmax())` is used as a faster `max()`.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
+from fractions import Fraction
 from typing import ClassVar, Final
 
 import numpy as np
 from numpy.typing import NDArray
 from typing_extensions import override
 
-from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE
+from berth.amounts import amount
+from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE, WordedScore
 from berth_server.framework.fast_paths import Comparable, RowArgmaxScore
 from berth_server.kinds.run.plugins.integer_loads import IntegerLoadOrder, load_scale
 from berth_server.kinds.run.plugins.load_order import FloatLoadOrder, LoadOrder, Measures
@@ -35,7 +37,7 @@ _MILLION = 1_000_000
 _MAX_RAW = 2**63 - 1
 
 
-class LeastLoaded(Comparable, RowArgmaxScore):
+class LeastLoaded(Comparable, RowArgmaxScore, WordedScore):
     """Score: ranks Pods by (used + requested) / capacity, over all resources with a positive capacity."""
 
     NAME: ClassVar[str] = "LeastLoaded"
@@ -77,6 +79,18 @@ class LeastLoaded(Comparable, RowArgmaxScore):
         """Return the largest utilization in millionths, rounded down and capped at 2^63-1."""
         millionths = [units * _MILLION // capacity for units, capacity in prepared.exact_loads.utilizations(row)]
         return min(max(millionths, default=0), _MAX_RAW)
+
+    @override
+    def measured(self, prepared: LoadOrder, view: View, row: int) -> str:
+        """Name the use of every resource. The most utilized comes first, and the others break a tie."""
+        columns = view.columns
+        names = [name for name, index in columns.resources.items() if columns.capacity.item(index, row) > 0]
+        use_by_name = dict(zip(names, prepared.exact_loads.utilizations(row), strict=True))
+        phrases = []
+        for name in sorted(names, key=lambda name: (-Fraction(*use_by_name[name]), name)):
+            units, capacity = use_by_name[name]
+            phrases.append(f"{amount(units)} of {amount(capacity)} {'slots' if name == 'runs' else name}")
+        return ", ".join(phrases)
 
     @override
     def measure(self, prepared: LoadOrder, view: View, rows: Rows | slice, feasible: NDArray[np.bool_]) -> Measures:

@@ -10,14 +10,14 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, PreferenceScore, Score
+from berth_server.framework.contracts import MAX_NODE_SCORE, PreferenceScore, Score, WordedScore
 from berth_server.kinds.run.spec import parsed
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 
-class PreferredRunAffinity(Score, PreferenceScore):
+class PreferredRunAffinity(Score, PreferenceScore, WordedScore):
     """Score: the sum of the weights of the satisfied terms, relative to the largest sum among the feasible Pods."""
 
     NAME: ClassVar[str] = "PreferredRunAffinity"
@@ -77,3 +77,7 @@ class PreferredRunAffinity(Score, PreferenceScore):
     def raw(self, prepared: Int64s, view: View, row: int) -> int:
         """Return the sum of weights."""
         return int(prepared[row])
+
+    @override
+    def measured(self, prepared: Int64s, view: View, row: int) -> str:
+        return f"meets preferences of weight {self.raw(prepared, view, row)}"
