@@ -1,12 +1,12 @@
 """A whole scheduler for Runs: pops each Run, and calls Filter, Score, Reserve and Bind for it.
 
+The server keeps the queue, the backoffs and the reservations, so the driver has no state. To try it:
     berth-server serve --cluster examples/quickstart.yaml --driver off
     python examples/run_driver.py 127.0.0.1:50051
-
-The server keeps the queue, the backoffs and the reservations, so the driver has no state.
 """
 
 import sys
+import time
 from contextlib import suppress
 
 import berth
@@ -53,4 +53,8 @@ def drive_once(client: berth.SyncClient, wait: float) -> bool:
 if __name__ == "__main__":
     with berth.SyncClient(*sys.argv[1:]) as connection, suppress(KeyboardInterrupt):
         while True:
-            drive_once(connection, wait=20)
+            try:
+                drive_once(connection, wait=20)
+            except berth.BerthError as failure:  # such as a change of leader; the server queues the Run again
+                print(failure, file=sys.stderr)
+                time.sleep(1)

@@ -130,7 +130,7 @@ _GRACE_SECONDS: Final = 0.2
 
 
 class LongLivedCalls:
-    """Ends streams and WaitForReservation calls at shutdown, because they would not end by themselves in time.
+    """Ends streams, Pop and WaitForReservation at shutdown, because they would not end by themselves in time.
 
     Each call runs inside an `asyncio.timeout`, which has no expiry time until `drain` sets one.
     """

@@ -48,6 +48,8 @@ from berth_server.rpc.response_writer import ResponseWriter
 MAX_STREAMS: Final = 1024
 _WAIT_FOR_RESERVATION: Final = "/berth.v1.PlacementService/WaitForReservation"
 """This RPC is unary, but lasts as a stream does. It must neither take the slots of other calls nor delay a shutdown."""
+_POP: Final = "/berth.v1.QueueService/Pop"
+"""An idle driver always has this call open, so it must not delay a shutdown either."""
 _RENEWALS: Final = frozenset({"RenewReservation", "RenewReservations"})
 _RESERVATION_UPKEEP: Final = _RENEWALS | {"GetReservation", "Release", "ReleaseGroup"}
 """The calls that keep or end a reservation, which have a concurrency limit of their own.
@@ -126,7 +128,7 @@ class CallMiddleware:
         return self.admission.turned_away + self._upkeep_limit.turned_away
 
     def drain(self) -> None:
-        """Reject new Berth calls and end open streams, both with SHUTTING_DOWN. Unary calls in progress continue."""
+        """Reject new Berth calls and end streams and long polls, all with SHUTTING_DOWN. Other calls continue."""
         self.admission.close()
         self._upkeep_limit.close()
         self._long_lived_calls.drain()
@@ -181,7 +183,10 @@ class CallMiddleware:
         respond = partial(self._admit_and_respond, method, request, context)
         if method.path == _WAIT_FOR_RESERVATION:
             return await self._long_lived_calls.run(respond())
-        return await self._deadlines.run_with_default_deadline(respond, context)
+        call = self._deadlines.run_with_default_deadline(respond, context)
+        if method.path == _POP:
+            return await self._long_lived_calls.run(call)
+        return await call
 
     async def _admit_and_respond(self, method: _WrappedMethod, request: Any, context: Context) -> Any:
         # Authenticate first, so that an unauthenticated call is never decoded and takes no slot.

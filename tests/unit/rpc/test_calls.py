@@ -13,6 +13,8 @@ from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import inspection_service_pb2 as inspection_pb
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2
+from berth.v1.queue_service_pb2 import PopRequest
+from berth.v1.queue_service_pb2_grpc import QueueServiceStub
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ExistingItem
 from berth_server.rpc.deadlines import CallDeadlines
@@ -185,6 +187,16 @@ async def test_draining_finishes_calls_refuses_new_ones_and_ends_streams(rig: Ri
     rig.service.gate.set()
     assert (await in_progress).chosen.name == "py-1"
     await stopping
+
+
+async def test_draining_ends_an_open_pop(rig: Rig) -> None:
+    rig.service.gate = asyncio.Event()
+    pop = QueueServiceStub(rig.channel).Pop(PopRequest(max_items=1), timeout=30)
+    await rig.service.entered.wait()
+    rig.server.middleware.drain()
+    with pytest.raises(grpc.aio.AioRpcError) as caught:
+        await pop
+    assert details_of(caught.value)["ErrorInfo"].reason == "SHUTTING_DOWN"
 
 
 async def test_a_call_that_arrives_while_draining_is_told_to_go_elsewhere(rig: Rig) -> None:
