@@ -110,6 +110,36 @@ async def test_a_new_leader_keeps_the_node_that_has_been_drained():
     assert (kept(new)["large"], "small" in placed(new)) == ((False, ["kept"]), False)
 
 
+@pytest.mark.parametrize("is_room_free", [True, False], ids=["at once", "once there is room"])
+@pytest.mark.parametrize(
+    ("phase", "bound_on", "priority", "want_whole"),
+    [
+        pytest.param("Pending", "a", 0, True, id="not started"),
+        pytest.param("Pending", "b", 9, True, id="not started, before any priority"),
+        pytest.param("Running", "b", 0, True, id="started during the failover"),
+        pytest.param("Running", "a", 9, True, id="a higher priority waits for the gang to end"),
+        pytest.param("Running", "b", 9, False, id="a higher priority goes before a running gang"),
+    ],
+)
+async def test_a_new_leader_completes_a_partly_bound_gang(phase, bound_on, priority, want_whole, is_room_free):
+    nodes = [node_json("a", cpu="5" if bound_on == "a" else "3"), node_json("b", cpu="1" if bound_on == "a" else "2")]
+    large = pod_json("large", cpu="5" if bound_on == "a" else "3", priority=priority)
+    running = [pod_json("short", on="a"), pod_json("brief", on="a", cpu="0" if is_room_free else "2")]
+    old = await settled(await leader(*nodes, *running, large))
+    bound = member_pod("g0", cpu="2", on=bound_on, status={"phase": phase})
+    for thing in (pod_group("g", 2), bound, aged(member_pod("g1", cpu="2"), -600), pod_json("small", cpu="2")):
+        old.put(thing)
+    new = await successor(old)
+    await new.service.derive_standing_reservations()
+    await new.drive()
+    if not is_room_free:
+        await new.delete("Pod", "brief")
+        await new.advance(2)
+        await new.drive()
+    assert ("g1" in placed(new), "small" in placed(new)) == (want_whole, False)
+    assert "large" in kept(await settled(new))
+
+
 async def test_nothing_is_kept_for_a_pod_that_no_leader_has_tried():
     harness = await leader(*half_used("a"), pod_json("large", cpu="4"))
     await harness.service.derive_standing_reservations()

@@ -14,6 +14,7 @@ whole recipient is expected to fit soonest. A gang also has *gathered* places: w
 docs/design/queue.md has the whole policy.
 """
 
+from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from math import inf
@@ -23,20 +24,28 @@ from typing_extensions import override
 
 from berth_server.config.file import QueueConfig
 from berth_server.groups.algorithm.context import Pause
-from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.assembly import ReadyTree, members_below
+from berth_server.groups.model.seats import counted_seat
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.left_to_callers import keep_places
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.standing.forecast import OutdatedError
 from berth_server.placement.standing.maintainer import StandingMaintainer
-from berth_server.placement.standing.planner import StandingPlan, StandingPlanner, gather_places
+from berth_server.placement.standing.planner import (
+    StandingPlan,
+    StandingPlanner,
+    gather_places,
+    places_on_kept_capacity,
+)
 from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import StandingRecords
 from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
 from berth_server.placement.standing.waiting_gangs import WaitingGangs
-from berth_server.queue.entry import QueueEntry
+from berth_server.queue.entry import QueueEntry, Rank
+from berth_server.state.kept_places import Standing
 
 
 class StandingKeeper:
@@ -57,6 +66,7 @@ class StandingKeeper:
     """
 
     def __init__(self, context: ContextParts, health: BindHealth) -> None:
+        self._context = context
         self._reader = context.reader
         self._clock = context.reader.clock
         self._kept_places = context.state.kept_places
@@ -108,6 +118,55 @@ class StandingKeeper:
         return list(entries_by_uid.values())
 
     # --- a failed attempt of a gang ---------------------------------------------------------------------------------
+
+    async def make_way_for(self, ready: ReadyTree, pause: Pause) -> bool:
+        """End the reservations that alone keep a partly bound gang from its minimum. Return whether there were any.
+
+        For example, a leader has crashed between the binds of a gang, and its successor keeps the rest of the Node for
+        an older Pod. That Pod waits for the gang to end, so neither would start.
+        """
+        entry = self._queue.entry(ready.tree.uid)
+        if entry is None or entry.rank is Rank.FRESH or not self._rules.are_reservations_on:
+            return False
+        others = [standing for standing in self._kept_places.standings if standing.uid != entry.uid]
+        blocking = [standing for standing in others if standing.priority >= entry.priority]
+        yielding = {standing.uid for standing in blocking if self._must_yield(standing, entry, ready)}
+        if not yielding:
+            return False
+        recipient = await self._recipients.of_tree(entry, ready.objects[entry.uid], ready.tree, pause)
+        if recipient is None:
+            return False
+
+        closed = frozenset(uid for standing in blocking if standing.uid not in yielding for uid in standing.kept)
+        places = await places_on_kept_capacity(self._reader, ready.tree, closed, pause)
+        needed = {member.candidate for member in places}
+        in_the_way = [each for each in self._kept_places.standings if each.uid in yielding and needed & set(each.kept)]
+        if not in_the_way or not self._recipients.still_waits(recipient):
+            return False
+
+        for standing in in_the_way:
+            self._records.end(standing, "displaced")
+        # The items that those reservations have blocked wake up too, and may be tried first.
+        now = self._clock.monotonic()
+        keep_places(self._context, places, until=now + PERIOD_SECONDS)
+        self._queue.activate(entry.uid, now, reset=True)
+        return True
+
+    def _must_yield(self, standing: Standing, gang: QueueEntry, ready: ReadyTree) -> bool:
+        """Whether the recipient is behind the gang in the queue, or cannot start before the gang's members end."""
+        if gang.order < standing.order:
+            return True
+        state = self._reader.state
+        needed = {uid: Counter(dict(requests)) for uid, requests in standing.kept.items() if uid in state.candidates}
+        for uid in members_below(state, ready.objects[gang.uid]):
+            member = state.items[uid]
+            seat = counted_seat(state, member)
+            if seat in needed:
+                needed[seat].update(dict(member.requests))
+                capacity = state.candidates[seat].capacity or {}
+                if any(needed[seat][resource] > amount for resource, amount in capacity.items()):
+                    return True
+        return False
 
     async def gang_failed(self, ready: ReadyTree, pause: Pause) -> None:
         """Record what a gang needs and where its members fit right now, after an attempt in which too few did.
@@ -218,7 +277,7 @@ class StandingKeeper:
 
 
 class Gatherer(PostFilter):
-    """A PostFilter that has the keeper record what a gang has gathered, and then runs the PostFilter `then`."""
+    """A PostFilter that tells the keeper of a gang that has found no place, and then runs the PostFilter `then`."""
 
     def __init__(self, keeper: StandingKeeper, then: PostFilter) -> None:
         self._keeper = keeper
@@ -227,6 +286,8 @@ class Gatherer(PostFilter):
     @override
     async def run(self, request: PostFilterRequest) -> PostFilterResult:
         if isinstance(request.preemptor, ReadyTree):
+            if await self._keeper.make_way_for(request.preemptor, request.pause):
+                return PostFilterResult(shared=False)  # the gang fits now, so nobody need be evicted
             await self._keeper.gang_failed(request.preemptor, request.pause)
         return await self._then.run(request)
 

@@ -374,6 +374,19 @@ def _is_anything_lacking(lack: Mapping[str, int]) -> bool:
     return max(lack.values(), default=0) > 0
 
 
+async def places_on_kept_capacity(reader: Reader, tree: Tree, closed: frozenset[str], pause: Pause) -> Sequence[Placed]:
+    """Return where a tree would go right now, outside `closed`, if no standing reservation counted against it."""
+    context = _OpenCandidates(reader, Trial(reader.state), pause, closed)
+    outcome = await evaluate(context, _passing_kept_capacity(tree), search=True, skip=True, steer=False)
+    return outcome.placed
+
+
+def _passing_kept_capacity(tree: Tree) -> Tree:
+    if isinstance(tree, Composite):
+        return replace(tree, children=tuple(map(_passing_kept_capacity, tree.children)))
+    return replace(tree, pending=tuple(replace(item, had_its_turn=True) for item in tree.pending))
+
+
 async def gather_places(reader: Reader, recipient: Recipient, pause: Pause) -> Sequence[Placed]:
     """Return a placement of as many members of a gang as fit right now.
 
