@@ -116,7 +116,9 @@ class Line:
 
     def _join_line(self, subject: WaitSubject, waiter: Waiter) -> None:
         """Give the caller a turn, which replaces its earlier one. Raises PlacementError if it may not wait."""
-        self._require_driver()
+        # A caller with a turn may find a new leader before any driver does, and must not lose its turn for that.
+        if subject.uid not in self._waiters:
+            self._require_driver()
         open_call = self._waiters.present.get(subject.uid)
         if open_call is not None:
             self._require_same_caller(subject, open_call, waiter)

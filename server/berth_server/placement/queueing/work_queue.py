@@ -42,7 +42,7 @@ class WorkQueue:
     ended: int = 0
     """`popped` and `ended` count attempts since the server started."""
     has_driver: bool = False
-    """Whether anybody has ever asked for entries."""
+    """Whether this process runs a driver, or anybody has ever asked for entries."""
 
     async def pop(self, *, max_items: int, wait: float, lease: float) -> Sequence[results.PoppedItem]:
         """Pop the next entries, each for `lease` seconds. If there are none, wait up to `wait` seconds."""

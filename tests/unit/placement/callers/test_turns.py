@@ -248,3 +248,17 @@ async def test_ending_an_inherited_turn_needs_the_right_to_reserve():
     assert (refused.reason, bool(h.service.reader.waiters)) == (Reason.PERMISSION_DENIED, True)
     await h.service.release(ReleaseRequest("", ME, item=named("mine")))
     assert not h.service.reader.waiters
+
+
+async def test_it_may_find_a_new_leader_before_any_driver_does(caller):
+    old = await full(caller, pod_json("rival"))
+    call = await waiting(old)
+    await old.run_for(3)
+    new = await successor(old)
+    call.cancel()
+    new.service.queueing.work.has_driver = False
+    repeated = asyncio.create_task(new.service.wait_for_reservation(WaitRequest(named("mine"), ME, 600)))
+    await new.rest()
+    assert not repeated.done()
+    await new.delete("Pod", "running")
+    await assert_served(new, caller, repeated)
