@@ -29,7 +29,7 @@ def fence(request: Request) -> bool:
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make Berth time out a write after 0.5 s, long before the API server does."""
-    monkeypatch.setattr(WriteTimeout, "seconds", lambda _: 30)
+    monkeypatch.setattr(WriteTimeout, "seconds", lambda *_: 30)
     monkeypatch.setattr(cluster, "CLIENT_MARGIN_SECONDS", 0.5 - 30)
 
 

@@ -59,11 +59,14 @@ class Replica:
     election: Election = field(init=False)
     extra: float = 0.0
     """The extra seconds that its writes want."""
+    long_write_until: float = -1e9
+    lands_until: float = -1e9
+    """Until when its open long writes, and its other writes, may be applied."""
     task: asyncio.Task[None] = field(init=False)
 
     def __post_init__(self) -> None:
         self.election = Election(self.name, self.timing)
-        elector = Elector(self, self.election, self.clock, NullLog(), sleep=self.sleep, wanted_extra=lambda: self.extra)
+        elector = Elector(self, self.election, self.clock, NullLog(), sleep=self.sleep)
         self.task = asyncio.create_task(elector.run())
 
     async def sleep(self, seconds: float) -> None:
@@ -93,6 +96,17 @@ class Replica:
         await self.sleep(0.001)
         return written
 
+    def want(self, extra: float, *, may_land: bool) -> None:
+        """End the open long writes, and ask for `extra` seconds for the next."""
+        if self.extra:
+            self.election.end_long_write(self.extra, may_land=may_land)
+        if may_land:
+            self.lands_until = max(self.lands_until, self.long_write_until)
+        self.long_write_until = -1e9
+        self.extra = extra
+        if extra:
+            self.election.begin_long_write(extra)
+
     def may_write(self, extra: float) -> bool:
         return self.election.admit_write(self.clock.monotonic(), extra)
 
@@ -112,8 +126,7 @@ class World:
         self.lease = FakeLease()
         self.replicas: list[Replica] = []
         self.born = 0
-        self.last_write: tuple[str, float] = ("", -1e9)
-        """The replica that wrote last, and the time at which that write ends."""
+        self.writers: set[Replica] = set()
         self.terms: list[str] = []
 
     def start(self) -> None:
@@ -127,7 +140,8 @@ class World:
         """Inject a random fault into one replica, or repair its network."""
         random = self.random
         victim = random.choice(self.replicas)
-        random.choice(self.replicas).extra = random.choice([0.0, 0.0, 11.0, 29.0])
+        extra = random.choice([0.0, 0.0, 11.0, 29.0])
+        random.choice(self.replicas).want(extra, may_land=random.random() < 0.5)
         match random.randrange(8):
             case 0:
                 victim.way.there = random.choice([0.0, 0.5, 2.9, 8.0, 30.0])
@@ -154,9 +168,13 @@ class World:
             # Ask for the extra time even if the Lease does not cover it, as after a pause. The fence must refuse that.
             allowed = [extra for extra in (0.0, replica.extra) if replica.may_write(extra)]
             if allowed:
-                by, over = self.last_write
-                assert by == replica.name or over <= now, f"{replica.name} leads while a write of {by} is under way"
-                self.last_write = (replica.name, max(over, now + WRITE_SECONDS + max(allowed)))
+                for other in self.writers - {replica}:
+                    over = max(other.lands_until, other.long_write_until)
+                    assert over <= now, f"{replica.name} leads while a write of {other.name} is under way"
+                self.writers.add(replica)
+                replica.lands_until = max(replica.lands_until, now + WRITE_SECONDS)
+                if max(allowed):
+                    replica.long_write_until = now + WRITE_SECONDS + max(allowed)
                 if self.terms[-1:] != [replica.name]:
                     self.terms.append(replica.name)
 

@@ -9,8 +9,8 @@ The life of a replica:
 2. As a standby, it copies the leader's addresses from the Lease into `Replica`, so that calls can be sent there.
 3. It acquires the Lease, and waits for its watches. It skips that wait if the Lease was free in step 1 and nobody else
    has held it since, because the lists then have every earlier write.
-4. It leads. If it loses the Lease, the process exits. At a normal shutdown it releases the Lease, unless one of its
-   writes may still be applied behind the next leader's back.
+4. It leads. If it loses the Lease, the process exits. At a normal shutdown it releases the Lease, as soon as none of
+   its writes can still be applied behind the next leader's back.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from berth_server.api.ports import KubeError
 from berth_server.app.stopping import cancel_and_wait
 from berth_server.kube.election.election import LeaderState, LeaseRecord
 from berth_server.kube.election.elector import Elector
-from berth_server.objects.clock import Clock
+from berth_server.objects.clock import Clock, sleep
 from berth_server.objects.followed import Role
 from berth_server.observability.logging import Log
 from berth_server.placement.context.replica import Replica
@@ -38,6 +38,10 @@ ReadLastChange = Callable[[str, int, int], Awaitable[int]]
 
 Returns the version that the watch must reach to show all changes between those two.
 """
+
+_SETTLE_SECONDS: Final = 2.0
+"""How long a leader that shuts down goes on settling its writes of unknown outcome."""
+_LOOK_SECONDS: Final = 0.05
 
 
 class Candidacy:
@@ -101,13 +105,35 @@ class Candidacy:
             self._replica.leader = False
             await cancel_and_wait([promoting, electing])
 
+    async def wait_for_open_writes(self, service: PlacementService) -> None:
+        """Wait until the Lease can be released, but no longer than it would take to expire. Call this while `run` runs.
+
+        A write of unknown outcome is usually settled within moments. But a webhook may block the writes that settle it
+        too. The leader then stops writing, and waits until the API server has given all of them up.
+        """
+        election = self._elector.election
+        await self._lead_until(lambda: not _count_open_writes(service), _SETTLE_SECONDS)
+        if _count_open_writes(service):
+            election.is_resigning = True
+            await self._lead_until(lambda: self._may_release(service), election.timing.lease)
+
+    async def _lead_until(self, is_done: Callable[[], bool], seconds: float) -> None:
+        deadline = self._clock.monotonic() + seconds
+        while self._elector.leads() and not is_done() and self._clock.monotonic() < deadline:
+            await sleep(self._clock, _LOOK_SECONDS)
+
+    def _may_release(self, service: PlacementService) -> bool:
+        election = self._elector.election
+        if election.is_resigning:
+            return self._clock.monotonic() >= election.writes_end_at
+        return not _count_open_writes(service)
+
     async def release(self, service: PlacementService) -> None:
         """Release the Lease for a fast handover. If a write may still be applied, let the Lease expire instead."""
         if self._elector.election.state is not LeaderState.LEADING:
             return
-        open_writes = _count_open_writes(service)
-        if open_writes:
-            self._log.warning("not releasing the lease: writes are still in flight", writes=open_writes)
+        if not self._may_release(service):
+            self._log.warning("not releasing the lease: writes are still in flight", writes=_count_open_writes(service))
             return
         await self._elector.release()
 

@@ -27,7 +27,6 @@ from berth_server.kube.election.lease import LeaseClient, find_leases
 from berth_server.kube.lookup import ClusterLookup
 from berth_server.kube.recorder import EventRecorder
 from berth_server.kube.scheme import Scheme
-from berth_server.kube.write_timeout import WriteTimeout
 from berth_server.objects.clock import Clock, SinceBoot
 from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
@@ -70,11 +69,11 @@ def access_real_cluster(
 
     if replica.elects:
         lease = LeaseClient(connection, lease_namespace(settings, source), settings.lease_name)
-        elector, write_timeout = _build_elector_and_write_timeout(lease, election, election_clock, clock, log)
-        store = KubernetesStore(connection, scheme, metrics, log, clock, write_timeout=write_timeout)
+        elector = Elector(lease, election, election_clock, log)
+        store = KubernetesStore(connection, scheme, metrics, log, clock, extend_lease=elector.extended_by)
         candidacy = Candidacy(elector, replica, store.newest, election_clock, log, store.last_change)
     else:
-        store = KubernetesStore(connection, scheme, metrics, log, clock, write_timeout=None)
+        store = KubernetesStore(connection, scheme, metrics, log, clock)
         candidacy = None
 
     origin = f"the cluster of {source}"
@@ -102,20 +101,3 @@ def watch_kruntimes_scheduler(
     likely_namespaces = sorted({own_namespace, KRUNTIMES_NAMESPACE})
     read_leases = partial(find_leases, connection, KRUNTIMES_LEASE, likely_namespaces, settings.renew_deadline)
     return KruntimesSchedulerWatch(service, read_leases, shared_namespace(settings, own_namespace))
-
-
-def _build_elector_and_write_timeout(
-    lease: LeaseClient, election: Election, election_clock: Clock, clock: Clock, log: Log
-) -> tuple[Elector, WriteTimeout]:
-    """Build the elector, which renews the Lease, and the timeout of writes. Each needs the other.
-
-    The Lease must outlast every write. If slow webhooks make writes need a longer timeout, the elector renews the Lease
-    at once with a longer duration. Until that is confirmed, writes get only the time that the Lease already covers.
-    """
-
-    def renew_lease() -> None:
-        elector.renew_now()  # `elector` is assigned below, before the first call
-
-    write_timeout = WriteTimeout(clock.monotonic, election.covered_extra_seconds, on_growth=renew_lease)
-    elector = Elector(lease, election, election_clock, log, wanted_extra=write_timeout.wanted_extra_seconds)
-    return elector, write_timeout

@@ -245,6 +245,8 @@ class RunningServer:
         self._extender = extender
         self._log = log
         self._driver = Driver(parts.service, log) if settings.driver == "in-process" else None
+        if self._driver is not None:
+            parts.service.queueing.work.has_driver = True  # a call can reach a new leader before the first Pop
 
         # These end before the work in flight is finished, so that no new work starts.
         self._ended_first = _TaskStage(stopping, log)
@@ -354,6 +356,8 @@ class RunningServer:
         await service.callers.records.hand_over()  # stores the callers' reservations
         if self._extender is not None:
             await self._extender.server.stop(SHORT_GRACE_SECONDS)
+        if candidacy is not None:
+            await candidacy.wait_for_open_writes(service)
 
     async def _close_rpc_server(self, grace_seconds: float) -> None:
         await self._rpc_server.drain()

@@ -11,10 +11,11 @@ server refuses an ExactPatch as invalid, the change is sent again as an update i
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import replace
 from http import HTTPStatus
 from math import inf
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import msgspec
 from typing_extensions import override
@@ -35,7 +36,7 @@ from berth_server.kube.client.errors import DEFAULT_RETRY_AFTER, UnavailableErro
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.informer import SILENCE_SECONDS, Informer
 from berth_server.kube.scheme import Scheme
-from berth_server.kube.write_timeout import SHORT_SECONDS, WriteTimeout
+from berth_server.kube.write_timeout import SHORT_SECONDS, WriteScope, WriteTimeout
 from berth_server.objects import wire
 from berth_server.objects.clock import Clock
 from berth_server.objects.decode import DecodeError, decode_served, unfolded
@@ -45,6 +46,9 @@ from berth_server.observability.logging import Log
 from berth_server.observability.metrics import Metrics
 
 _NO_SUBRESOURCE: Final = ""
+
+ExtendLease = Callable[[int], AbstractAsyncContextManager[int]]
+"""Takes the extra seconds that a write wants, and yields those that it gets. Without an election, it gets all."""
 
 
 class KubernetesStore(Store):
@@ -59,13 +63,12 @@ class KubernetesStore(Store):
         clock: Clock,
         *,
         silence: float = SILENCE_SECONDS,
-        write_timeout: WriteTimeout | None = None,
+        extend_lease: ExtendLease = nullcontext,
     ) -> None:
         """After `silence` seconds in which a watch sends nothing, its connection is considered dead."""
         self._connection = connection
         self._scheme = scheme
-        timeout = write_timeout or WriteTimeout(clock.monotonic)
-        self._sender = WriteSender(connection, scheme, timeout, clock.monotonic)
+        self._sender = WriteSender(connection, scheme, extend_lease, clock.monotonic)
         self._informers = {
             name: Informer(followed, scheme.decoder, connection, metrics, log, clock, silence=silence)
             for name, followed in scheme.followed.items()
@@ -228,17 +231,6 @@ _LACKS_RIGHT: Final = 'is forbidden: User "'
 """The words in a 403 from authorization. A 403 from admission, such as from a webhook, has other words."""
 
 
-class _PauseScope(NamedTuple):
-    """The writes that one 429 pauses.
-
-    Other writes continue, because the 429 may come from a webhook that applies to only one namespace.
-    """
-
-    kind: str
-    namespace: str
-    subresource: str
-
-
 class WriteSender:
     """Sends writes, and never retries one. A failure becomes the KubeError that says what may have happened.
 
@@ -253,13 +245,15 @@ class WriteSender:
     """
 
     def __init__(
-        self, connection: Connection, scheme: Scheme, write_timeout: WriteTimeout, monotonic: Callable[[], float]
+        self, connection: Connection, scheme: Scheme, extend_lease: ExtendLease, monotonic: Callable[[], float]
     ) -> None:
         self._connection = connection
         self._scheme = scheme
-        self._write_timeout = write_timeout
+        self._extend_lease = extend_lease
+        self._write_timeout = WriteTimeout(monotonic)
         self._monotonic = monotonic
-        self._paused_until: dict[_PauseScope, float] = {}
+        self._paused_until: dict[WriteScope, float] = {}
+        """A 429 pauses only one namespace, because it may come from a webhook that applies to no other."""
         self._recent_send_times = deque([-inf] * BUSY_WRITES, maxlen=BUSY_WRITES)
         """When the last BUSY_WRITES writes were sent, oldest first, in monotonic seconds."""
 
@@ -272,54 +266,62 @@ class WriteSender:
         self, method: str, ref: ObjectRef, subresource: str, body: Any, content_type: str, *, dry_run: bool = False
     ) -> Response:
         """Send one write and return the successful response. `body` is bytes, or data for JSON. Raises a KubeError."""
-        scope = _PauseScope(ref.kind, ref.namespace, subresource)
-        if scope in self._paused_until:
-            await self._wait_for_end_of_pause(scope)
+        target = WriteScope(ref.kind, subresource, ref.namespace, ref.name)
+        if self._paused_until and target.whole_namespace in self._paused_until:
+            await self._wait_for_end_of_pause(target.whole_namespace)
 
-        timeout = self._write_timeout.seconds()
+        wanted_extra = self._write_timeout.seconds(target) - SHORT_SECONDS
+        if not wanted_extra:
+            return await self._send(method, target, body, content_type, SHORT_SECONDS, dry_run=dry_run)
+        async with self._extend_lease(wanted_extra) as extra:
+            return await self._send(method, target, body, content_type, SHORT_SECONDS + extra, dry_run=dry_run)
+
+    async def _send(
+        self, method: str, target: WriteScope, body: Any, content_type: str, seconds: int, *, dry_run: bool
+    ) -> Response:
         began = self._monotonic()
         self._recent_send_times.append(began)
         try:
             response = await self._connection.request(
                 method,
-                self._path_with_query(ref, subresource, timeout, dry_run=dry_run),
+                self._path_with_query(target, seconds, dry_run=dry_run),
                 body=_encode_body(body),
                 content_type=content_type,
-                seconds=timeout + CLIENT_MARGIN_SECONDS,
+                seconds=seconds + CLIENT_MARGIN_SECONDS,
                 # The Lease must also cover the time beyond the usual timeout.
-                extra_seconds=timeout - SHORT_SECONDS,
+                extra_seconds=seconds - SHORT_SECONDS,
             )
         except UnavailableError as error:
-            self._record_missing_response(timeout, took=self._monotonic() - began)
+            self._record_missing_response(target, seconds, took=self._monotonic() - began)
             unknown = OutcomeUnknownError(str(error))
-            unknown.timeout = timeout
+            unknown.timeout = seconds
             raise unknown from None
 
         took = self._monotonic() - began
         is_server_error = response.code >= HTTPStatus.INTERNAL_SERVER_ERROR
-        retry_gets_more_time = self._write_timeout.record_write(timeout, took, failed=is_server_error)
+        retry_gets_more_time = self._write_timeout.record_write(target, seconds, took, failed=is_server_error)
         if response.code in _SUCCESS_CODES:
             return response
 
-        failure = await self._failure_of(response, timeout, retry_gets_more_time=retry_gets_more_time)
+        failure = await self._failure_of(response, seconds, retry_gets_more_time=retry_gets_more_time)
         if isinstance(failure, ThrottledError):
-            self._pause(scope, failure.retry_after)
+            self._pause(target.whole_namespace, failure.retry_after)
         raise failure
 
-    def _path_with_query(self, ref: ObjectRef, subresource: str, timeout: int, *, dry_run: bool) -> str:
-        path = self._scheme.api(ref.kind).path(ref.namespace, ref.name)
-        if subresource:
-            path += f"/{subresource}"
+    def _path_with_query(self, target: WriteScope, timeout: int, *, dry_run: bool) -> str:
+        path = self._scheme.api(target.kind).path(target.namespace, target.name)
+        if target.subresource:
+            path += f"/{target.subresource}"
         query = f"timeout={timeout}s&fieldManager=berth"
         if dry_run:
             query += "&dryRun=All"
         return f"{path}?{query}"
 
-    def _record_missing_response(self, timeout: int, took: float) -> None:
+    def _record_missing_response(self, target: WriteScope, timeout: int, took: float) -> None:
         # At its timeout, the API server may close the connection instead of answering, so later writes may need more
         # time. If the client's own timeout has passed, that proves nothing: this process may have been paused.
         if took < timeout + CLIENT_MARGIN_SECONDS:
-            self._write_timeout.record_write(timeout, took, failed=True)
+            self._write_timeout.record_write(target, timeout, took, failed=True)
 
     async def _failure_of(self, response: Response, timeout_seconds: int, *, retry_gets_more_time: bool) -> KubeError:
         failure = write_failure(response.code, response.body, response.retry_after)
@@ -346,14 +348,14 @@ class WriteSender:
         except KubeError:
             return False
 
-    def _pause(self, scope: _PauseScope, seconds: float) -> None:
+    def _pause(self, scope: WriteScope, seconds: float) -> None:
         """Delay the writes of `scope` for at least `seconds`, and forget the pauses that have ended."""
         now = self._monotonic()
         self._paused_until = {paused: until for paused, until in self._paused_until.items() if until > now}
         current_end = self._paused_until.get(scope, now)
         self._paused_until[scope] = max(current_end, now + seconds)
 
-    async def _wait_for_end_of_pause(self, scope: _PauseScope) -> None:
+    async def _wait_for_end_of_pause(self, scope: WriteScope) -> None:
         seconds_left = self._paused_until[scope] - self._monotonic()
         if seconds_left > 0:
             await asyncio.sleep(seconds_left)

@@ -1,19 +1,17 @@
-"""Chooses the timeout of each write: short by default, and longer while admission webhooks are slow.
+"""Chooses the timeout of each write: short by default, and longer where admission webhooks are slow.
 
-The Lease must outlast every write, so a long timeout delays the next failover. Writes therefore get extra time only
-after the API server has run out of time, and only as much as the Lease already covers.
+The Lease must outlast every write, so a long timeout delays a failover. Only a write that is likely to be slow
+therefore gets *extra* seconds, beyond the short timeout of 5 s. For example:
 
-*Extra* seconds are those beyond the short timeout of 5 s. For example:
-
-1. A webhook makes a bind time out after 5 s. From then on, `wanted_extra_seconds` returns 29.
-2. `on_growth` wakes the elector, which writes a longer duration into the Lease. Meanwhile `seconds` still returns 5.
-3. That renewal is confirmed, so `covered_extra_seconds` returns 29, and `seconds` returns 34.
-4. Two minutes after the last slow write, the timeout is 5 s again.
+1. A webhook makes the bind of a Pod time out after 5 s.
+2. For two minutes, the binds of that Pod get 29 extra seconds.
+3. So do the other binds, until one of them is quick. In the Pod's namespace, only a quick bind there ends that.
 """
 
+from collections import OrderedDict
 from collections.abc import Callable
-from math import ceil, inf
-from typing import Final
+from math import ceil
+from typing import Final, NamedTuple
 
 from berth_server.api.ports import LONGEST_WRITE_SECONDS
 
@@ -24,40 +22,47 @@ _TOLERANCE_SECONDS: Final = 0.5
 """A failure that comes within this many seconds of the timeout counts as caused by the timeout."""
 
 
+class WriteScope(NamedTuple):
+    """The writes that a webhook may apply to. "*" stands for every namespace, or every name."""
+
+    kind: str
+    subresource: str
+    namespace: str = "*"
+    name: str = "*"
+
+    @property
+    def whole_namespace(self) -> "WriteScope":
+        """The same writes to all objects of the namespace."""
+        return WriteScope(self.kind, self.subresource, self.namespace)
+
+    @property
+    def wider(self) -> tuple["WriteScope", "WriteScope"]:
+        """The same writes in the whole namespace, and in the whole cluster."""
+        return self.whole_namespace, WriteScope(self.kind, self.subresource)
+
+
+class _Raised(NamedTuple):
+    timeout: int
+    until: float
+
+
 class WriteTimeout:
-    """Learns the timeout from the durations of writes. Without leader election, no Lease limits the timeout."""
+    """Learns the timeouts from the durations of writes. Each `target` is the scope of a single object."""
 
-    def __init__(
-        self,
-        monotonic: Callable[[], float],
-        covered_extra_seconds: Callable[[], float] = lambda: inf,
-        on_growth: Callable[[], None] = lambda: None,
-    ) -> None:
+    def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
-        self._wanted_until: dict[int, float] = {}
-        """Until when each number of extra seconds is wanted."""
-        self._covered_extra_seconds = covered_extra_seconds
-        """Returns the extra seconds that the Lease covers now."""
-        self._on_growth = on_growth
-        """Called when more time is wanted than before."""
+        self._raised: OrderedDict[WriteScope, _Raised] = OrderedDict()
+        """In the order in which they expire."""
 
-    def wanted_extra_seconds(self) -> int:
-        """Return the seconds beyond SHORT_SECONDS that recent writes have needed."""
-        if not self._wanted_until:
-            return 0
-        now = self._monotonic()
-        self._wanted_until = {extra: until for extra, until in self._wanted_until.items() if until > now}
-        return max(self._wanted_until, default=0)
-
-    def seconds(self) -> int:
-        """Return the timeout for a write that is sent now."""
-        wanted = self.wanted_extra_seconds()
-        if wanted == 0:
+    def seconds(self, target: WriteScope) -> int:
+        """Return the timeout that a write should get now."""
+        self._forget_expired()
+        if not self._raised:
             return SHORT_SECONDS
-        extra = min(wanted, self._covered_extra_seconds())
-        return SHORT_SECONDS + int(extra)
+        timeouts = [self._raised[scope].timeout for scope in (target, *target.wider) if scope in self._raised]
+        return max(timeouts, default=SHORT_SECONDS)
 
-    def record_write(self, timeout: int, took: float, *, failed: bool) -> bool:
+    def record_write(self, target: WriteScope, timeout: int, took: float, *, failed: bool) -> bool:
         """Record that a write with that `timeout` ended after `took` seconds.
 
         `failed` means a 5xx or a closed connection. Return True if the write ran out of time and a retry can get a
@@ -65,22 +70,25 @@ class WriteTimeout:
         """
         ran_out_of_time = failed and took >= timeout - _TOLERANCE_SECONDS
         if ran_out_of_time:
-            self._raise_timeout_to(LONGEST_WRITE_SECONDS)  # 34 s, the most that the API server allows a write
+            self._raise_timeout(target, LONGEST_WRITE_SECONDS)  # 34 s, the most that the API server allows a write
             return timeout < LONGEST_WRITE_SECONDS
+        if timeout == SHORT_SECONDS:
+            return False  # however slow it seemed: this process may just have been paused
 
-        # A write that has needed its extra time keeps the timeout raised, to its duration plus a margin. A write that
-        # had only the short timeout does not count, however slow it seemed: this process may just have been paused.
-        had_extra_time = timeout > SHORT_SECONDS
-        needed_extra_time = took >= SHORT_SECONDS - _TOLERANCE_SECONDS
-        if had_extra_time and needed_extra_time:
+        if took >= SHORT_SECONDS - _TOLERANCE_SECONDS:
             duration_with_margin = ceil(took) + SHORT_SECONDS
-            self._raise_timeout_to(min(duration_with_margin, LONGEST_WRITE_SECONDS))
+            self._raise_timeout(target, min(duration_with_margin, LONGEST_WRITE_SECONDS))
+        else:
+            # The object keeps its own timeout, because a webhook may delay a Run's assignment but not its messages.
+            for scope in target.wider:
+                self._raised.pop(scope, None)
         return False
 
-    def _raise_timeout_to(self, timeout: int) -> None:
-        """Ask for a timeout of at least `timeout` seconds during the next MEMORY_SECONDS."""
-        extra = timeout - SHORT_SECONDS
-        is_more = extra > self.wanted_extra_seconds()
-        self._wanted_until[extra] = self._monotonic() + MEMORY_SECONDS
-        if is_more:
-            self._on_growth()
+    def _raise_timeout(self, target: WriteScope, timeout: int) -> None:
+        for scope in (target, *target.wider):
+            self._raised[scope] = _Raised(timeout, self._monotonic() + MEMORY_SECONDS)
+            self._raised.move_to_end(scope)
+
+    def _forget_expired(self) -> None:
+        while self._raised and next(iter(self._raised.values())).until <= self._monotonic():
+            self._raised.popitem(last=False)

@@ -251,6 +251,42 @@ async def test_a_lease_is_kept_while_a_write_may_still_land(has_timed_out) -> No
         await asyncio.gather(binding, return_exceptions=True)
 
 
+@pytest.mark.parametrize(
+    ("settled_after", "extra", "want_seconds", "want_holder"),
+    [
+        pytest.param(0, 0, 0, "", id="no open write"),
+        pytest.param(1, 29, 1, "", id="it is settled"),
+        pytest.param(99, 0, 10, "", id="its timeout passes"),
+        pytest.param(3, 0, 10, "", id="the closed fence settles nothing"),
+        pytest.param(99, 29, 17, "me", id="it outlasts the shutdown"),
+    ],
+)
+async def test_a_shutdown_releases_the_lease_once_no_write_can_land(
+    settled_after, extra, want_seconds, want_holder, monkeypatch
+):
+    harness, store = await started()
+    lease, clock = FakeLease(), harness.clock
+    async with candidate(harness, lease, store) as (candidacy, led):
+        await _until_led(harness, led)
+        election = candidacy._elector.election
+        election.begin_long_write(extra)
+        await clock.run_for(2)
+        began = clock.monotonic()
+        assert election.admit_write(began, extra)
+        monkeypatch.setattr(leadership, "_count_open_writes", lambda _: clock.monotonic() < began + settled_after)
+
+        async def shut_down():
+            await candidacy.wait_for_open_writes(harness.service)
+            await candidacy.release(harness.service)
+            return round(clock.monotonic() - began)
+
+        stopping = asyncio.create_task(shut_down())
+        await clock.run_for(want_seconds + 0.5)
+        assert (stopping.result(), lease.record.holder) == (want_seconds, want_holder)
+        assert not election.admit_write(clock.monotonic())
+        assert lease.record.duration <= 24  # no more than what is left of the write
+
+
 async def _until_led(harness: Harness, led: list[bool]) -> None:
     """Wait until the replica leads. Real time must pass too, because the watch timeout uses the event loop's clock."""
     async with asyncio.timeout(30):

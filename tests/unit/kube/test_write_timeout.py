@@ -1,4 +1,4 @@
-"""The timeout of a write grows only when the API server needs it, and only as far as the Lease covers it."""
+"""The timeout of a write grows only where the API server needs it."""
 
 from types import SimpleNamespace
 
@@ -9,43 +9,45 @@ from berth_server.kube.client.errors import UnavailableError
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.cluster import KubernetesStore
 from berth_server.kube.scheme import Scheme
-from berth_server.kube.write_timeout import MEMORY_SECONDS, WriteTimeout
+from berth_server.kube.write_timeout import MEMORY_SECONDS, WriteScope, WriteTimeout
 from testkit.builders import KINDS
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.harness import new_metrics
 
-TIMED_OUT = (5, 5.0, True)
+POD = WriteScope("Pod", "binding", "ns", "a")
+SIBLING, FOREIGN = POD._replace(name="b"), POD._replace(namespace="other")
+TIMED_OUT, QUICK = (POD, 5, 5.0, True), (POD, 34, 0.01, False)
 
 
 @pytest.mark.parametrize(
-    ("responses", "covered", "want_seconds"),
+    ("responses", "want_seconds"),
     [
-        pytest.param([(5, 0.01, False)], 29, 5, id="a quick write"),
-        pytest.param([(5, 0.01, True)], 29, 5, id="a quick 500"),
-        pytest.param([(5, 12.0, False)], 29, 5, id="the process was paused"),
-        pytest.param([TIMED_OUT], 29, 34, id="the API server ran out of time"),
-        pytest.param([TIMED_OUT], 0, 5, id="the Lease is not longer yet"),
-        pytest.param([TIMED_OUT], 11, 16, id="the Lease covers a part"),
-        pytest.param([TIMED_OUT, (34, 0.01, False)], 29, 34, id="another tenant's quick write"),
-        pytest.param([TIMED_OUT, (34, 10.1, False), (34, 0.01, False)], 29, 16, id="a webhook of 10 s"),
-        pytest.param([TIMED_OUT, (34, 30.1, False), (34, 0.01, False)], 29, 34, id="a webhook of 30 s"),
-        pytest.param([TIMED_OUT, (34, 0.01, False), (34, 0.01, False)], 29, 5, id="the webhook is repaired"),
+        pytest.param([(POD, 5, 0.01, False)], [5, 5, 5], id="a quick write"),
+        pytest.param([(POD, 5, 0.01, True)], [5, 5, 5], id="a quick 500"),
+        pytest.param([(POD, 5, 12.0, False)], [5, 5, 5], id="the process was paused"),
+        pytest.param([TIMED_OUT], [34, 34, 34], id="the API server ran out of time"),
+        pytest.param([TIMED_OUT, (FOREIGN, 34, 0.01, False)], [34, 34, 5], id="another tenant's quick write"),
+        pytest.param([TIMED_OUT, (SIBLING, 34, 0.01, False)], [34, 5, 5], id="another Pod's quick write"),
+        pytest.param([TIMED_OUT, (POD, 34, 10.1, False)], [16, 16, 16], id="a webhook of 10 s"),
+        pytest.param([TIMED_OUT, (POD, 34, 30.1, False), QUICK], [34, 5, 5], id="a webhook of 30 s"),
+        pytest.param([TIMED_OUT, QUICK, QUICK], [5, 5, 5], id="the webhook is repaired"),
     ],
 )
-def test_the_next_timeout(responses, covered, want_seconds):
-    """Each response is (timeout, duration, whether it is a 5xx). They are half the memory apart."""
+def test_the_next_timeout(responses, want_seconds):
+    """Each response is (target, timeout, duration, whether it is a 5xx). They are half the memory apart."""
     clock = FakeClock()
-    timeout = WriteTimeout(clock.monotonic, lambda: covered)
-    for given, took, failed in responses:
+    timeout = WriteTimeout(clock.monotonic)
+    for target, given, took, failed in responses:
         clock.advance(MEMORY_SECONDS / 2)
-        timeout.record_write(given, took, failed=failed)
-    assert timeout.seconds() == want_seconds
+        timeout.record_write(target, given, took, failed=failed)
+    assert [timeout.seconds(target) for target in (POD, SIBLING, FOREIGN)] == want_seconds
+    assert timeout.seconds(POD._replace(subresource="status")) == 5
 
 
 def test_a_timeout_counts_as_a_failure_only_if_no_more_time_can_be_had():
     timeout = WriteTimeout(FakeClock().monotonic)
-    assert [timeout.record_write(given, given, failed=True) for given in (5, 16, 34)] == [True, True, False]
+    assert [timeout.record_write(POD, given, given, failed=True) for given in (5, 16, 34)] == [True, True, False]
 
 
 @pytest.mark.parametrize(

@@ -88,6 +88,8 @@ class OutcomeUnknownError(KubeError):
 
     timeout: float = 0.0
     """The seconds that the API server had for the write. The Store sets it."""
+    may_land_later: bool = True
+    """False if the API server itself has answered that it has given the write up."""
 
     def __init__(self, message: str, *, version: int = 0, status: str = "") -> None:
         super().__init__(message)

@@ -30,6 +30,8 @@ DEFAULT_RETRY_AFTER: Final = 1.0
 MAX_RETRY_AFTER: Final = 60.0
 """The upper limit on a Retry-After, in seconds."""
 _MESSAGE_CHARACTERS: Final = 512
+_WEBHOOK_FAILED: Final = "Internal error occurred: failed calling webhook "
+"""How the API server's message begins if admission has ended a write, which then never reaches etcd."""
 
 
 class UnavailableError(KubeError):
@@ -74,7 +76,9 @@ def write_failure(code: int, body: bytes, retry_after: str | None = None) -> Kub
     if code in REFUSALS:
         return RefusedError(text, code=code, reason=status.reason or str(code))
     # Any other code, such as a 5xx, may come after the write was applied.
-    return OutcomeUnknownError(text, status=f"{code} {status.reason or ''}".strip())
+    unknown = OutcomeUnknownError(text, status=f"{code} {status.reason or ''}".strip())
+    unknown.may_land_later = not text.startswith(_WEBHOOK_FAILED)
+    return unknown
 
 
 def _retry_delay(header: str | None, status: "Status") -> float:

@@ -6,14 +6,14 @@ from when they saw that renewal, which is later. So the leader gives up before a
 
 A write may start only if it ends within the duration that the Lease already states. Every later renewal then states a
 duration that outlasts this write, because the others count from the last renewal that they saw. The leader states more
-than the configured duration while writes or renewals are slow.
+than the configured duration while a long write may still land, or while renewals are slow.
 
 For example, with the default times a leader renews every 2 s, and the Lease states 15 s. A write takes at most 9 s, and
 1 s is kept as a margin. So writes may start until 5 s after the last confirmed renewal was sent. The leader gives up
 after 10 s, and another replica takes over after 15 s at the earliest.
 
 A *proposal* is a Lease that this replica wants to write, to acquire the Lease or to renew it. The other writes are
-those of the scheduler, such as binds. While a webhook is slow, such a write gets extra seconds beyond the usual 9 s.
+those of the scheduler, such as binds. A *long* write has extra seconds beyond the usual 9 s, for a slow webhook.
 
 In each step, `elector` asks for a `proposal`, calls `record_proposal` before it sends that, and `record_lease` with
 every Lease that the API server returns. The connection calls `admit_write` before each write. The state changes so:
@@ -96,8 +96,15 @@ class Election:
         """How long the last renewal took to be confirmed."""
         self._sent_by_renew_time: dict[str, _SentRenewal] = {}
         """The recent proposals, by their renewTime."""
-        self._writes_end_at = -inf
-        """When the last admitted write can no longer be applied."""
+        self.is_resigning = False
+        """If set, no further write is admitted, so that the Lease can be released once the earlier ones have ended."""
+        self._short_writes_end_at = -inf
+        self._long_writes_end_at = -inf
+        """When the admitted writes of each sort can no longer be applied."""
+        self._lost_writes_end_at = -inf
+        """The same for the long writes that have ended without a definite answer."""
+        self._open_extras: list[float] = []
+        """The extra seconds of each long write that is about to be sent, or in flight."""
 
     # --- events ---------------------------------------------------------------------------------------------------
 
@@ -146,18 +153,29 @@ class Election:
         if self.state is LeaderState.LEADING and now >= self._gives_up_at:
             self.state = LeaderState.LOST
 
+    def begin_long_write(self, extra: float) -> None:
+        """Have the proposals cover `extra` seconds for a write, until `end_long_write`."""
+        self._open_extras.append(extra)
+
+    def end_long_write(self, extra: float, *, may_land: bool) -> None:
+        """Let the Lease shrink again. If the write `may_land` later, the proposals still outlast its timeout."""
+        self._open_extras.remove(extra)
+        if may_land:
+            self._lost_writes_end_at = self._long_writes_end_at
+        if not self._open_extras:
+            self._long_writes_end_at = self._lost_writes_end_at
+
     # --- queries --------------------------------------------------------------------------------------------------
 
-    def proposal(self, now: float, stamp: str, address: str, extra: float = 0.0) -> LeaseRecord | None:
+    def proposal(self, now: float, stamp: str, address: str) -> LeaseRecord | None:
         """Return the Lease that this replica should write now, or None if it must not write the Lease.
 
-        `stamp` is the new renewTime, and `address` is where clients reach this replica. `extra` is the extra time that
-        writes should get, in seconds.
+        `stamp` is the new renewTime, and `address` is where clients reach this replica.
         """
         if self.state is LeaderState.LOST or not self.candidate:
             return None
 
-        duration = self._duration_to_propose(now, extra)
+        duration = self._duration_to_propose(now)
         own_lease = LeaseRecord(self.identity, duration, renewed=stamp, acquired=stamp, address=address)
         known = self.record
         if known is None:
@@ -173,11 +191,17 @@ class Election:
             transitions += 1
         return replace(own_lease, transitions=transitions)
 
-    def _duration_to_propose(self, now: float, extra: float) -> int:
+    def _duration_to_propose(self, now: float) -> int:
         """Return a lease duration that is long enough for future writes, and outlasts the writes in flight."""
+        extra = 0.0 if self.is_resigning else max(self._open_extras, default=0.0)
         for_future_writes = self._duration_for_usual_writes() + extra
-        for_writes_in_flight = self._writes_end_at + self.timing.margin - now
+        for_writes_in_flight = self.writes_end_at - now
         return ceil(max(for_future_writes, for_writes_in_flight))
+
+    @property
+    def writes_end_at(self) -> float:
+        """From when on no admitted write can be applied any more. This includes the margin."""
+        return max(self._short_writes_end_at, self._long_writes_end_at) + self.timing.margin
 
     def _duration_for_usual_writes(self) -> float:
         """Return the configured duration, or a longer one if binds would fail between two slow renewals."""
@@ -190,23 +214,41 @@ class Election:
     def _are_renewals_fast_enough(self) -> bool:
         """Whether the configured duration lets writes start from one renewal's sending until the next is confirmed."""
         timing = self.timing
-        # The next renewal is sent after the retry period or once the first is confirmed, and probably takes as long.
-        next_sent_after = max(timing.retry, self._renewal_seconds)
-        next_confirmed_after = next_sent_after + self._renewal_seconds
+        # The next renewal probably takes as long as the last.
+        next_confirmed_after = self._renewal_period() + self._renewal_seconds
         return timing.lease_for(window=next_confirmed_after) <= timing.lease
+
+    def _renewal_period(self) -> float:
+        """Return the seconds from sending one renewal to sending the next, which a slow renewal stretches by a rest.
+
+        The API server checks an update against its cache. Right after the last update that cache may be stale, which
+        costs a second request to etcd. With a slow etcd, the renewal would then time out.
+        """
+        timing = self.timing
+        slack = max(timing.renew - 2 * self._renewal_seconds, 0.0)  # both renewals must fit into the deadline
+        rest = min(timing.again, slack / 2)
+        return max(timing.retry, self._renewal_seconds + rest)
+
+    @property
+    def may_renew_early(self) -> bool:
+        """False while renewals are so slow that only their rest lies between them."""
+        return self._renewal_period() <= self.timing.retry
 
     def admit_write(self, now: float, extra: float = 0.0) -> bool:
         """Admit a write with `extra` seconds if it will end before another replica can lead. Else return False.
 
-        All later proposals state a duration that outlasts the admitted write.
+        All later proposals state a duration that outlasts the admitted write, unless `end_long_write` reports its end.
         """
-        if self.state is not LeaderState.LEADING or now >= self._gives_up_at:
+        if self.state is not LeaderState.LEADING or now >= self._gives_up_at or self.is_resigning:
             return False
         write_ends = now + self.timing.write + extra
         lease_ends = self._renewed_at + self.timing.lease + self.covered_extra_seconds()
         if write_ends > lease_ends - self.timing.margin:
             return False
-        self._writes_end_at = max(self._writes_end_at, write_ends)
+        if extra:
+            self._long_writes_end_at = max(self._long_writes_end_at, write_ends)
+        else:
+            self._short_writes_end_at = write_ends
         return True
 
     def covered_extra_seconds(self) -> float:
@@ -229,7 +271,7 @@ class Election:
         """Return the seconds until the next read or renewal, after a successful step."""
         timing = self.timing
         if self.state is LeaderState.LEADING:
-            next_renewal_at = min(self._renewed_at + timing.retry, self._gives_up_at)
+            next_renewal_at = min(self._renewed_at + self._renewal_period(), self._gives_up_at)
             return max(0.0, next_renewal_at - now)
 
         known = self.record

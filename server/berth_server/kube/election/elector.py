@@ -15,13 +15,13 @@ succeeds counts as a failure, which is logged and retried after a delay.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Final, Protocol, TypeVar
 
-from berth_server.api.ports import ConflictError, KubeError, NotFoundError
+from berth_server.api.ports import ConflictError, KubeError, NotFoundError, OutcomeUnknownError
 from berth_server.kube.client.errors import UnavailableError, is_outage
 from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
 from berth_server.objects.clock import Clock
@@ -32,6 +32,8 @@ from berth_server.observability.outage_log import OutageLog
 RELEASED_SECONDS: Final = 1.0
 """The duration of a released Lease. The API server requires at least one second."""
 _RELEASE_TRIES: Final = 3
+_STEPS_TO_EXTEND: Final = 2
+"""A renewal that is in flight still has the old duration, so only the one after it extends the Lease."""
 _AT_ONCE: Final = 0.0
 """The delay before a step that must not wait."""
 _MICROSECOND: Final = timedelta(microseconds=1)
@@ -98,15 +100,14 @@ class Elector:
         log: Log,
         *,
         sleep: Sleep = asyncio.sleep,
-        wanted_extra: Callable[[], float] = lambda: 0.0,
     ) -> None:
         self.election = election
         self.address = ""
         self.extender = ""
         self.tls_name = ""
         """What this replica publishes in the Lease while it leads. `LeaseRecord` describes the three fields."""
-        self._wanted_extra = wanted_extra
-        """Returns the extra seconds that writes should get."""
+        self._step_ended = asyncio.Event()
+        """Set when the current or next step ends. It stays set once `run` has ended."""
         self._pause: asyncio.Future[None] | None = None
         """The sleep between two steps. Cancelling it starts the next step at once."""
         self._lease = lease
@@ -143,17 +144,22 @@ class Elector:
     async def run(self, changed: Callable[[], None] = lambda: None) -> None:
         """Call `changed` after each step, until leadership is lost. On a standby replica, this never returns."""
         election = self.election
-        while True:
-            delay = await self._step()
-            election.check_renew_deadline(self._clock.monotonic())
-            self._log.record_leader(election.leader(self._clock.monotonic()), election.state)
-            changed()
-            if election.state is LeaderState.LOST:
-                return
-            await self._pause_for(delay)
+        try:
+            while True:
+                delay = await self._step()
+                election.check_renew_deadline(self._clock.monotonic())
+                self._log.record_leader(election.leader(self._clock.monotonic()), election.state)
+                changed()
+                if election.state is LeaderState.LOST:
+                    return
+                self._step_ended.set()
+                self._step_ended.clear()
+                await self._pause_for(delay)
+        finally:
+            self._step_ended.set()
 
     async def _pause_for(self, seconds: float) -> None:
-        """Sleep until the time is over, or until `renew_now` is called."""
+        """Sleep until the time is over, or until `_step_now` is called."""
         self._pause = asyncio.ensure_future(self._sleep(seconds))
         try:
             await asyncio.wait([self._pause])
@@ -167,11 +173,36 @@ class Elector:
         """
         self.election.check_renew_deadline(self._clock.monotonic())
         if self.election.state is LeaderState.LOST:
-            self.renew_now()
+            self._step_now()
         return self.election.state is LeaderState.LEADING
 
-    def renew_now(self) -> None:
-        """End the pause before the next step, such as when writes want more time."""
+    @asynccontextmanager
+    async def extended_by(self, extra: int) -> AsyncIterator[int]:
+        """Extend the Lease for the one write that the block sends. Yield how many of the `extra` seconds it covers."""
+        election = self.election
+        may_land = True  # for example, if the write is cancelled
+        election.begin_long_write(extra)
+        try:
+            await self._wait_until_covered(extra)
+            yield min(extra, int(election.covered_extra_seconds()))
+            may_land = False
+        except KubeError as error:
+            may_land = isinstance(error, OutcomeUnknownError) and error.may_land_later
+            raise
+        finally:
+            election.end_long_write(extra, may_land=may_land)
+
+    async def _wait_until_covered(self, extra: int) -> None:
+        election = self.election
+        for _ in range(_STEPS_TO_EXTEND):
+            if not self.leads() or election.is_resigning or election.covered_extra_seconds() >= extra:
+                return
+            if election.may_renew_early and self._has_current_lease:  # a failed request keeps its delay
+                self._step_now()
+            await self._step_ended.wait()
+
+    def _step_now(self) -> None:
+        """End the pause before the next step."""
         if self._pause is not None:
             self._pause.cancel()
 
@@ -234,7 +265,7 @@ class Elector:
         election = self.election
         election.check_renew_deadline(self._clock.monotonic())
         renew_time = self._next_renew_time()
-        proposal = election.proposal(self._clock.monotonic(), renew_time, self.address, self._wanted_extra())
+        proposal = election.proposal(self._clock.monotonic(), renew_time, self.address)
         if proposal is None:
             return
 

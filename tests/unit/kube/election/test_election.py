@@ -75,12 +75,14 @@ def test_a_renewal_counts_from_when_it_was_sent() -> None:
 def test_an_unanswered_shorter_renewal_ends_the_extra_time() -> None:
     """That renewal may have been applied, and the others then wait only 15 s."""
     election = leading(at=100.0)
-    longer = election.proposal(102.0, "u", "", 29.0)
+    election.begin_long_write(29.0)
+    longer = election.proposal(102.0, "u", "")
     assert longer is not None
     election.record_proposal(longer, 102.0)
     assert election.covered_extra_seconds() == 0
     election.record_lease(longer, 102.1)
     assert election.covered_extra_seconds() == 29
+    election.end_long_write(29.0, may_land=False)
     shorter = election.proposal(104.0, "v", "")
     assert shorter is not None
     election.record_proposal(shorter, 104.0)
@@ -150,7 +152,7 @@ def test_a_renewal_is_sent_two_seconds_after_the_last_one_was() -> None:
     won(election, "u", 102.0, answered=1.5)
     assert election.seconds_to_next_step(103.5) == 0.5
     won(election, "v", 104.0, answered=2.5)
-    assert election.seconds_to_next_step(106.5) == 0.0
+    assert election.seconds_to_next_step(106.5) == 0.5  # the rest after a slow renewal
 
 
 def test_a_leader_whose_lease_is_deleted_makes_it_again() -> None:

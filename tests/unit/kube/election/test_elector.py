@@ -1,10 +1,12 @@
 """Leader election between real electors, with an in-memory Lease and a fake clock."""
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError, RefusedError
+from berth_server.kube.client.errors import write_failure
 from berth_server.kube.election.election import Election, LeaderState, LeaseRecord
 from berth_server.kube.election.elector import Elector
 from berth_server.objects.lease_timing import Timing
@@ -21,10 +23,7 @@ class Replica:
         self.way: LeaseWay = lease.way(clock.sleep)
         self.log = NullLog()
         self.election = Election(name, timing, candidate=candidate)
-        self.extra = 0
-        self.elector = Elector(
-            self.way, self.election, clock, self.log, sleep=clock.sleep, wanted_extra=lambda: self.extra
-        )
+        self.elector = Elector(self.way, self.election, clock, self.log, sleep=clock.sleep)
         self.elector.address = f"{name}:1"
         self.task = asyncio.create_task(self.elector.run())
 
@@ -59,22 +58,38 @@ async def test_the_next_one_leads_after_a_crash() -> None:
     await second.kill()
 
 
+WEBHOOK_FAILED = b'{"message": "Internal error occurred: failed calling webhook \\"a\\": context deadline exceeded"}'
+
+
 @pytest.mark.parametrize(
-    ("crash_after", "want_led_after"),
-    [pytest.param(4.5, 39, id="during the write"), pytest.param(40.5, 55, id="after it, as quickly as ever")],
+    ("took", "error", "crash_after", "want_led_after"),
+    [
+        pytest.param(30, None, 4.5, 48, id="in flight"),
+        pytest.param(1, None, 4.5, 19, id="applied"),
+        pytest.param(1, write_failure(403, b""), 4.5, 19, id="refused"),
+        pytest.param(1, write_failure(500, WEBHOOK_FAILED), 4.5, 19, id="ended by admission"),
+        pytest.param(1, write_failure(502, b""), 4.5, 39, id="a proxy has given up"),
+        pytest.param(1, asyncio.CancelledError(), 4.5, 39, id="cancelled"),
+        pytest.param(1, write_failure(502, b""), 40.5, 55, id="after its timeout"),
+    ],
 )
-async def test_the_lease_outlasts_a_long_write(crash_after: float, want_led_after: float) -> None:
-    """The write may take 38 s, and the leader wants no extra time after it. Times count from the write."""
+async def test_the_lease_is_long_while_a_long_write_may_land(took, error, crash_after, want_led_after) -> None:
+    """The write may take 38 s, and a quick one runs beside it. Times count from the write."""
     lease, clock = FakeLease(), FakeClock()
     first = Replica("a", lease, clock)
     await clock.run_for(1)
     second = Replica("b", lease, clock)
-    first.extra = 29
     assert not first.election.admit_write(clock.monotonic(), 29)
-    first.elector.renew_now()
-    await clock.run_for(0)
-    assert first.election.admit_write(clock.monotonic(), 29)
-    first.extra = 0
+
+    async def write(seconds, failure):
+        with suppress(KubeError, asyncio.CancelledError):
+            async with first.elector.extended_by(29) as extra:
+                assert (extra, first.election.admit_write(clock.monotonic(), extra)) == (29, True)
+                await clock.sleep(seconds)
+                if failure:
+                    raise failure
+
+    writes = asyncio.gather(write(took, error), write(1.5, None))
     await clock.run_for(crash_after)
     await first.kill()
     await clock.run_for(want_led_after - crash_after - 0.1)
@@ -82,6 +97,46 @@ async def test_the_lease_outlasts_a_long_write(crash_after: float, want_led_afte
     await clock.run_for(1.2)
     assert second.leads
     await second.kill()
+    await writes
+
+
+@pytest.mark.parametrize(("fault", "want_extra"), [(("there", 3.3), 29), (("refusing", True), 0)], ids=["slow", "away"])
+async def test_a_write_gets_the_extra_time_that_the_lease_can_be_given(fault, want_extra):
+    lease, clock = FakeLease(), FakeClock()
+    leader = Replica("a", lease, clock)
+    await clock.run_for(1)
+    setattr(leader.way, *fault)
+    await clock.run_for(1.5)
+
+    async def extra_seconds():
+        async with leader.elector.extended_by(29) as extra:
+            return extra
+
+    asking = asyncio.create_task(extra_seconds())
+    await clock.run_for(7)
+    assert asking.result() == want_extra
+    await leader.kill()
+
+
+@pytest.mark.parametrize("latency", [2.6, 3.3, 4.5])
+async def test_a_slow_renewal_lets_the_cache_of_the_api_server_catch_up(latency):
+    """An update that meets a stale cache needs etcd twice."""
+    lease, clock = FakeLease(), FakeClock()
+    leader = Replica("a", lease, clock)
+    await clock.run_for(1)
+    write, stale_until = leader.way.write, 0.0
+
+    async def through_cache(*arguments):
+        nonlocal stale_until
+        leader.way.there = 2 * latency if clock.monotonic() < stale_until else latency
+        written = await write(*arguments)
+        stale_until = clock.monotonic() + 0.2
+        return written
+
+    leader.way.write = through_cache
+    await clock.run_for(60)
+    assert leader.leads
+    await leader.kill()
 
 
 async def test_a_lease_that_is_released_is_taken_at_once() -> None:
