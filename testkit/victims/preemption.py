@@ -16,6 +16,7 @@ from berth_server.objects.budget import BUDGET
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.choice import choose
+from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.units import Units, VictimRules
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
@@ -59,7 +60,7 @@ class World:
 
     async def choose(self, kind, namespace, name, **rules):
         tree, priority = self.preemptor(kind, namespace, name)
-        return await choose(self.context(), self.units(priority, **rules), tree, alone=kind == "Pod")
+        return await choose(Scenario(self.context(), self.units(priority, **rules)), tree, alone=kind == "Pod")
 
     def units(self, priority: int, **rules: object) -> Units:
         victim_rules = VictimRules(blocking_keys, blocking_nodes, BLOCKING_FILTERS, reach_of, REACH_FILTERS, **rules)

@@ -22,7 +22,7 @@ from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.preemption import is_doomed
 from berth_server.objects.budget import BUDGET
-from berth_server.objects.frozen import Frozen
+from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import FORBIDDEN
@@ -159,10 +159,10 @@ class PreemptionPlanner:
             plan = await search.find_quick_plan(SearchLimits())
 
         if plan is None:
-            return self._explain_not_helpful(kinds, request.priority)
+            plan = self._explain_not_helpful(kinds, request.priority)
         if isinstance(plan, Preemption) and not search.candidates_exist(plan):
             return NoPreemption(Obstacle.CLUSTER_CHANGED, "the cluster changed while the plan was checked")
-        return plan
+        return replace(plan, is_cut_short=search.is_cut_short)
 
     def _refusal_before_search(
         self, request: PreemptionRequest, members: Sequence[Item], kinds: AbstractSet[str]
@@ -285,7 +285,7 @@ LONG_WAIT_SECONDS: Final = 300
 """A plan that may take longer gives way to a quicker one. Ordinary grace periods are well below this."""
 
 
-class PlanSearch(Frozen):
+class PlanSearch(Mutable):
     """The searches for one request. Their result is a plan, or why a search has failed, or None if no victims help.
 
     The `search` package finds the cheapest victims, but there are two reasons to search again:
@@ -304,6 +304,8 @@ class PlanSearch(Frozen):
     in_flight: Callable[[], InFlight]
     """Returns the effects of earlier preemptions that the watches do not show yet."""
     times: TerminationTimes
+    is_cut_short: bool = False
+    """Whether any of the searches has ended at its limit."""
 
     async def find_quick_plan(self, limits: SearchLimits) -> Preemption | NoPreemption | None:
         """Search for a plan. While it takes over LONG_WAIT_SECONDS, look for one that takes at most half as long."""
@@ -387,7 +389,9 @@ class PlanSearch(Frozen):
 
     async def _search_once(self, units: Units, departed: Departed) -> Preemption | None:
         context = await self._new_context(departed)
-        plan = await choose(context, units, self.request.tree, alone=self.request.is_lone_item)
+        scenario = Scenario(context, units)
+        plan = await choose(scenario, self.request.tree, alone=self.request.is_lone_item)
+        self.is_cut_short |= scenario.is_cut_short
         has_assumed_release = departed is not None
         if plan is None or not has_assumed_release:
             return plan

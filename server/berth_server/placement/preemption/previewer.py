@@ -34,6 +34,7 @@ from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
 from berth_server.placement.preemption.summary import NO_BUDGETS, EvictionSummary
 
+CUT_SHORT: Final = "The search was cut short at its limit of work, and may have missed a better choice of victims."
 _MANIFEST_FIELD: Final = "item.manifest"
 """The field of the request that errors about a single manifest name."""
 _MANIFEST_UID: Final = "preview:manifest"
@@ -151,7 +152,10 @@ class Previewer:
         caveats = await self._collect_caveats(members, has_victims=has_victims)
         # A refusal that names a fix helps only if nothing else keeps Berth from evicting, so it gets the notes too.
         needs_notes = has_victims or _names_a_fix(plan)
-        return replace(described, caveats=caveats, notes=self._notes(members) if needs_notes else ())
+        notes = self._notes(members) if needs_notes else []
+        if plan is not None and plan.is_cut_short:
+            notes.append(CUT_SHORT)
+        return replace(described, caveats=caveats, notes=notes or ())
 
     def _with_placements(
         self, result: PreviewResult, members: Sequence[Item], placed: Sequence[Placed]

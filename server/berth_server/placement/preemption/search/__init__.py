@@ -23,6 +23,7 @@ The searches:
 
 - `item_search`: for an item without a group.
 - `group_search`: branch and bound, for a group. `search_round` has the state of one round.
+- `within_budgets`: for a group whose best solution so far breaks a budget.
 - `upstream`: kube-scheduler's algorithm for a group, whose result Berth must match or beat.
 - `resize`: for a running Pod that wants to grow.
 

@@ -163,6 +163,11 @@ class FreeCapacity:
         self._cached_freed[unit] = freed
         return freed
 
+    def free_without(self, row: int, units: Iterable[Unit]) -> Floats:
+        """Return what would be free on a row without these units, which must all have an item there."""
+        free: Floats = self._free[:, row] + np.sum([self.freed_by(unit)[row] for unit in units], axis=0)
+        return free
+
     def deficit(self, member: Item, row: int) -> Deficit:
         """Return how much of each resource a row lacks for a member."""
         deficit = []

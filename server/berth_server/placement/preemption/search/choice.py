@@ -30,14 +30,15 @@ from berth_server.placement.preemption.search.result import BudgetUse, Preemptio
 from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.sparing import find_needed
 from berth_server.placement.preemption.search.units import Unit, Units
+from berth_server.placement.preemption.search.within_budgets import find_within_budgets
 
 
 class ClusterChangedError(Exception):
     """The cluster changed during the choice, so that its result is not valid. Try again."""
 
 
-async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: bool = False) -> Preemption | None:
-    """Return the cheapest preemption that was found, or None. The caller must discard the context's trial.
+async def choose(scenario: Scenario, tree: Tree, *, alone: bool = False) -> Preemption | None:
+    """Return the cheapest preemption that was found, or None. The caller must discard the scenario's trial.
 
     With `alone`, the tree is a leaf that wraps one item without a group. Every member needs a UID. Raises
     ClusterChangedError, PinnedError and PluginError.
@@ -46,14 +47,14 @@ async def choose(context: PlacementContext, units: Units, tree: Tree, *, alone: 
     if not members or is_unresolvable(tree):
         return None  # there is nobody to place, or too few members to reach the minimum
     try:
-        return await _choose_for_members(context, units, tree, members, alone=alone)
+        return await _choose_for_members(scenario, tree, members, alone=alone)
     except LayoutChangedError:
         raise ClusterChangedError from None
 
 
-async def _choose_for_members(
-    context: PlacementContext, units: Units, tree: Tree, members: list[Item], *, alone: bool
-) -> Preemption | None:
+async def _choose_for_members(scenario: Scenario, tree: Tree, members: list[Item], *, alone: bool) -> Preemption | None:
+    context = scenario.context
+    units = scenario.units
     generation_at_start = units.state.generation
     indexes = await _refresh_indexes(context, units, tree, members)
     if not any(len(index.columns) for index in indexes):
@@ -62,7 +63,6 @@ async def _choose_for_members(
     leaving = _find_leaving_items(units, indexes)
     await remove_from_trial(context, [*members, *leaving])
 
-    scenario = Scenario(context, units)
     best = await _Chooser(scenario, tree, members, indexes, alone=alone).find_best()
     if best is None:
         return None
@@ -203,6 +203,13 @@ class _Chooser:
 async def _search_for_group(problem: Problem, to_beat: Solution | None = None) -> _SearchResult:
     search = VictimSearch(problem, to_beat)
     await search.run()
+    units = problem.scenario.units
+    are_budgets_in_the_way = search.best.cost.violations if search.best else units.rules.hard_budgets
+    if are_budgets_in_the_way and not search.exact and (within_budgets := await find_within_budgets(problem)):
+        # With this solution to beat, the search drops every branch that breaks a budget.
+        search = VictimSearch(problem, within_budgets)
+        await search.run()
+    problem.scenario.is_cut_short = search.is_cut_short
     return _SearchResult(search.best, search.exact)
 
 

@@ -31,12 +31,15 @@ class Covers:
     Deployment, only the first ones in `offers` are used.
     """
 
-    def __init__(self, deficit: Amounts, offers: Sequence[_UnitOffer], max_units: float = inf) -> None:
+    def __init__(
+        self, deficit: Amounts, offers: Sequence[_UnitOffer], max_units: float = inf, max_steps: int = MAX_STEPS
+    ) -> None:
         """`offers` has the least important unit first. Covers of more than `max_units` units are left out."""
         self.minimal: list[Cover] = []
         self.steps = 0
         self._deficit = deficit
         self._max_units = max_units
+        self._max_steps = max_steps
 
         useful = [(unit, frees) for unit, frees in offers if _frees_any_of(deficit, frees)]
         # The most useful units come first, so that the first covers are the cheapest.
@@ -54,7 +57,7 @@ class Covers:
     @property
     def complete(self) -> bool:
         """Whether `minimal` has every cover."""
-        return self.steps < MAX_STEPS
+        return self.steps < self._max_steps
 
     def _offer_sort_key(self, offer: _UnitOffer) -> tuple[bool, float]:
         """Put the units without a budget first, and then those that free most for each item."""
@@ -75,7 +78,7 @@ class Covers:
         tried_classes = set()
         for position in range(start, len(self._offers)):
             if self.minimal and not self.complete:
-                return  # MAX_STEPS are used up, and a cover is known
+                return  # the steps are used up, and a cover is known
             rest_frees_enough = all(map(ge, self._freed_from[position], lacking))
             if not rest_frees_enough:
                 return
@@ -85,7 +88,7 @@ class Covers:
                 continue
             tried_classes.add(self._classes[position])
             self.steps += 1
-            if self.steps > _MAX_STEPS_WITHOUT_COVER:
+            if self.steps > max(self._max_steps, _MAX_STEPS_WITHOUT_COVER):
                 return
             still_lacking = list(map(sub, lacking, frees))
             self._extend([*chosen, offer], position + 1, still_lacking)

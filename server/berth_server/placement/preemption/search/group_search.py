@@ -55,6 +55,7 @@ class VictimSearch:
     def __init__(self, problem: Problem, best: Solution | None = None, only: frozenset[Unit] | None = None) -> None:
         """`best` is a solution to beat. With `only`, no other unit is considered."""
         self.exact = problem.only_capacity_matters  # only then do the bounds prove an optimum
+        self._is_out_of_work = False
         self._problem = problem
         self._only = only
         self._best = BestSoFar(best, hard_budgets=problem.scenario.units.rules.hard_budgets)
@@ -63,6 +64,11 @@ class VictimSearch:
     def best(self) -> Solution | None:
         """The best solution that is known."""
         return self._best.solution
+
+    @property
+    def is_cut_short(self) -> bool:
+        """Whether a limit has made the search skip something that might be cheaper."""
+        return not self.exact if self._problem.only_capacity_matters else self._is_out_of_work
 
     async def run(self) -> None:
         """Search one round for each priority that is worth it. Raises PinnedError and PluginError."""
@@ -123,6 +129,7 @@ class VictimSearch:
 
     async def _backtrack(self, search_round: SearchRound) -> None:
         await _FullPass(search_round).walk()
+        self._is_out_of_work |= search_round.is_out_of_work
         if not search_round.is_exhaustive:
             self.exact = False
 

@@ -45,6 +45,8 @@ class Preemption(Frozen):
     """Every budget that covers a victim."""
     departed: Departed = None
     """The UIDs of ended items, if the placement needs devices or attachments that they have not released yet."""
+    is_cut_short: bool = False
+    """Whether the search has ended at its limit, so that there may be cheaper victims."""
 
     @property
     def items(self) -> list[Item]:
@@ -91,3 +93,5 @@ class NoPreemption(Frozen):
     message: str
     is_paused: bool = False
     """Whether the victims run where preemption is paused, because another scheduler took a freed place there."""
+    is_cut_short: bool = False
+    """Whether the search has ended at its limit, so that there may be victims after all."""

@@ -42,6 +42,8 @@ class Scenario:
         self.units = units
         self.work = 0
         """The work of all searches for the preemptor so far. Each part adds what it does."""
+        self.is_cut_short = False
+        """Whether a limit has ended a search for a group that might have found a cheaper solution."""
         self._has_claims: dict[Hashable, bool] = {}
         """Whether a Reserve plugin applies to the members of a template."""
         # All searches for the preemptor share the caches of these two.

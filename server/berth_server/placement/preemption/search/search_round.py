@@ -37,6 +37,8 @@ class SearchRound:
         self.branch = SearchBranch(problem.capacity, problem.scenario.units.budgets, max_priority)
         self.is_exhaustive = True
         """False once a limit has made the round skip something that might be cheaper than the best solution."""
+        self.is_out_of_work = False
+        """Whether that limit was the work."""
         self._max_priority = max_priority
         self._only = only
         self._scenario = problem.scenario
@@ -94,6 +96,7 @@ class SearchRound:
             return False
         if self.best.is_beaten_by(self._least_possible_cost):
             self.is_exhaustive = False
+            self.is_out_of_work = True
         return True
 
 

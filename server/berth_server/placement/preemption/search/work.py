@@ -13,6 +13,8 @@ SEARCH_WORK: Final = 12_000
 """The work of one search for a group, which is about a quarter of a second. Greedy passes may need more."""
 SUBSET_WORK: Final = SEARCH_WORK // 5
 """The work of a second search, among the victims of the first."""
+BUDGET_WORK: Final = 4 * SEARCH_WORK
+"""The work of a further search, if the first has found no victims within the disruption budgets."""
 STEP_WORK: Final = 10
 """The work of choosing a row or a domain, which takes several array operations."""
 FILTER_WORK: Final = 30
