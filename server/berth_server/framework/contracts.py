@@ -242,19 +242,6 @@ class WordedScore(Protocol):
         ...
 
 
-@runtime_checkable
-class PreferenceScore(Protocol):
-    """A score through which an item's own spec can state a preference. Steering respects such preferences."""
-
-    def has_preference(self, item: Item) -> bool:
-        """Whether the item's spec states one. A default of the profile does not count."""
-        ...
-
-    def preference(self, prepared: Prepared, item: Item, view: View, rows: Rows) -> Int64s:
-        """Return how well each of the feasible `rows` meets that preference. Higher is better."""
-        ...
-
-
 # --- Reserve and PreBind ------------------------------------------------------------------------------------------
 
 

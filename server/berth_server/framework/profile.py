@@ -19,7 +19,6 @@ from berth_server.framework.contracts import (
     CustomFilter,
     Filter,
     Plugin,
-    PreferenceScore,
     QueueOrder,
     RefusingFilter,
     Releaser,
@@ -196,11 +195,6 @@ class Profile:
     def start_up_filters(self) -> Mapping[str, StartUpFilter]:
         """The filters that reject some candidates only while those start, by name."""
         return implementers_by_name(self.filters, StartUpFilter)
-
-    @cached_property
-    def preference_scores(self) -> Mapping[str, PreferenceScore]:
-        """The scores through which an item's own spec can state a preference, by name."""
-        return implementers_by_name([score for score, _weight in self.scores], PreferenceScore)
 
     @cached_property
     def kept_place_readers(self) -> tuple[str, ...]:

@@ -5,11 +5,11 @@ scores would send the next small Pod there, and the gang would never start. Bloc
 autoscaler would see room for it, and add no Node. So the Pod goes elsewhere if it can.
 
 Steering rejects no candidate and changes no score. `state.wanted` says what it costs the waiting gangs if the item
-takes a row (candidate). The item leaves its top-scoring row for the cheapest feasible one that meets the preferences of
-its own spec at least as well. So three replicas that prefer to be apart still get three Nodes.
+takes a row (candidate). The item leaves its top-scoring row for the cheapest feasible one on which no *wish* scores
+lower. Every score but those of load is a wish. So three replicas that a Service spreads still get three zones.
 
-There is one exception, or else every Pod with a soft spread would take a Node that was added for the gang. An item that
-does not outrank the gang must avoid the gang's new Nodes, whatever it prefers, if it fits on a row without a cost.
+There is one exception, or else every replica would take a Node that was added for the gang. An item that does not
+outrank the gang must avoid the gang's new Nodes if it fits on a row without a cost, unless it avoids that row's taints.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -25,10 +25,12 @@ from berth_server.framework.cycle import ALL, Cycle, Ranked
 from berth_server.framework.cycle_state import assemble, guarded, prepare_some
 from berth_server.objects.item import Item
 from berth_server.state.kept_places import Standing, WaitingGang
-from berth_server.state.pool import Columns, Int64s
+from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 from berth_server.state.wanted import DISPLACES, NewRows, Wanted, requested_amounts
 
+LOAD_SCORES: Final = frozenset({"NodeResourcesFit", "NodeResourcesBalancedAllocation", "LeastLoaded"})
+_TAINT_SCORE: Final = "TaintToleration"
 _RULED_OUT: Final = -1
 """The total of a row that must not be chosen. No real total is negative."""
 
@@ -39,7 +41,7 @@ def ranking(cycle: Cycle, rows: Rows) -> Ranked:
     steering = steering_of(cycle)
     if steering is None:
         return ranked
-    return replace(ranked, costs=steering.costs_with_preferences(rows, ranked.total))
+    return replace(ranked, costs=steering.costs_with_wishes(rows, ranked.total))
 
 
 def best_of_totals(cycle: Cycle, best: int, totals: Int64s) -> int:
@@ -52,29 +54,17 @@ def best_of_totals(cycle: Cycle, best: int, totals: Int64s) -> int:
         return best
 
     # Try without the conflicts first. They take a second PreFilter, and matter only if the choice is a wanted row.
-    row = _best_steered_row(steering, best, totals, capacity_only=True)
-    if not steering.concerns(row):
-        return row
-    return _best_steered_row(steering, best, totals, capacity_only=False)
-
-
-def _best_steered_row(steering: "Steering", best: int, totals: Int64s, *, capacity_only: bool) -> int:
-    if not steering.has_preferences:
-        return _best_row_of_lowest_cost(steering.costs(capacity_only=capacity_only), best, totals)
     rows = np.flatnonzero(totals > _RULED_OUT)
-    costs = steering.costs_with_preferences(rows, totals[rows], capacity_only=capacity_only)
-    return Ranked(rows, (), totals[rows], costs).best()
+    row = steering.best_row(rows, totals[rows], capacity_only=True)
+    return steering.best_row(rows, totals[rows], capacity_only=False) if steering.concerns(row) else row
 
 
-def _best_row_of_lowest_cost(costs: Int64s, best: int, totals: Int64s) -> int:
-    """Return the top-scoring feasible row of the lowest cost. That is `best` if no feasible row is cheaper."""
-    lower_costs = range(costs.item(best))
-    for cost in lower_costs:
-        totals_at_cost = np.where(costs == cost, totals, _RULED_OUT)
-        row = int(totals_at_cost.argmax())
-        if totals_at_cost.item(row) > _RULED_OUT:
-            return row
-    return best
+def count_avoided_taints(cycle: Cycle, row: int) -> int:
+    """Return how many taints of a row lower the item's score there."""
+    for score, _weight, prepared in cycle.cycle_state.scores:
+        if score.NAME == _TAINT_SCORE and prepared is not None:
+            return score.raw(prepared, cycle.view, row)
+    return 0
 
 
 def steering_of(cycle: Cycle) -> "Steering | None":
@@ -116,10 +106,12 @@ class Steering:
         costs[rows] = limits.costs * is_in_the_way
         return costs
 
-    @property
-    def has_preferences(self) -> bool:
-        """Whether the item's own spec prefers some candidates."""
-        return any(score.has_preference(self._cycle.item) for score in self._cycle.profile.preference_scores.values())
+    def has_wishes(self) -> bool:
+        """Whether a wish of the item tells its feasible rows apart, or may do so once other items are placed."""
+        rows = np.flatnonzero(self._cycle.filter(ALL) == FEASIBLE)
+        wishes = self._score_wishes(rows) if len(rows) else {}
+        fixed = {score.NAME for score in self._cycle.profile.incremental if score and score.FIXED}
+        return any(name not in fixed or np.ptp(scores) for name, scores in wishes.items())
 
     def must_avoid(self) -> NDArray[np.bool_]:
         """Return for each row whether it is a new Node of a gang that the item does not outrank."""
@@ -129,36 +121,37 @@ class Steering:
         must_avoid[self._wanted.rows] = self._wanted.priority_for_new >= priority
         return must_avoid
 
-    def costs_with_preferences(self, rows: Rows, totals: Int64s, *, capacity_only: bool = False) -> Int64s:
-        """Return the costs of the feasible `rows`, raised so that no row wins against the item's preferences."""
+    def best_row(self, rows: Rows, totals: Int64s, *, capacity_only: bool) -> int:
+        """Return the one of the feasible `rows` that the item goes to."""
+        return Ranked(rows, (), totals, self.costs_with_wishes(rows, totals, capacity_only=capacity_only)).best()
+
+    def costs_with_wishes(self, rows: Rows, totals: Int64s, *, capacity_only: bool = False) -> Int64s:
+        """Return the costs of the feasible `rows`, raised so that no row wins against a wish of the item."""
         costs = self.costs(capacity_only=capacity_only)[rows]
-        if not self.has_preferences or not costs.any():
+        if not costs.any() or not costs[totals.argmax()]:
             return costs
-        # The exception to the item's preferences: it avoids a gang's new Nodes if it fits on a row without a cost.
-        has_cost = costs > 0
-        fits_without_cost = not has_cost.all()
-        is_avoided = self.must_avoid()[rows] & has_cost & fits_without_cost
+        wishes = self._score_wishes(rows)
 
-        # The favourite is the top-scoring one of the other rows. A row that the item prefers less must not be cheaper.
-        # At the same cost, the favourite wins by its total.
-        favourite = int(np.where(is_avoided, _RULED_OUT, totals).argmax())
-        if has_cost[favourite]:
-            is_less_preferred = self._is_less_preferred(rows, favourite)
-            costs = np.where(is_less_preferred, np.maximum(costs, costs[favourite]), costs)
+        # The exception: a gang's new Nodes go last, as long as a free row has no worse taints than the top-scoring one.
+        goes_last = self.must_avoid()[rows] & (costs > 0)
+        if _TAINT_SCORE in wishes:
+            goes_last |= wishes[_TAINT_SCORE] < wishes[_TAINT_SCORE][totals.argmax()]
+        if not costs[~goes_last].all():
+            costs[goes_last] += DISPLACES + 1
+            totals = np.where(goes_last, _RULED_OUT, totals)
 
-        # DISPLACES is the highest cost, so adding it puts the avoided rows after all others.
-        return np.where(is_avoided, costs + DISPLACES, costs)
+        # A row that meets a wish less than the favourite must not be cheaper. At the same cost, the favourite wins.
+        favourite = totals.argmax()
+        for scores in wishes.values():
+            np.maximum(costs, costs[favourite], out=costs, where=scores < scores[favourite])
+        return costs
 
-    def _is_less_preferred(self, rows: Rows, position: int) -> NDArray[np.bool_]:
-        """Return for each of `rows` whether it meets one of the item's preferences less than the row at `position`."""
-        cycle = self._cycle
-        is_less_preferred = np.zeros(len(rows), np.bool_)
-        for name, score in cycle.profile.preference_scores.items():
-            if score.has_preference(cycle.item):
-                prepared = cycle.cycle_state.prepared[name]
-                preference = guarded(name, score.preference, prepared, cycle.item, cycle.view, rows)
-                is_less_preferred |= preference < preference[position]
-        return is_less_preferred
+    def _score_wishes(self, rows: Rows) -> dict[str, Int64s]:
+        return {
+            score.NAME: self._cycle.scores_of(score, prepared, rows)
+            for score, _weight, prepared in self._cycle.cycle_state.scores
+            if prepared is not None and score.NAME not in LOAD_SCORES
+        }
 
     def conflicts(self) -> NDArray[np.bool_]:
         """Return for each wanted row whether the item would conflict with a member there, other than by capacity.
@@ -214,9 +207,9 @@ def find_new_rows(cycle: Cycle, gangs: Sequence[WaitingGang], items: Mapping[str
     """Return the new Nodes of each gang, in queue order. `cycle` is that of the item which is being steered.
 
     These are the Nodes on which its members could run once the Nodes are complete. A Node often takes small Pods before
-    it takes a member. For example, it is Ready some seconds before it reports its GPUs. So this function ignores
-    start-up taints, and assumes that an extended resource which a new Node lacks will come. It reads no usage, so its
-    result holds until a Node or a gang changes. `state.wanted` adds the usage.
+    it takes a member. For example, it is Ready some seconds before it reports its GPUs. So each `StartUpFilter`
+    judges the Node as it will be, without its start-up taints and with the GPUs that its labels promise. None reads the
+    usage, so the result holds until a Node or a gang changes. `state.wanted` adds the usage.
     """
     created = creation_times(cycle.view)
     newest = int(created.max(initial=0))
@@ -231,22 +224,11 @@ def find_new_rows(cycle: Cycle, gangs: Sequence[WaitingGang], items: Mapping[str
                 continue
             needs = id(member.spec), member.requests  # gangs from one template share their spec
             if needs not in suitable_by_needs:
-                suitable_by_needs[needs] = _is_large_enough(cycle.view.columns, member) & _accepts(cycle, member)
+                suitable_by_needs[needs] = _accepts(cycle, member)
             rows = np.flatnonzero(suitable_by_needs[needs] & (created > gang.new_after))
             if len(rows):
                 found.append(NewRows(gang.standing, member, count, rows))
     return found
-
-
-def _is_large_enough(columns: Columns, member: Item) -> NDArray[np.bool_]:
-    is_large_enough = np.ones(len(columns), np.bool_)
-    for resource, amount in member.requests:
-        index = columns.resources.get(resource)
-        capacity = np.zeros(len(columns), np.int64) if index is None else columns.capacity[index]
-        is_extended = "/" in resource
-        may_come = (capacity <= 0) & is_extended
-        is_large_enough &= (capacity >= amount) | may_come
-    return is_large_enough
 
 
 def _accepts(cycle: Cycle, member: Item) -> NDArray[np.bool_]:

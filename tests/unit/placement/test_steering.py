@@ -5,6 +5,7 @@ import random
 import pytest
 
 from berth import whatif
+from berth.plugins import Reads, Score
 from berth.v1.simulation_pb2 import SimulateRequest
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import ExistingItem, ScoreRequest
@@ -24,6 +25,7 @@ from testkit.fakes.clock import no_pause
 from testkit.groups.group_objects import RACK, composite, member_pod, pod_group, stage
 from testkit.groups.members import KINDS
 from testkit.objects.devices import device_claim, device_class, device_slice, uses
+from testkit.plugins.staging import stage as with_plugins
 from testkit.pods import OURS, node_json, pod_json
 
 DEFAULTS, SOON = QueueConfig(), QueueConfig(reserve_after=1.0)
@@ -388,11 +390,19 @@ def added(name="new", *, age=0, offers=None, cpu="4", **fields):
     return merge_patch(node_json(name, cpu=cpu, **fields), change)
 
 
+def promising(name="new", **more):
+    return added(name, labels={"k8s.amazonaws.com/accelerator": "nvidia-l4"}, **more)
+
+
 def gpu_gang(**more):
     group, *members = gang(**more)
     for member in members:
         member["spec"]["containers"][0]["resources"]["requests"][GPU] = "2"
     return [group, *members]
+
+
+TYPE = "node.kubernetes.io/instance-type"
+EQUIPPED = added("equipped", age=600, cpu="0", offers={GPU: "2"}, labels={TYPE: "g6"})
 
 
 def tainted(key, **more):
@@ -407,16 +417,23 @@ def spend_allowance(harness):
     ("members", "node", "want"),
     [
         pytest.param(gang(), added(), "old", id="complete"),
-        pytest.param(gpu_gang(), added(), "old", id="no GPUs yet"),
-        pytest.param(gpu_gang(), added(offers={GPU: "0"}), "old", id="zero GPUs"),
+        pytest.param(gpu_gang(), promising(), "old", id="no GPUs yet"),
+        pytest.param(gpu_gang(), added(), "new", id="no sign of GPUs"),
+        pytest.param(gpu_gang(), added(labels={f"{GPU}.present": "true"}), "old", id="the vendor's label"),
+        pytest.param(gpu_gang(), added(labels={f"{GPU}.present": "false"}), "new", id="the label denies it"),
+        pytest.param(gpu_gang(), added(labels={"amd.com/gpu": "true"}), "new", id="another vendor"),
+        pytest.param(gpu_gang(tolerations=[{"key": GPU, "operator": "Exists"}]), tainted(GPU), "old", id="its taint"),
+        pytest.param([EQUIPPED, *gpu_gang()], added(labels={TYPE: "g6"}), "old", id="the type of a GPU Node"),
+        pytest.param([EQUIPPED, *gpu_gang()], added(labels={TYPE: "m6"}), "new", id="another type"),
+        pytest.param(gpu_gang(), promising(offers={GPU: "0"}), "old", id="zero GPUs"),
         pytest.param(gang(), tainted("node.kubernetes.io/not-ready"), "old", id="not ready"),
         pytest.param(gang(), tainted("a", labels={"karpenter.sh/registered": "true"}), "old", id="start-up taint"),
         pytest.param(gpu_gang(), added(offers={GPU: "1"}), "new", id="too few GPUs"),
-        pytest.param(gpu_gang(), added(age=600), "new", id="older than the gang"),
+        pytest.param(gpu_gang(), promising(age=600), "new", id="older than the gang"),
         pytest.param(gang(), tainted("dedicated"), "new", id="dedicated to others"),
         pytest.param(gang(nodeSelector={"pool": "a"}), added(), "new", id="another pool"),
         pytest.param(gang(cpu="5"), added(), "new", id="too small"),
-        pytest.param(gpu_gang(), added(cpu="16"), "new", id="room beside all members"),
+        pytest.param(gpu_gang(), promising(cpu="16"), "new", id="room beside all members"),
     ],
 )
 async def test_a_new_node_is_used_last_before_any_attempt_of_the_gang(members, node, want):
@@ -436,24 +453,26 @@ async def test_the_nodes_that_come_one_by_one_do_not_lengthen_the_backoff():
 
 
 async def test_a_node_that_was_starting_when_the_gang_came_is_new():
-    harness = await waiting(*busy("old"), added(age=600, labels={"karpenter.sh/registered": "true"}), *gpu_gang())
+    harness = await waiting(
+        *busy("old"), added(age=600, labels={"karpenter.sh/registered": "true", GPU: "true"}), *gpu_gang()
+    )
     assert (await arrive(harness, pod_json("small")))["small"] == "old"
 
 
 async def test_a_node_that_may_never_get_gpus_is_used_before_one_that_has_them():
-    harness = await waiting(added("a", offers={GPU: "2"}), added("b"), *gpu_gang())
+    harness = await waiting(added("a", offers={GPU: "2"}), promising("b"), *gpu_gang())
     assert (await arrive(harness, pod_json("small")))["small"] == "b"
 
 
 async def test_a_node_without_gpus_does_not_stay_new():
-    harness = await waiting(*busy("old"), added(), *gpu_gang())
+    harness = await waiting(*busy("old"), promising(), *gpu_gang())
     await checked(harness, seconds=DEFAULTS.give_up_after)
     assert (await arrive(harness, pod_json("small")))["small"] == "new"
 
 
 @pytest.mark.parametrize(("kind", "name"), [("PodGroup", "g"), ("Pod", "g1")])
 async def test_a_gang_that_cannot_start_any_more_leaves_its_new_nodes(kind, name):
-    harness = await waiting(*busy("old"), added(), *gpu_gang())
+    harness = await waiting(*busy("old"), promising(), *gpu_gang())
     await harness.delete(kind, name)
     assert (await arrive(await checked(harness), pod_json("small")))["small"] == "new"
 
@@ -522,36 +541,85 @@ async def test_when_a_preference_gives_way(key, priority, age, want):
     assert (await arrive(harness, *later))["h0"] == want
 
 
+SOFT_TAINT = [{"key": "spot", "effect": "PreferNoSchedule"}]
+SERVICE = {
+    "apiVersion": "v1",
+    "kind": "Service",
+    "metadata": {"name": "web", "namespace": "ns"},
+    "spec": {"selector": WEB},
+}
+
+
+class Rated(Score):
+    reads = Reads(candidate_labels=["rating"])
+
+    def score(self, item, candidate):
+        return int(candidate.labels["rating"])
+
+
+async def rated(*things):
+    harness = await with_plugins([Rated], *things)
+    await harness.service.standing.check(DEFAULTS)
+    return await checked(harness)
+
+
+@pytest.mark.parametrize("key", [None, "", RACK], ids=["a Pod", "a gang", "a gang in one rack"])
+@pytest.mark.parametrize(
+    ("taints", "rating", "priority", "want"),
+    [
+        pytest.param([], "0", 0, "old", id="a wish gives way on a new Node"),
+        pytest.param(SOFT_TAINT, "90", 0, "new", id="a taint does not"),
+        pytest.param([], "0", 1, "new", id="a custom score of a higher priority"),
+    ],
+)
+async def test_taints_and_custom_scores_are_wishes(key, taints, rating, priority, want):
+    old = node_json("old", cpu="30", taints=taints, labels={RACK: "b", "rating": rating})
+    harness = await rated(old, added(labels={RACK: "a", "rating": "90"}), *gang(nodeSelector={RACK: "a"}))
+    later = [pod_json("h0", priority=priority)] if key is None else gang("h", 3, "1", key, priority=priority)
+    assert (await arrive(harness, *later))["h0"] == want
+
+
 def random_world(draw):
-    """Return the Nodes with their Pods, and how well each Node meets each of PREFERENCES."""
-    things, merits = [], {}
-    for name in "abcde"[: draw.randint(2, 5)]:
-        rack, replicas = draw.choice("ab"), draw.choice((0, 0, 1, 2))
-        things.append(added(name, age=draw.choice((0, 600)), cpu=draw.choice("2348"), labels={RACK: rack}))
-        things += [pod_json(f"{name}{number}", on=name, labels=WEB) for number in range(replicas)]
-        merits[name] = {"apart": -replicas, "spread": -replicas, "rack": rack == "a", "none": 0}
-    return things, merits
+    things = [SERVICE] if draw.random() < 0.7 else []
+    for name in "abcdef"[: draw.randint(2, 6)]:
+        labels = {RACK: draw.choice("ab"), "topology.kubernetes.io/zone": draw.choice("ab"), GPU: "true"}
+        labels["rating"] = draw.choice(("0", "20", "20"))
+        taints = draw.choice(([], [], SOFT_TAINT))
+        things.append(added(name, age=draw.choice((0, 600)), cpu=draw.choice("2348"), labels=labels, taints=taints))
+        things += [pod_json(f"{name}{number}", on=name, labels=WEB) for number in range(draw.choice((0, 0, 1, 2)))]
+    return things
+
+
+def scores_by_node(harness, pod):
+    harness.put(pod)
+    harness.pump()
+    reader = harness.service.reader
+    cycle = reader.new_cycle(reader.state.items[f"ns/{pod['metadata']['name']}"])
+    ranked = Evaluation(reader, cycle).ranked
+    nodes = [cycle.view.columns.names[row] for row in ranked.rows]
+    scores = zip(cycle.profile.scores, ranked.normalized, strict=True)
+    return {score.NAME: dict(zip(nodes, values, strict=True)) for (score, _), values in scores}
 
 
 @pytest.mark.costly
-async def test_a_waiting_gang_costs_no_pod_its_place_and_no_higher_priority_its_preference():
-    moved = set()
-    for seed in range(40):
+async def test_a_waiting_gang_costs_no_pod_its_place_and_a_higher_priority_only_scores_of_load():
+    lowered = {0: set(), 1: set()}
+    for seed in range(80):
         draw = random.Random(seed)
-        things, merits = random_world(draw)
-        members = draw.choice((gang, gpu_gang))(size=21, cpu=draw.choice(("2", "3700m")), key=draw.choice(("", RACK)))
-        worlds = [await waiting(*things), await waiting(*things, *members)]
+        things = random_world(draw)
+        members = draw.choice((gang, gpu_gang))(size=25, cpu=draw.choice(("2", "3700m")), key=draw.choice(("", RACK)))
+        worlds = [await rated(*things), await rated(*things, *members)]
         for name, preference in PREFERENCES.items():
             priority = draw.choice((0, 1, 1))
             pod = pod_json(name, cpu=draw.choice("1124"), priority=priority, labels=WEB, **preference)
-            alone, beside = [(await arrive(world, pod)).get(name) for world in worlds]
+            scores = scores_by_node(worlds[0], pod)
+            alone, beside = (await arrive(worlds[0])).get(name), (await arrive(worlds[1], pod)).get(name)
             assert bool(alone) == bool(beside), seed
-            if priority and alone != beside:
-                assert merits[beside][name] >= merits[alone][name], seed
-                moved.add(name)
+            lowered[priority] |= {plugin for plugin, on in scores.items() if alone and on[beside] < on[alone]}
             for world in worlds:
                 await world.delete("Pod", name)
-    assert moved == PREFERENCES.keys()
+    assert lowered[1] == {"NodeResourcesFit", "NodeResourcesBalancedAllocation"}
+    assert lowered[0] & {"Rated", "PodTopologySpread", "TaintToleration"} == {"Rated", "PodTopologySpread"}
 
 
 def owned(kind, name="tenant", **fields):

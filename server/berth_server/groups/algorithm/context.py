@@ -22,7 +22,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
-from berth_server.framework.steering import steering_of
+from berth_server.framework.steering import count_avoided_taints, steering_of
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Tree, leaves, seats
 from berth_server.objects.candidate import Candidate, PoolKey
@@ -133,7 +133,7 @@ class PlacementContext:
 
         The result is the sum of the members' costs in `framework.steering`. The members must not be in the trial.
 
-        Pass `of_domain` to compare topology domains. Another domain may suit the preferences of a member less, so such
+        Pass `of_domain` to compare topology domains. Another domain may suit the wishes of a member less, so such
         a member then counts only on the Nodes that it must avoid.
         """
         wanted_candidates = self._candidates_wanted_by_gangs(placed)
@@ -151,6 +151,16 @@ class PlacementContext:
                 self.trial.place(member.item, member.candidate, member.assumed)  # the next member's cost depends on it
         self.trial.undo(mark)
         return total
+
+    async def count_avoided_taints(self, placed: Sequence[Placed]) -> int:
+        """Return how many taints the members would rather avoid on their candidates."""
+        count = 0
+        for member in placed:
+            await self.pause()
+            cycle = self.cycle(member.item)
+            row = cycle.view.columns.row_of_uid.get(member.candidate)
+            count += 0 if row is None else count_avoided_taints(cycle, row)
+        return count
 
     def _candidates_wanted_by_gangs(self, placed: Sequence[Placed]) -> set[str]:
         """Return the UIDs of the candidates that gangs have planned or gathered, and of the new Nodes in `placed`."""
@@ -171,7 +181,7 @@ class PlacementContext:
         row = cycle.view.columns.row_of_uid.get(member.candidate)
         if steering is None or row is None:
             return None
-        if of_domain and steering.has_preferences and not steering.must_avoid()[row]:
+        if of_domain and not steering.must_avoid()[row] and steering.has_wishes():
             return 0
         return steering.costs().item(row)
 

@@ -107,6 +107,10 @@ async def _improve_by_steering(
     steered = await evaluate_again()
     if len(steered.placed) < len(unsteered.placed):
         return unsteered
+    # The choice of a topology domain ignores the members' scores, so it can lead them to tainted Nodes.
+    taints = await context.count_avoided_taints(steered.placed)
+    if taints and taints > await context.count_avoided_taints(unsteered.placed):
+        return unsteered
     steered_cost = await context.steering_cost(steered.placed)
     return steered if steered_cost < unsteered_cost else unsteered
 

@@ -67,11 +67,14 @@ class SortKeys:
         """`predictable_plugins` names the plugins that have said that members do not change their scores."""
         self._cycle = cycle
         self._steering = steering
+        self._has_wishes = steering is not None and steering.has_wishes()
         self._predictable_plugins = predictable_plugins
 
     @cached_property
     def are_available(self) -> bool:
         """Whether the rows can be ordered by keys that each depend on one row alone."""
+        if self._has_wishes:
+            return False  # the cost of a row then depends on the top-scoring row
         argmax_alone = self._cycle.cycle_state.argmax_alone
         if argmax_alone is None:
             return self._scores.is_complete

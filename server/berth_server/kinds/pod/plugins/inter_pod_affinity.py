@@ -24,7 +24,7 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE, Codes, PreferenceScore, Score, WordedScore
+from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE, Codes, Score, WordedScore
 from berth_server.framework.fast_paths import Alike, Excluding, Repeatable
 from berth_server.kinds.pod.kept_places import kept_domains
 from berth_server.kinds.pod.model.affinity import Affinities, PlacedTerm, Term, TermRole
@@ -61,7 +61,7 @@ class _Prepared(Frozen):
     """int64[N]: the sum of the weights of the matching terms, both the Pod's own and those of existing Pods."""
 
 
-class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, PreferenceScore, WordedScore):
+class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, WordedScore):
     """Filter: the Pod's required terms and existing Pods' anti-affinity. Score: the weights of preferred terms.
 
     `prepare` does all the work, for all rows, and `filter` and `score` only read its arrays. The methods `class_key`,
@@ -190,16 +190,6 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, PreferenceScor
     def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:
         """Return the sum of weights."""
         return prepared.weight_sums[rows]
-
-    @override
-    def has_preference(self, item: Item) -> bool:
-        """Whether the Pod has preferred terms."""
-        return bool(needs_of(item).affinities.preferred)
-
-    @override
-    def preference(self, prepared: _Prepared, item: Item, view: View, rows: Rows) -> Int64s:
-        """Return the sum of weights, without the terms of existing Pods."""
-        return self._sum_weights(needs_of(item).affinities, [], view)[rows]
 
     @override
     def normalize(self, raw_scores: Int64s) -> Int64s:

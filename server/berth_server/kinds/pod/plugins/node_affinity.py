@@ -12,7 +12,6 @@ from berth_server.framework.contracts import (
     Codes,
     Configurable,
     Filter,
-    PreferenceScore,
     Refusal,
     WordedScore,
 )
@@ -57,7 +56,7 @@ class _Prepared(Frozen):
     weights: Int64s
 
 
-class NodeAffinity(Flat, Configurable, Filter, IncrementalScore, PreferenceScore, WordedScore):
+class NodeAffinity(Flat, Configurable, Filter, IncrementalScore, WordedScore):
     """Filter: nodeSelector and required node affinity. Score: the sum of the weights of the preferred terms."""
 
     NAME: ClassVar[str] = "NodeAffinity"
@@ -148,16 +147,6 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore, PreferenceScore
     def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:
         """Return the sum of weights."""
         return prepared.weights[rows]
-
-    @override
-    def has_preference(self, item: Item) -> bool:
-        """Whether the Pod has preferred terms."""
-        return bool(needs_of(item).preferred_nodes)
-
-    @override
-    def preference(self, prepared: _Prepared, item: Item, view: View, rows: Rows) -> Int64s:
-        """Return the sum of weights, without those of `addedAffinity`."""
-        return _sum_weights(needs_of(item).preferred_nodes, view)[rows]
 
     @override
     def normalize(self, raw_scores: Int64s) -> Int64s:

@@ -6,6 +6,7 @@ would have with the Pod.
 """
 
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
+from functools import partial
 from operator import attrgetter
 from typing import ClassVar, Final
 
@@ -28,11 +29,13 @@ from berth_server.framework.contracts import (
 )
 from berth_server.framework.fast_paths import RowFilter, RowScore
 from berth_server.kinds.pod.devices.extended import delegated_resources, nodes_lacking_resource
+from berth_server.kinds.pod.model.neighbours import expects_resource
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.arguments import ScoringStrategy, ShapePoint, parse_argument, score_table
 from berth_server.kinds.pod.plugins.base import MORE_CAPACITY, Flat
+from berth_server.kinds.pod.plugins.nodes import Mask
 from berth_server.kinds.pod.plugins.usage import (
     CPU_AND_MEMORY,
     NO_COLUMN,
@@ -145,6 +148,22 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore, 
     def nearest(self, prepared: _Prepared, view: View, rows: Rows, code: int) -> Nearest | None:
         row = prepared.check.nearest_row(view, rows)
         return Nearest(row, lacks=prepared.check.lacks(view, row))
+
+    def passes_after_start_up(self, item: Item, view: View) -> Mask:
+        """Compare the requests with the empty Node, whose GPUs may be yet to come. Implements `StartUpFilter`."""
+        columns = view.columns
+        passes = np.ones(len(columns), np.bool_)
+        for resource, amount in item.requests:
+            if self.ignores(resource):
+                continue
+            index = columns.resources.get(resource)
+            capacity = np.zeros(len(columns), np.int64) if index is None else columns.capacity[index]
+            is_enough = capacity >= amount
+            if "/" in resource:
+                name = ("expects", resource, view.pool.capacity_generation)
+                is_enough |= (capacity <= 0) & view.facet(name, partial(expects_resource, resource=resource))
+            passes &= is_enough
+        return passes
 
     @override
     def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:

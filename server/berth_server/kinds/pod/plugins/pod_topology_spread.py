@@ -20,7 +20,6 @@ from berth_server.framework.contracts import (
     ArgumentError,
     Codes,
     Configurable,
-    PreferenceScore,
     Score,
     WordedScore,
 )
@@ -57,7 +56,7 @@ class _Spreading(Frozen):
     soft: "SoftSpreads"
 
 
-class PodTopologySpread(Flat, Configurable, Skippable, Score, PreferenceScore, WordedScore):
+class PodTopologySpread(Flat, Configurable, Skippable, Score, WordedScore):
     """Filter: rejects Nodes that would violate a constraint. Score: domains with fewer matching Pods are better."""
 
     NAME: ClassVar[str] = "PodTopologySpread"
@@ -138,16 +137,6 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score, PreferenceScore, W
     def score(self, prepared: _Spreading, view: View, rows: Rows) -> Int64s:
         """Return each Node's penalty. Lower is better."""
         return prepared.soft.penalties(prepared.needs, view, rows)
-
-    @override
-    def has_preference(self, item: Item) -> bool:
-        """Whether the Pod has soft constraints of its own."""
-        return bool(needs_of(item).preferred_spreads)
-
-    @override
-    def preference(self, prepared: _Spreading, item: Item, view: View, rows: Rows) -> Int64s:
-        """Return the scores. No default applies to such a Pod."""
-        return self.normalize(self.score(prepared, view, rows))
 
     @override
     def normalize(self, raw_scores: Int64s) -> Int64s:

@@ -10,14 +10,14 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, PreferenceScore, Score, WordedScore
+from berth_server.framework.contracts import MAX_NODE_SCORE, Score, WordedScore
 from berth_server.kinds.run.spec import parsed
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 
-class PreferredRunAffinity(Score, PreferenceScore, WordedScore):
+class PreferredRunAffinity(Score, WordedScore):
     """Score: the sum of the weights of the satisfied terms, relative to the largest sum among the feasible Pods."""
 
     NAME: ClassVar[str] = "PreferredRunAffinity"
@@ -50,17 +50,6 @@ class PreferredRunAffinity(Score, PreferenceScore, WordedScore):
     def score(self, prepared: Int64s, view: View, rows: Rows) -> Int64s:
         if len(rows) == len(prepared):
             return prepared  # `rows` is ascending, so it selects the whole array, which needs no copy
-        return prepared[rows]
-
-    @override
-    def has_preference(self, item: Item) -> bool:
-        """Whether the Run has preferred terms."""
-        spec = parsed(item)
-        return bool(spec.preferred_affinity or spec.preferred_anti)
-
-    @override
-    def preference(self, prepared: Int64s, item: Item, view: View, rows: Rows) -> Int64s:
-        """Return the sum of weights."""
         return prepared[rows]
 
     @override
