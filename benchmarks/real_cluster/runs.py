@@ -1,7 +1,9 @@
-"""`make bench-runs`: times Runs on a real API server, beside a loop that only writes assignments.
+"""`make bench NAME=runs`: times Runs on a real API server, beside a loop that only writes assignments.
 
 Each scheduler is a process with its defaults, and gets a new API server. The Runs of a burst exist before the scheduler
 starts, and one watch times them from the first assignment to the last. All Runtime Pods send heartbeats.
+
+In the case `stream`, Runs arrive at random, and their wait is compared with that under `least_scheduler`.
 """
 
 import argparse
@@ -13,6 +15,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from functools import partial
+from random import Random
 from statistics import median
 from typing import Final
 
@@ -34,6 +37,14 @@ LIMIT_SECONDS: Final = 120
 SINGLES: Final = 60
 GOAL: Final = 0.5
 """Berth's least rate in one pool, as a multiple of the bare loop's."""
+LEAST: Final = "least scheduler"
+STREAM: Final = "stream"
+STREAM_RATE: Final = 25
+"""Runs a second."""
+STREAM_WARM_UP: Final = 200
+"""The first Runs of a stream, which do not count."""
+STREAM_GOAL: Final = 1.7
+"""Berth's longest median wait in a stream, as a multiple of the least scheduler's."""
 
 
 @dataclass(frozen=True)
@@ -62,7 +73,8 @@ CASES: Final = {
 class Assignments:
     """Notes when the watch shows each assignment, and fails if a Runtime Pod is overfilled."""
 
-    def __init__(self, api: Api, capacity: int, tasks: asyncio.TaskGroup) -> None:
+    def __init__(self, api: Api, capacity: int, tasks: asyncio.TaskGroup, *, ends_runs: bool) -> None:
+        self._ends_runs = ends_runs
         self.times: dict[str, float] = {}
         self._api = api
         self._capacity = capacity
@@ -87,7 +99,7 @@ class Assignments:
             self._changed.set()
             self._use[pod] += 1
             assert self._use[pod] <= self._capacity, f"{pod} is overfilled"
-            if self._capacity * PODS < RUNS:
+            if self._ends_runs:
                 ended = {"status": {"phase": "Succeeded"}}
                 self._tasks.create_task(self._api.patch("Run", run.metadata.namespace, run.metadata.name, ended))
 
@@ -112,7 +124,7 @@ async def _race(case: Case, who: str, cluster: Cluster) -> list[Figure]:
             for number in range(PODS)
         )
         async with beating(api, pods), asyncio.TaskGroup() as tasks:
-            seen = Assignments(api, case.capacity, tasks)
+            seen = Assignments(api, case.capacity, tasks, ends_runs=case.capacity * PODS < RUNS)
             following = tasks.create_task(seen.follow(cluster, cluster.revision()))
             with ExitStack() as stack:
                 pids = _start(who, cluster, stack)
@@ -128,11 +140,45 @@ async def _race(case: Case, who: str, cluster: Cluster) -> list[Figure]:
     return figures
 
 
+async def _stream(who: str, cluster: Cluster) -> list[Figure]:
+    """Time each Run of a stream from the answer to its POST. A Run ends as soon as it is assigned."""
+    created_at = {}
+    async with admin(cluster) as api:
+        namespace = await api.new_namespace()
+        pods = await in_parallel(add_pod(api, namespace, f"p{number}", {"runs": RUNS}) for number in range(PODS))
+
+        async def create(name: str) -> None:
+            await api.create(run_manifest(namespace, name))
+            created_at[name] = time.monotonic()
+
+        async with beating(api, pods), asyncio.TaskGroup() as tasks:
+            seen = Assignments(api, RUNS, tasks, ends_runs=True)
+            following = tasks.create_task(seen.follow(cluster, cluster.revision()))
+            with ExitStack() as stack:
+                _start(who, cluster, stack)
+                await create("first")
+                await seen.reach(1)
+                draw = Random(1)
+                due = time.monotonic()
+                for number in range(1, RUNS):
+                    due += draw.expovariate(STREAM_RATE)
+                    await asyncio.sleep(due - time.monotonic())
+                    tasks.create_task(create(f"r{number}"))
+                await seen.reach(RUNS)
+            following.cancel()
+    waits = [seen.times[name] - at for name, at in created_at.items()]
+    wait = median(waits[STREAM_WARM_UP:])
+    return [Figure("wait", wait, f"the median Run waits {1000 * wait:.1f} ms")]
+
+
 def _start(who: str, cluster: Cluster, stack: ExitStack) -> Sequence[int]:
     if who == BARE:
         return ()
     if who == BERTH:
         return stack.enter_context(schedulers.berth(cluster, {"kinds": {}, "groups": {}}))
+    if who == LEAST:
+        command = [sys.executable, "-m", "benchmarks.real_cluster.least_scheduler", str(cluster.kubeconfig())]
+        return [stack.enter_context(schedulers.running(command, cluster.folder / "least.log"))]
     command = [who, f"--kubeconfig={cluster.kubeconfig()}", "--metrics-bind-address=0", "--health-probe-bind-address=0"]
     return [stack.enter_context(schedulers.running(command, cluster.folder / "kruntimes.log"))]
 
@@ -160,30 +206,45 @@ async def _single_wait(api: Api, namespace: str, seen: Assignments) -> Figure:
 
 
 def _measure(name: str, who: str) -> float:
-    """Print the figures of one race, and return its rate."""
-    figures = on_api_server(partial(_race, CASES[name], who))
+    """Print the figures of one race, and return its rate, or for a stream its median wait."""
+    figures = on_api_server(partial(_stream, who) if name == STREAM else partial(_race, CASES[name], who))
     print(f"{name}, {who}: {', '.join(figure.text for figure in figures)}", flush=True)
     return figures[0].value
 
 
 def main() -> int:
-    """Return 1 if Berth misses the goal."""
+    """Return 1 if Berth misses a goal."""
+    names = [*CASES, STREAM]
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("cases", nargs="*", help=f"some of {', '.join(CASES)}")
+    parser.add_argument("cases", nargs="*", help=f"some of {', '.join(names)}")
     parser.add_argument("--kruntimes", metavar="PROGRAM", help="also race this scheduler of kruntimes")
     arguments = parser.parse_args()
-    if unknown := set(arguments.cases) - CASES.keys():
-        parser.error(f"there is no case {min(unknown)}: choose from {', '.join(CASES)}")
+    if unknown := set(arguments.cases) - set(names):
+        parser.error(f"there is no case {min(unknown)}: choose from {', '.join(names)}")
 
+    chosen = arguments.cases or names
+    bursts = [name for name in chosen if name != STREAM]
+    are_bursts_fast = not bursts or _race_bursts(bursts, arguments.kruntimes)
+    is_stream_fast = STREAM not in chosen or _race_stream()
+    return int(not (are_bursts_fast and is_stream_fast))
+
+
+def _race_stream() -> bool:
+    ratio = _measure(STREAM, BERTH) / _measure(STREAM, LEAST)
+    print(f"  A Run waits {ratio:.2f} times as long under Berth, and the limit is {STREAM_GOAL}")
+    return ratio <= STREAM_GOAL
+
+
+def _race_bursts(names: Sequence[str], kruntimes: str | None) -> bool:
     bare_rate = _measure("one-pool", BARE)
     ratios = {}
-    for name in arguments.cases or CASES:
+    for name in names:
         rate = _measure(name, BERTH)
         ratios[name] = rate / bare_rate
         print(f"  Berth is {ratios[name]:.2f} times as fast as the bare loop")
-        if arguments.kruntimes:
-            print(f"  Berth is {rate / _measure(name, arguments.kruntimes):.1f} times as fast as kruntimes")
-    return int(ratios.get("one-pool", GOAL) < GOAL)
+        if kruntimes:
+            print(f"  Berth is {rate / _measure(name, kruntimes):.1f} times as fast as kruntimes")
+    return ratios.get("one-pool", GOAL) >= GOAL
 
 
 if __name__ == "__main__":

@@ -22,6 +22,11 @@ AT_ONCE = 64
 
 async def assign(api: Api, run: JSON) -> None:
     """Write what Berth writes to assign a Run, for a Runtime Pod that does not exist."""
+    await api.patch("Run", run["metadata"]["namespace"], run["metadata"]["name"], assignment_of(run))
+
+
+def assignment_of(run: JSON) -> JSON:
+    """Return the patch that `assign` sends."""
     metadata = run["metadata"]
     condition = {"type": "Scheduled", "status": "True", "reason": "Assigned", "message": "assigned to p"}
     status = {
@@ -31,8 +36,7 @@ async def assign(api: Api, run: JSON) -> None:
         "message": "",
         "conditions": [{**condition, "lastTransitionTime": now()}],
     }
-    body = {"metadata": {"resourceVersion": metadata["resourceVersion"]}, "status": status}
-    await api.patch("Run", metadata["namespace"], metadata["name"], body)
+    return {"metadata": {"resourceVersion": metadata["resourceVersion"]}, "status": status}
 
 
 async def bare_rate(cluster: Cluster, runs: Sequence[JSON]) -> float:
