@@ -813,7 +813,9 @@ type MemberResult struct {
 	// Covers the candidates of the domain chosen for the group, or of the first domain tried if none was chosen.
 	Diagnosis *Diagnosis `protobuf:"bytes,6,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
 	// Constraints that Berth does not evaluate, as in Diagnosis.caveats. A member with caveats is not certain to fit.
-	Caveats       []string `protobuf:"bytes,7,rep,name=caveats,proto3" json:"caveats,omitempty"`
+	Caveats []string `protobuf:"bytes,7,rep,name=caveats,proto3" json:"caveats,omitempty"`
+	// True if a `scheduled` member is only reserved, and not bound yet. If its bind waits for a claim, `message` says so.
+	Reserved      bool `protobuf:"varint,8,opt,name=reserved,proto3" json:"reserved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -895,6 +897,13 @@ func (x *MemberResult) GetCaveats() []string {
 		return x.Caveats
 	}
 	return nil
+}
+
+func (x *MemberResult) GetReserved() bool {
+	if x != nil {
+		return x.Reserved
+	}
+	return false
 }
 
 // Names the tree of groups to reserve capacity for.
@@ -1623,7 +1632,7 @@ const file_berth_v1_group_service_proto_rawDesc = "" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x1b\n" +
 	"\tpod_group\x18\x03 \x01(\tR\bpodGroup\x12\x18\n" +
 	"\amembers\x18\x04 \x01(\x05R\amembers\x12$\n" +
-	"\x05lacks\x18\x05 \x03(\v2\x0e.berth.v1.LackR\x05lacks\"\x86\x02\n" +
+	"\x05lacks\x18\x05 \x03(\v2\x0e.berth.v1.LackR\x05lacks\"\xa2\x02\n" +
 	"\fMemberResult\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12'\n" +
 	"\x04item\x18\x02 \x01(\v2\x13.berth.v1.ObjectKeyR\x04item\x124\n" +
@@ -1631,7 +1640,8 @@ const file_berth_v1_group_service_proto_rawDesc = "" +
 	"\tscheduled\x18\x04 \x01(\bR\tscheduled\x12\x18\n" +
 	"\amessage\x18\x05 \x01(\tR\amessage\x121\n" +
 	"\tdiagnosis\x18\x06 \x01(\v2\x13.berth.v1.DiagnosisR\tdiagnosis\x12\x18\n" +
-	"\acaveats\x18\a \x03(\tR\acaveats\"\xf2\x02\n" +
+	"\acaveats\x18\a \x03(\tR\acaveats\x12\x1a\n" +
+	"\breserved\x18\b \x01(\bR\breserved\"\xf2\x02\n" +
 	"\x13ReserveGroupRequest\x122\n" +
 	"\tpod_group\x18\x01 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\bpodGroup\x12E\n" +
 	"\x13composite_pod_group\x18\x02 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\x11compositePodGroup\x12(\n" +

@@ -122,6 +122,8 @@ const (
 	PendingState_PENDING_STATE_OTHER_SCHEDULER PendingState = 6
 	// Not in the queue, for example because of scheduling gates. Listed only with `include_unqueued`.
 	PendingState_PENDING_STATE_NOT_QUEUED PendingState = 7
+	// Has a reservation, and waits for its owner to bind it.
+	PendingState_PENDING_STATE_RESERVED PendingState = 8
 )
 
 // Enum value maps for PendingState.
@@ -135,6 +137,7 @@ var (
 		5: "PENDING_STATE_RETRY_DELAY",
 		6: "PENDING_STATE_OTHER_SCHEDULER",
 		7: "PENDING_STATE_NOT_QUEUED",
+		8: "PENDING_STATE_RESERVED",
 	}
 	PendingState_value = map[string]int32{
 		"PENDING_STATE_UNSPECIFIED":     0,
@@ -145,6 +148,7 @@ var (
 		"PENDING_STATE_RETRY_DELAY":     5,
 		"PENDING_STATE_OTHER_SCHEDULER": 6,
 		"PENDING_STATE_NOT_QUEUED":      7,
+		"PENDING_STATE_RESERVED":        8,
 	}
 )
 
@@ -3921,7 +3925,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x15GROUP_STATE_SCHEDULED\x10\x06\x12\x18\n" +
 	"\x14GROUP_STATE_DEGRADED\x10\a\x12\x18\n" +
 	"\x14GROUP_STATE_FINISHED\x10\b\x12\x17\n" +
-	"\x13GROUP_STATE_INVALID\x10\t*\x80\x02\n" +
+	"\x13GROUP_STATE_INVALID\x10\t*\x9c\x02\n" +
 	"\fPendingState\x12\x1d\n" +
 	"\x19PENDING_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14PENDING_STATE_ACTIVE\x10\x01\x12\x19\n" +
@@ -3930,7 +3934,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x17PENDING_STATE_IN_FLIGHT\x10\x04\x12\x1d\n" +
 	"\x19PENDING_STATE_RETRY_DELAY\x10\x05\x12!\n" +
 	"\x1dPENDING_STATE_OTHER_SCHEDULER\x10\x06\x12\x1c\n" +
-	"\x18PENDING_STATE_NOT_QUEUED\x10\a*\xac\x02\n" +
+	"\x18PENDING_STATE_NOT_QUEUED\x10\a\x12\x1a\n" +
+	"\x16PENDING_STATE_RESERVED\x10\b*\xac\x02\n" +
 	"\rReportMeaning\x12\x1e\n" +
 	"\x1aREPORT_MEANING_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16REPORT_MEANING_WARNING\x10\x01\x12\x1b\n" +

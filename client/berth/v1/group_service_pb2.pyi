@@ -420,11 +420,14 @@ class MemberResult(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     DIAGNOSIS_FIELD_NUMBER: _builtins.int
     CAVEATS_FIELD_NUMBER: _builtins.int
+    RESERVED_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     """Run or Pod."""
     scheduled: _builtins.bool
     """True if the member is already assigned or reserved on the candidate."""
     message: _builtins.str
+    reserved: _builtins.bool
+    """True if a `scheduled` member is only reserved, and not bound yet. If its bind waits for a claim, `message` says so."""
     @_builtins.property
     def item(self) -> _resources_pb2.ObjectKey: ...
     @_builtins.property
@@ -449,10 +452,11 @@ class MemberResult(_message.Message):
         message: _builtins.str = ...,
         diagnosis: _resources_pb2.Diagnosis | None = ...,
         caveats: _abc.Iterable[_builtins.str] | None = ...,
+        reserved: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "diagnosis", b"diagnosis", "item", b"item"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "caveats", b"caveats", "diagnosis", b"diagnosis", "item", b"item", "kind", b"kind", "message", b"message", "scheduled", b"scheduled"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "caveats", b"caveats", "diagnosis", b"diagnosis", "item", b"item", "kind", b"kind", "message", b"message", "reserved", b"reserved", "scheduled", b"scheduled"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -94,6 +94,8 @@ class _PendingStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PendingS
     """Not in the queue, because another scheduler is responsible for it. Listed only with `include_unqueued`."""
     PENDING_STATE_NOT_QUEUED: _PendingState.ValueType  # 7
     """Not in the queue, for example because of scheduling gates. Listed only with `include_unqueued`."""
+    PENDING_STATE_RESERVED: _PendingState.ValueType  # 8
+    """Has a reservation, and waits for its owner to bind it."""
 
 class PendingState(_PendingState, metaclass=_PendingStateEnumTypeWrapper):
     """The state of a queue entry."""
@@ -113,6 +115,8 @@ PENDING_STATE_OTHER_SCHEDULER: PendingState.ValueType  # 6
 """Not in the queue, because another scheduler is responsible for it. Listed only with `include_unqueued`."""
 PENDING_STATE_NOT_QUEUED: PendingState.ValueType  # 7
 """Not in the queue, for example because of scheduling gates. Listed only with `include_unqueued`."""
+PENDING_STATE_RESERVED: PendingState.ValueType  # 8
+"""Has a reservation, and waits for its owner to bind it."""
 Global___PendingState: _TypeAlias = PendingState  # noqa: Y015
 
 class _ReportMeaning:

@@ -60,6 +60,8 @@ class MemberResult(Frozen):
     """
     caveats: Sequence[str] = ()
     """The scheduling constraints that Berth did not evaluate."""
+    reserved: bool = False
+    """True if a `scheduled` member is not bound yet. If its bind waits for a claim, `message` says so."""
 
 
 class NearestMiss(Frozen):

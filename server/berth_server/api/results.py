@@ -294,6 +294,7 @@ class PendingState(Enum):
     RETRY_DELAY = "RETRY_DELAY"
     OTHER_SCHEDULER = "OTHER_SCHEDULER"
     NOT_QUEUED = "NOT_QUEUED"
+    RESERVED = "RESERVED"
 
 
 class PendingItem(Frozen):

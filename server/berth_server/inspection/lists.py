@@ -5,6 +5,7 @@ moment apart.
 """
 
 from collections.abc import AsyncIterator, Iterable, Sequence
+from dataclasses import replace
 from typing import Final, NamedTuple, TypeVar
 
 from berth_server.api import group_results, paging, results
@@ -21,6 +22,7 @@ from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.headcount import headcount
 from berth_server.groups.status.conditions import INITIALLY_SCHEDULED, MIN_COUNT_SATISFIED, SCHEDULED_IN_V1ALPHA2
 from berth_server.inspection.explain.pending import PendingExplainer
+from berth_server.inspection.explain.reserved import find_awaited_member
 from berth_server.inspection.standing import standing_rows
 from berth_server.kinds.pod.model.node import NODES, facts_of
 from berth_server.objects.candidate import Candidate, CandidateRef
@@ -92,7 +94,16 @@ class StateLister:
 
         groups = self._scan(self._service.state.groups)
         page, next_token = await paging.page_of_unsorted(groups, _by_name_and_kind, is_wanted, query, "groups")
-        return results.Page(await summarize_groups(self._service.reader, page), next_token)
+        summaries = await summarize_groups(self._service.reader, page)
+        return results.Page([self._with_awaited_member(row) async for row in self._scan(summaries)], next_token)
+
+    def _with_awaited_member(self, row: GroupSummary) -> GroupSummary:
+        """Name the member that holds a reserved group back."""
+        if row.state is not GroupState.RESERVED:
+            return row
+        reader = self._service.reader
+        awaited = find_awaited_member(reader, self._service.reservations, Trees(reader).root(row.group) or row.group)
+        return row if awaited is None else replace(row, message=awaited.clause)
 
     async def list_candidates(self, query: ListQuery) -> results.Page[results.CandidateSummary]:
         """Return a page of candidates, by namespace and name."""

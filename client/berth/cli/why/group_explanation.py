@@ -48,7 +48,7 @@ from berth.v1.group_service_pb2 import (
 )
 from berth.v1.inspection_service_pb2 import ExplainResponse
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
-from berth.v1.resources_pb2 import Item
+from berth.v1.resources_pb2 import VERDICT_CODE_INELIGIBLE, Item, Verdict
 
 # The JSON fields that the answer for a group takes from the answer for one of its members.
 _REPORT_FIELDS: Final = ("reports", "notes")
@@ -63,11 +63,15 @@ class _PlanAdvice:
     after: Sequence[str] = ()
     footer: Sequence[str] = ()
     json_fields: dict[str, Any] = field(default_factory=dict)
+    verdict: Verdict | None = None
+    """Set if the group's own scheduler does not try it. The plan, which follows Berth's rules, is then not shown."""
 
 
 def _assemble_lines(
     plan_lines: Iterable[str], advice: _PlanAdvice, preview: PreviewPreemptionResponse | None
 ) -> list[str]:
+    if advice.verdict is not None:
+        return [*advice.before, *advice.after, *advice.footer]
     return [*advice.before, *plan_lines, *advice.after, *preview_lines(preview), *advice.footer]
 
 
@@ -152,6 +156,8 @@ async def _ask_advice_of_member(client: Client, member: Item, profile: str) -> _
     """Return the advice for a group. All members share one queue entry and their remedies, so any member will do."""
     answer = await client.explain(member, profile=profile)
     json_fields = _select_fields(to_json_dict(answer), _ADVICE_FIELDS)
+    if item_text.caveats_of_scheduler(answer):
+        json_fields["caveats"] = list(answer.plan.diagnosis.caveats)
     if answer.cause.reason != "MemberOfGroup":
         return replace(_advice_in_answer(answer, member), json_fields=json_fields)
 
@@ -179,15 +185,20 @@ def _advice_in_answer(answer: ExplainResponse, member: Item) -> _PlanAdvice:
         after += item_text.reports(answer, name="")
     after += item_text.advice(answer, namespace_of_item(member), "The group")
     footer = [*map(as_line, answer.notes), *status_text.status_lines(answer)]
-    return _PlanAdvice(before, after, footer)
+    after += item_text.caveats_of_scheduler(answer)
+    verdict = None
+    if answer.cause.reason == "HeldByKubeScheduler":
+        verdict = Verdict(code=VERDICT_CODE_INELIGIBLE, reason=answer.cause.reason, message=answer.cause.message)
+    return _PlanAdvice(before, after, footer, verdict=verdict)
 
 
 def _choose_waiting_member(plan: PlanGroupResponse) -> MemberResult | None:
-    """Return a member that is not scheduled. One that a filter rejects is best, because it has the most exact cause."""
+    """Return a member that is not bound. One that a filter rejects is best, because it has the most exact cause."""
     waiting = [member for member in group_text.members_of(plan) if not member.scheduled]
     for member in waiting:
         if member.HasField("diagnosis"):
             return member
+    waiting = group_text.awaited_members(plan.root) or waiting
     return waiting[0] if waiting else None
 
 
@@ -224,7 +235,7 @@ async def explain_member(
     advice = replace(own, before=[*own.before, *simulated.before], after=[*simulated.after, *own.after])
     lines = _assemble_lines([*group_text.paragraph(plan), *_outcome_for_member(plan, item)], advice, preview)
 
-    verdict = verdict_of(plan)
+    verdict = advice.verdict or verdict_of(plan)
     group_fields = {"group": to_json_dict(plan), "verdict": to_json_dict(verdict)}
     data = to_json_dict(answer) | group_fields | preview_fields(preview) | simulated.json_fields
     return Explanation(lines, data, verdict, answer, preview)
@@ -289,7 +300,10 @@ def _explanation_of_plan(
 ) -> Explanation:
     lines = _assemble_lines(group_text.paragraph(plan), advice, preview)
     data = to_json_dict(plan) | preview_fields(preview) | advice.json_fields
-    return Explanation(lines, data, verdict_of(plan), preview=preview)
+    verdict = advice.verdict or verdict_of(plan)
+    if group_text.awaited_members(plan.root):  # PLACED, but --exit-code must not report a success
+        verdict = Verdict(code=VERDICT_CODE_INELIGIBLE, reason="WaitingForClaims", message=group_text.verdict(plan))
+    return Explanation(lines, data, verdict, preview=preview)
 
 
 def _select_fields(data: dict[str, Any], names: Sequence[str]) -> dict[str, Any]:

@@ -18,7 +18,7 @@ from berth.cli.output.table import abridged_list, printable
 from berth.cli.output.terminal import ColouredText, coloured
 from berth.cli.wording import advice_text, report_text
 from berth.cli.wording.group_text import counted
-from berth.cli.wording.item_text import caveat, nearest, paragraph, remedies, remedy_verb
+from berth.cli.wording.item_text import caveat, caveats_of_scheduler, nearest, paragraph, remedies, remedy_verb
 from berth.durations import span
 
 if TYPE_CHECKING:
@@ -303,6 +303,8 @@ def example_advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> Itera
     yield from preemption
     if shows_caveats:
         yield from map(caveat, example.plan.diagnosis.caveats)
+    else:
+        yield from caveats_of_scheduler(example)
 
 
 def _facts_of_pod(cause: "pb.PendingCause") -> Iterator[str]:

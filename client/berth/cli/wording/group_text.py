@@ -41,6 +41,16 @@ def members_of(plan: pb.PlanGroupResponse) -> Iterator[pb.MemberResult]:
     return (member for group in groups_of(plan.root) for member in group.members)
 
 
+def reserved_members(root: pb.GroupResult) -> list[pb.MemberResult]:
+    """Return the members of a subtree that count as scheduled, but are not bound yet."""
+    return [member for group in groups_of(root) for member in group.members if member.reserved]
+
+
+def awaited_members(root: pb.GroupResult) -> list[pb.MemberResult]:
+    """Return the reserved members that hold the others back, because their claims are not ready."""
+    return [member for member in reserved_members(root) if member.message]
+
+
 def counted(number: int, noun: str = "member") -> str:
     """Format a count with its noun: `1 member`, `2 members`."""
     return f"{number} {noun}{'' if number == 1 else 's'}"
@@ -52,7 +62,8 @@ def verdict(plan: pb.PlanGroupResponse) -> str:
     if plan.outcome == pb.GROUP_OUTCOME_FITS:
         return f"fits, {root.placed} of {counted(root.pending)}{where(root)}"
     if plan.outcome == pb.GROUP_OUTCOME_SCHEDULED:
-        return f"already scheduled{where(root)}"
+        state = "reserved" if reserved_members(root) else "scheduled"
+        return "; ".join([f"already {state}{where(root)}", *_describe_awaited(root)])
     if plan.outcome == pb.GROUP_OUTCOME_UNSCHEDULABLE:
         return f"does not fit: {root.nearest_miss.message or plan.message}"
     return f"{plan.reason}: {plan.message}"
@@ -86,15 +97,27 @@ def outcome(plan: pb.PlanGroupResponse, *, max_domains: int | None) -> Iterator[
         yield from indented(_explain_failure_without_nearest_miss(plan))
     elif plan.outcome == pb.GROUP_OUTCOME_FITS:
         yield f"The group fits: {counted(root.placed)} would be placed{where(root)}."
+    elif reserved := reserved_members(root):
+        yield f"The group is reserved{where(root)}, with {counted(len(reserved))} not bound yet."
     else:
         yield f"The group is scheduled{where(root)}."
+    yield from indented(_describe_awaited(root))
+
+
+def _describe_awaited(root: pb.GroupResult) -> Iterator[str]:
+    awaited = awaited_members(root)
+    if awaited:
+        others = f" (1 of {len(awaited)} members that wait for claims)" if len(awaited) > 1 else ""
+        yield f"{_member_title(awaited[0])} {awaited[0].message}{others}"
 
 
 def needs(root: pb.GroupResult, subject: str = "") -> str:
     """Format the minimum of a tree and the counts of its members. `subject` replaces the tree's name."""
     minimum = counted(root.minimum, "member" if root.kind == "PodGroup" else "group")
     within = f" in one {_topology_name(root)}" if root.topology_key else ""
-    counts = f"{counted(root.pending)} waiting, {root.scheduled} scheduled"
+    reserved_count = len(reserved_members(root))
+    reserved = f"{reserved_count} reserved, " if reserved_count else ""
+    counts = f"{counted(root.pending)} waiting, {reserved}{root.scheduled - reserved_count} scheduled"
     subject = subject or f"{root.kind} {root.namespace}/{root.name}"
     return f"{subject} needs {minimum}{within}: {counts}"
 
@@ -116,6 +139,8 @@ def members_table(plan: pb.PlanGroupResponse) -> Table:
 
 def _member_row(group: pb.GroupResult, member: pb.MemberResult) -> list[str]:
     member_verdict = "scheduled" if member.scheduled else member.message or "fits"
+    if member.reserved:
+        member_verdict = f"reserved, {member.message}" if member.message else "reserved"
     return [_member_title(member), group.name, group.domain, member.candidate.name, member_verdict]
 
 

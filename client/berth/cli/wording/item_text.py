@@ -182,6 +182,11 @@ def caveat(text: str) -> str:
     return Line(f"Not evaluated: {text.removeprefix(CAVEAT_PREFIX)}", "caveat")
 
 
+def caveats_of_scheduler(answer: "inspection_pb.ExplainResponse") -> list[str]:
+    """Format the rules by which kube-scheduler may decide otherwise about its Pod. Only Explain reports them."""
+    return [caveat(text) for text in answer.plan.diagnosis.caveats if text.startswith(f"{CAVEAT_PREFIX}kube-scheduler")]
+
+
 def rejection_lines(diagnosis: "pb.Diagnosis") -> Iterator[str]:
     """Yield a line for each rejection reason, with its number of candidates and the one that came closest."""
     count_width = max((len(str(reason.count)) for reason in diagnosis.reasons), default=0)

@@ -24,8 +24,7 @@ from berth.v1.inspection_service_pb2 import GroupSummary
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 
 _MAX_GROUPS: Final = 1000
-# How many topology domains the page of a tree shows in its text, in its list, and on its map.
-_MAX_DOMAINS_IN_TEXT: Final = 3
+# How many topology domains the page of a tree shows in its list, and on its map.
 _MAX_LISTED_DOMAINS: Final = 12
 _MAX_DRAWN_DOMAINS: Final = 4
 
@@ -43,7 +42,7 @@ class Tree:
     map: Map | None = None
     notes: list[str] = field(default_factory=list)
     lines: Sequence[str] = ()
-    """The text of `berth why`, if the tree does not fit."""
+    """The text of `berth why`."""
 
 
 async def show_all(source: Source, query: Query) -> Page:
@@ -75,7 +74,7 @@ async def show(source: Source, query: Query) -> Page:
     reading = await source.read(cache_key, lambda: _read_tree(source, namespace, kind_and_name))
 
     tree = reading.value
-    blocks = outline(tree.lines or group_text.paragraph(tree.plan, max_domains=_MAX_DOMAINS_IN_TEXT))
+    blocks = outline(tree.lines)
     values = {
         "tree": tree,
         "plan": tree.plan,
@@ -94,10 +93,10 @@ async def _read_tree(source: Source, namespace: str, kind_and_name: group_lookup
     plan = await group_lookup.plan_dry_run(source.client, session, kind_and_name, profile="")
     tree = Tree(plan)
 
-    if plan.outcome != pb.GROUP_OUTCOME_FITS:
-        explanation = await explain_subject(source.client, session, kind_and_name)
-        tree.lines = explanation.lines
-        tree.preview = explanation.preview
+    # Even a tree that fits may wait, for a member's claim or for a rule of its own scheduler.
+    explanation = await explain_subject(source.client, session, kind_and_name)
+    tree.lines = explanation.lines
+    tree.preview = explanation.preview
 
     first_member = next(group_text.members_of(plan), None)
     if first_member is not None and plan.root.domains and plan.outcome != pb.GROUP_OUTCOME_SCHEDULED:
@@ -146,8 +145,10 @@ def _most_promising_domains(group: pb.GroupResult) -> list[pb.DomainResult]:
     return sorted(group.domains, key=sort_key)[:_MAX_LISTED_DOMAINS]
 
 
-def _badge_of_outcome(value: int) -> tuple[str, str]:
+def _badge_of_outcome(value: int, group: pb.GroupResult | None = None) -> tuple[str, str]:
     """Return an outcome as words, and the CSS class of its badge."""
+    if value == pb.GROUP_OUTCOME_SCHEDULED and group is not None and group_text.reserved_members(group):
+        return "Reserved", "idle"
     words = columns.enum_name(pb.GroupOutcome, value).replace("_", " ").capitalize()
     if value in (pb.GROUP_OUTCOME_FITS, pb.GROUP_OUTCOME_SCHEDULED):
         return words, "good"

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from berth.amounts import needed, rounded
+from berth.amounts import is_extended, needed, rounded
 from berth_server.framework.contracts import NO_ROW, Nearest
 from berth_server.inspection.advice import volumes
 from berth_server.inspection.advice.rejections import (
@@ -59,7 +59,7 @@ from berth_server.state.view import Rows, View
 
 _SPREAD_REASONS: Final = ("MissingTopologyLabel", "TopologySpread")
 
-_NOT_MEANT_FOR_NODE: Final = (NO_RESOURCE, CONTROL_PLANE, OTHER_PLATFORM, *SELECTION, *OF_CLAIMS)
+_NOT_MEANT_FOR_NODE: Final = (CONTROL_PLANE, OTHER_PLATFORM, *SELECTION, *OF_CLAIMS)
 """With these causes, nothing says that the Pod is meant for the example, so its other rejections are of no interest."""
 _CAUSES_ABOUT_CAPACITY: Final = (INSUFFICIENT, TOO_SMALL)
 _CAUSES_ABOUT_TAINTS: Final = (TAINT, UNHEALTHY, STARTING, IN_TRANSITION)
@@ -178,12 +178,14 @@ def facts_of_cause(rejections: NodeRejections, cause: RuledOut, row: int) -> Ite
 
     if reason == STARTING:
         yield "A new Node usually gets ready within minutes, so wait before you change anything."
+    if reason == NO_RESOURCE and is_extended(cause.resource) and rejections.without_resource(cause.resource).all():
+        yield "If a Node has the hardware, its device plugin is probably missing, or does not tolerate a taint."
     if reason in VOLUME_REACH:
         yield from volumes.advise_on_lost_nodes(rejections.item, rejections.view)
     if _does_spread_matter(rejections, reason):
         yield from _describe_spread(rejections)
 
-    other_obstacles = join_first_few(_other_obstacles(rejections, reason, row), "; ")
+    other_obstacles = join_first_few(_other_obstacles(rejections, cause, row), "; ")
     if other_obstacles:
         node = rejections.view.pool.candidates()[row]
         yield f"Also in the way on {node.name}: {other_obstacles}."
@@ -254,10 +256,12 @@ def _platform_of(node: Candidate) -> str:
     return "/".join(parts) or "another platform"
 
 
-def _describe_short_resources(rejections: NodeRejections, row: int) -> str:
+def _describe_short_resources(rejections: NodeRejections, row: int, besides: str = "") -> str:
     """Return a phrase such as `2 cpu free and 1Gi memory free`, for the resources that the Node has too little of."""
     phrases = []
     for lack in rejections.lacks(row):
+        if lack.resource == besides:
+            continue
         phrase = f"{_format_amount(lack.resource, lack.free)} free"
         kept = _kept_for_nominated_pods(rejections.view, lack.resource, row)
         if kept:
@@ -305,15 +309,17 @@ def _describe_spread(rejections: NodeRejections) -> Iterator[str]:
             )
 
 
-def _other_obstacles(rejections: NodeRejections, cause_reason: str, row: int) -> Iterator[str]:
+def _other_obstacles(rejections: NodeRejections, cause: RuledOut, row: int) -> Iterator[str]:
     """Yield what would still keep the Pod from the example if the cause were gone."""
+    cause_reason = cause.reason
     if cause_reason in _NOT_MEANT_FOR_NODE:
         return
     # Each branch leaves out what the cause has said already.
     for reason in rejections.reasons_at(row):
         if reason in CAPACITY:
-            if cause_reason not in _CAUSES_ABOUT_CAPACITY:
-                yield f"only {_describe_short_resources(rejections, row)}"
+            short = _describe_short_resources(rejections, row, besides=cause.resource)
+            if short and cause_reason not in _CAUSES_ABOUT_CAPACITY:
+                yield f"only {short}"
         elif reason == TAINT:
             # A cordon has a reason of its own, so its taint is skipped.
             taints = [str(taint) for taint in rejections.taints(row) if taint.role is not TaintRole.CORDON]

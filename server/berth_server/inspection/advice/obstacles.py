@@ -26,6 +26,7 @@ from berth_server.inspection.advice.rejections import (
     VOLUME_REACH,
     NodeRejections,
 )
+from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.node_selectors import NodeTerm, term_rows
 from berth_server.kinds.pod.model.taints import TaintRole
 from berth_server.kinds.pod.plugins.nodes import Mask
@@ -129,6 +130,8 @@ def _choose_example_row(rejections: NodeRejections, rows: Rows, sieve: _Sieve) -
     """Choose among `rows` the Node that the facts describe. It is the one that comes nearest to taking the Pod."""
     if sieve.reason == wording.TOO_SMALL:
         rows = _keep_largest(rejections, rows, sieve.resource)
+    elif sieve.reason == wording.NO_RESOURCE:
+        rows = _keep_likely_hardware(rejections, rows, sieve.resource)
     rows = _keep_least_rejected(rejections, rows)
     return _row_of_nearest_miss(rejections, rows, sieve.reason)
 
@@ -138,6 +141,20 @@ def _keep_largest(rejections: NodeRejections, rows: Rows, resource: str) -> Rows
     sizes = columns.capacity[columns.resources[resource], rows]
     largest_rows: Rows = rows[sizes == sizes.max()]
     return largest_rows
+
+
+def _keep_likely_hardware(rejections: NodeRejections, rows: Rows, resource: str) -> Rows:
+    """Keep the Nodes that show a sign of the resource, such as the label `nvidia.com/gpu.present`, if any does."""
+    _vendor, _, word = resource.rpartition("/")
+    nodes = rejections.view.pool.candidates()
+
+    def has_sign(row: int) -> bool:
+        node = nodes[row]
+        texts = [node.name, *(node.capacity or ()), *(node.labels or ()), *map(str, facts_of(node).taints)]
+        return word in " ".join(texts)
+
+    likely_rows = [row for row in rows.tolist() if has_sign(row)]
+    return np.array(likely_rows, np.intp) if likely_rows else rows
 
 
 def _keep_least_rejected(rejections: NodeRejections, rows: Rows) -> Rows:

@@ -115,7 +115,7 @@ def _describe_zones(volume: VolumeFacts) -> str:
 
 
 def advise_on_lost_nodes(item: Item, view: View) -> Iterator[str]:
-    """Yield what can be done about each claim whose volume is on a Node that is gone. No new Node would help."""
+    """Yield what can be done about each claim whose volume is on a Node that is gone, or in a zone without Nodes."""
     for use in needs_of(item).claims:
         volume = volume_of(view, claim_of(view, use))
         if not volume:
@@ -126,6 +126,9 @@ def advise_on_lost_nodes(item: Item, view: View) -> Iterator[str]:
                 f"Bring Node {node} back with its disk. Or give up the data: delete claim {use.name} and the Pod,"
                 " and have both created again."
             )
+        elif not _may_have_nodes(volume, view) and not any(map(_find_rule_naming_one_node, volume.nodes or ())):
+            location = _describe_node_affinity(volume) or _describe_zones(volume)
+            yield f"Add a Node with {location}, because the volume of claim {use.name} cannot move."
 
 
 def _lost_node_of(volume: VolumeFacts, view: View) -> str | None:

@@ -11,6 +11,7 @@ In reading order:
 - `reason`: chooses the answer's reason and its sentence.
 - `wait_cause`: the cause of an item, in a form that items with the same problem share.
 - `causes`: finds that cause.
+- `kube_scheduler`: the causes and caveats that follow from the rules of kube-scheduler.
 - `reserved`: the causes that kubectl cannot show, which are reservations and nominations.
 - `advisor`: looks for a deeper cause, and adds the remedies.
 - `expected_start`: estimates from declared run times when an item will start.

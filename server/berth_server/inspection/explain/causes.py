@@ -32,9 +32,20 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid
 from berth_server.framework.kind import Kind
 from berth_server.inspection.advice import stalls, unready
+from berth_server.inspection.explain.kube_scheduler import (
+    GroupDifferences,
+    caveats_of_pod,
+    differences_of_group,
+    waits_for_kube_scheduler,
+)
 from berth_server.inspection.explain.queue_view import QueueView
 from berth_server.inspection.explain.reason import FitReason, QueueSource, report_of_scheduler
-from berth_server.inspection.explain.reserved import cause_of_kept_capacity, facts_of_reservations_in_way_of_group
+from berth_server.inspection.explain.reserved import (
+    AwaitedMember,
+    cause_of_kept_capacity,
+    facts_of_reservations_in_way_of_group,
+    find_awaited_member,
+)
 from berth_server.inspection.explain.wait_cause import WaitCause, cause_of_plugin_failure
 from berth_server.inspection.remedies.search import nearest_domain
 from berth_server.kinds.pod.model.objects import POD
@@ -49,6 +60,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, is_left_to_caller
 from berth_server.placement.groups.planner import left_out
+from berth_server.placement.groups.trees import Trees
 from berth_server.placement.service import PlacementService
 from berth_server.queue.wait import FAILED, REJECTED
 from berth_server.state.reservations import Reservations
@@ -66,6 +78,7 @@ class CauseFinder:
         """Why the items of each class fit nowhere, or None if they fit."""
         self._tree_by_gang_run: dict[Hashable, EvaluatedTree | None] = {}
         """Filled by `cache_tree_of`. The value is None if the tree could not be evaluated."""
+        self._awaited_by_root: dict[str, AwaitedMember | None] = {}
 
     async def cache_tree_of(self, item: Item) -> None:
         """Warm up the reader for an item of the cluster. If the item is a member, evaluate its tree and cache that."""
@@ -88,7 +101,7 @@ class CauseFinder:
         evaluation = self._evaluate(item)
         own_cause = cause_in_own_state(evaluation)
         if own_cause is not None:
-            return own_cause
+            return self._with_awaited_member(item, own_cause)
         rejection = self._rejection_of_class(evaluation)
         return self._cause_of_unplaced(evaluation, rejection, is_stored=True)
 
@@ -101,8 +114,30 @@ class CauseFinder:
         own_cause = cause_in_own_state(evaluation)
         if own_cause is None:
             return self._full_cause_of_unplaced(evaluation, is_stored=is_stored)
-        wait = self._full_own_cause(evaluation, own_cause)
+        wait = self._full_own_cause(evaluation, self._with_awaited_member(evaluation.item, own_cause))
         return wait if is_stored else _without_clause(wait)
+
+    def caveats_of_scheduler(self, evaluation: Evaluation) -> list[str]:
+        """Return the rules by which the item's own scheduler may decide otherwise than Berth."""
+        tree = self._tree_by_gang_run.get(gang_run_key(evaluation.item))
+        return caveats_of_pod(evaluation, tree.differences if tree else GroupDifferences())
+
+    def _with_awaited_member(self, item: Item, wait: WaitCause) -> WaitCause:
+        """If a member has a place, and only another member's claim keeps it unbound, make that the cause."""
+        has_own_stall = wait.cause is not None and wait.cause.reason == stalls.PROVISIONING
+        if not item.group or not is_waiting(item) or has_own_stall or wait.verdict.is_negative:
+            return wait
+        root = Trees(self._reader).root_of_member(item)
+        if root is None or not root.gang or waits_for_kube_scheduler(self._reader, item):
+            return wait  # these members are bound one by one
+
+        if root.uid not in self._awaited_by_root:
+            self._awaited_by_root[root.uid] = find_awaited_member(self._reader, self._service.reservations, root)
+        awaited = self._awaited_by_root[root.uid]
+        if awaited is None or awaited.uid == item.uid:
+            return wait
+        summary = f"bound only with its group, in which {awaited.clause}"
+        return replace(wait, summary=summary).with_clause(f"it is {summary}")
 
     def _full_own_cause(self, evaluation: Evaluation, own_cause: WaitCause) -> WaitCause:
         if evaluation.kind.eligibility.settled(evaluation.item):
@@ -166,6 +201,8 @@ class CauseFinder:
             return rejection or self._fitting_causes.find(evaluation)
 
         wait = self._cause_of_member(evaluation, rejection, tree)
+        if held := tree.differences.cause:
+            return wait.with_facts(f"Besides, {held.summary}.") if wait.unschedulable else held
         if self._is_gang_split_by_operator(evaluation.item):
             return wait.with_facts(f"It is no gang: {LEADER_READY_SPLITS}.")
         return wait
@@ -179,7 +216,7 @@ class CauseFinder:
             return replace(wait, verdict=surplus_verdict, is_surplus=True)
 
         if tree.cause is None:  # the tree fits
-            wait = self._fitting_causes.find(evaluation)
+            wait = self._with_awaited_member(item, self._fitting_causes.find(evaluation))
             return replace(wait, verdict=tree.verdict, domain=None)
 
         wait = rejection or tree.cause
@@ -376,6 +413,7 @@ class EvaluatedTree(Frozen):
     verdict: Verdict
     left_out: Mapping[tuple[str, str], Verdict] = msgspec.field(default_factory=dict)
     """The verdict on each member without which the tree fits, by (kind, name)."""
+    differences: GroupDifferences = GroupDifferences()
 
 
 async def evaluate_tree_of(
@@ -385,8 +423,9 @@ async def evaluate_tree_of(
     request = PlanGroupRequest(ExistingItem(member.kind, member.namespace, member.name), read)
     try:
         plan = await service.plan_group(request)
+        differences = await differences_of_group(reader, member, read.profile, plan.outcome)
         if plan.outcome.is_success:
-            return EvaluatedTree(None, plan.verdict, left_out(plan))
+            return EvaluatedTree(None, plan.verdict, left_out(plan), differences)
         cause = _cause_of_failed_plan(member, plan)
         facts = await facts_of_reservations_in_way_of_group(reader, service.reservations, member, read.profile)
     except CustomPluginError as error:
@@ -394,7 +433,7 @@ async def evaluate_tree_of(
         return EvaluatedTree(failure, failure.verdict)
     except PlacementError:  # the server does not watch groups, or the member was deleted meanwhile
         return None
-    return EvaluatedTree(cause.with_facts(*facts), plan.verdict, left_out(plan))
+    return EvaluatedTree(cause.with_facts(*facts), plan.verdict, left_out(plan), differences)
 
 
 def _cause_of_failed_plan(member: Item, plan: PlanGroupResult) -> WaitCause:

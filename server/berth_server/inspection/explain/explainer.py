@@ -87,6 +87,8 @@ class Explainer:
         now = self.now()
         evaluation = Evaluation(self._reader, cycle)
         plan = dry_run(self._reader, self._reservations, evaluation, now=now)
+        if caveats := causes.caveats_of_scheduler(evaluation):
+            plan = replace(plan, diagnosis=replace(plan.diagnosis, caveats=(*plan.diagnosis.caveats, *caveats)))
         wait_cause = causes.full_cause(evaluation, is_stored=is_stored)
         status = self._status_of(evaluation, position, is_stored=is_stored)
         reason = self._reason_of(item, plan, status)

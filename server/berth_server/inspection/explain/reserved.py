@@ -3,20 +3,26 @@
 kubectl shows neither. If a caller has reserved the last 4 cpu of Node n1, that Node looks free, and "insufficient cpu"
 would seem wrong. So the item is filtered again without the reservations. If it then fits, they are the cause.
 
-A reservation counts here only while its bind has not been sent.
+A reservation counts here only while its bind has not been sent. The reservations of a gang also wait for each other:
+no member is bound until the claims of all are ready.
 """
 
 from collections.abc import Sequence
-from typing import Final
+from operator import attrgetter
+from typing import Final, NamedTuple
 
 import numpy as np
 
 from berth_server.framework.cycle import Cycle
 from berth_server.groups.algorithm.evaluation import evaluate
-from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.assembly import ReadyTree, members_below
+from berth_server.inspection.advice import stalls
 from berth_server.inspection.hints import candidate_kept_for_nominees
+from berth_server.kinds.pod.model.objects import POD
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.advice import Cause
-from berth_server.objects.item import Item
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
@@ -106,3 +112,24 @@ def _describe_reservations(reservations: Sequence[Reservation], namespace: str) 
     if len(reservations) > 1:
         sentence += f" (1 of {len(reservations)} reservations)"
     return f"{sentence}: see `berth get reservations -A`."
+
+
+class AwaitedMember(NamedTuple):
+    """A member whose claims are not ready. `clause` names the member and the claim."""
+
+    uid: str
+    clause: str
+
+
+def find_awaited_member(reader: Reader, reservations: Reservations, root: Group) -> AwaitedMember | None:
+    """Return the first member of a tree that keeps the others from being bound."""
+    members = (reader.state.items[uid] for uid in members_below(reader.state, root))
+    pods = [member for member in members if member.kind == POD and is_waiting(member)]
+    for pod in sorted(pods, key=attrgetter("name")):
+        reservation = reservations.of_item(pod.uid)
+        if reservation is not None and reservation.waiting_for:
+            return AwaitedMember(pod.uid, f"pod/{pod.name} waits for {reservation.waiting_for}")
+        # Only the leader has the reservations, but a claim shows anybody that its volume is being made.
+        if needs_of(pod).claims and (stall := stalls.cause_of_provisioning(pod, reader.state.view(pod))):
+            return AwaitedMember(pod.uid, f"pod/{pod.name} waits, as {stall.message}")
+    return None

@@ -30,6 +30,8 @@ from berth_server.placement.cycle.descriptions import not_eligible
 from berth_server.placement.groups.inline_group import shown_uid
 from berth_server.placement.groups.nearest_miss import NearestMisses
 from berth_server.state.cluster import ClusterState
+from berth_server.state.reservation_records import State
+from berth_server.state.reservations import Reservations
 from berth_server.state.view import View
 
 MAX_DOMAINS: Final = 5000
@@ -52,13 +54,20 @@ class GroupDescriber:
     """Builds one response. Use it directly after the evaluation, with no await in between."""
 
     def __init__(
-        self, reader: Reader, ready: ReadyTree, profile: str, state: ClusterState, caveats: Sequence[str] = ()
+        self,
+        reader: Reader,
+        ready: ReadyTree,
+        profile: str,
+        state: ClusterState,
+        caveats: Sequence[str],
+        reservations: Reservations | None,
     ) -> None:
         """`state` is the state from which the tree was assembled. `caveats` apply to every placed member.
 
         For a tree from manifests, `state` is a draft, and differs from the real state, which `reader` has.
         """
         self._caveats = caveats
+        self._reservations = reservations
         self._state_of_tree = state
         self._misses = NearestMisses(reader.kinds)
         self._reader = reader
@@ -146,8 +155,16 @@ class GroupDescriber:
                 continue
             candidate_uid = counted_seat(state, item)
             if candidate_uid is not None:
-                results.append(_describe_member(item, candidate=self._name_candidate(candidate_uid), scheduled=True))
+                results.append(self._describe_seated(item, candidate_uid))
         return results
+
+    def _describe_seated(self, item: Item, candidate_uid: str) -> MemberResult:
+        member = _describe_member(item, candidate=self._name_candidate(candidate_uid), scheduled=True)
+        reservation = None if self._reservations is None else self._reservations.of_item(item.uid)
+        if reservation is None or reservation.state is State.BOUND:
+            return member
+        message = f"waits for {reservation.waiting_for}" if reservation.waiting_for else ""
+        return replace(member, reserved=True, message=message)
 
     def _describe_pending(self, leaf: Leaf, outcome: Outcome) -> Iterator[MemberResult]:
         """Describe each pending member: its candidate, or why it has none."""

@@ -29,6 +29,6 @@ class GroupParts:
         report: Callable[[str, str, str], None],
     ) -> None:
         trees = Trees(context.reader)
-        self.planner = GroupPlanner(context.reader, trees)
+        self.planner = GroupPlanner(context.reader, trees, context.reservations)
         self.holds = GroupHolds(context.reader, context.reservations, context.telemetry, trees)
         self.placer = GroupPlacer(context, cycle, self.planner, self.holds, decided, report, post_filter)

@@ -33,6 +33,7 @@ from berth_server.placement.groups.inline_group import Draft, check_size
 from berth_server.placement.groups.nearest_miss import MemberRefusal, refusal_of
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.cluster import ClusterState
+from berth_server.state.reservations import Reservations
 from berth_server.state.view import Rows
 
 if TYPE_CHECKING:
@@ -58,6 +59,8 @@ class GroupPlanner:
 
     _reader: Reader
     _trees: Trees
+    _reservations: Reservations | None = None
+    """None in a what-if, where a reserved member counts as bound."""
 
     async def plan(self, request: PlanGroupRequest) -> PlanGroupResult:
         """Return where each member of a group tree would go, or why it does not fit."""
@@ -120,7 +123,9 @@ class GroupPlanner:
 
         For a tree from manifests, pass the state of its `Draft`. Each placed member also gets the `caveats`.
         """
-        describer = GroupDescriber(self._reader, ready, profile, state or self._reader.state, caveats)
+        describer = GroupDescriber(
+            self._reader, ready, profile, state or self._reader.state, caveats, self._reservations
+        )
         root = describer.describe(outcome)
         pools = sorted({item.pool for leaf in leaves(ready.tree) for item in leaf.pending})
         return replace(self.briefly(ready, outcome), root=root, pools=pools)
