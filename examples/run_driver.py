@@ -2,7 +2,7 @@
 
 The server keeps the queue, the backoffs and the reservations, so the driver has no state. To try it:
     berth-server serve --cluster examples/quickstart.yaml --driver off
-    python examples/run_driver.py 127.0.0.1:50051
+    python examples/run_driver.py 127.0.0.1:50051    # in a Pod: in-cluster://NAMESPACE; README.md lists the rights
 """
 
 import sys

@@ -23,6 +23,15 @@ from berth.tokens import with_token_file
 ACCOUNT_FOLDER: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 
 
+def find_target(target: str, seconds: float) -> tuple[str, grpc.ChannelCredentials]:
+    """Like `find_server`, for `in-cluster://NAMESPACE[/NAME]`."""
+    namespace, _, name = target.removeprefix("in-cluster://").partition("/")
+    if not namespace or "/" in name:
+        message = f"{target}: write in-cluster://NAMESPACE, with Berth's namespace, or in-cluster://NAMESPACE/NAME"
+        raise BerthError(grpc.StatusCode.INVALID_ARGUMENT, message)
+    return find_server(namespace, name or "berth", seconds)
+
+
 def find_server(namespace: str, name: str, seconds: float) -> tuple[str, grpc.ChannelCredentials]:
     """Return the address of a release of Berth, and credentials with this Pod's token. Raises BerthError."""
     config_map = f"{name}-connection"

@@ -10,7 +10,6 @@ It runs the async client on an event loop in a background thread.
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from contextlib import suppress
-from functools import wraps
 from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
@@ -26,6 +25,7 @@ from berth.errors import client_closed
 from berth.items import GroupLike, ItemLike
 from berth.loop_thread import LoopThread, NotOpenError
 from berth.notices import OnNotice
+from berth.sync_calls import BlockingCalls
 from berth.v1 import group_service_pb2 as group_pb
 from berth.v1 import history_pb2 as history_pb
 from berth.v1 import placement_service_pb2 as placement_pb
@@ -37,19 +37,7 @@ R = TypeVar("R")
 T = TypeVar("T")
 
 
-def _blocking(
-    method: Callable[Concatenate[Client, P], Coroutine[Any, Any, R]],
-) -> "Callable[Concatenate[SyncClient, P], R]":
-    """Return the blocking version of an async method of `Client`, with the same signature and docstring."""
-
-    @wraps(method)
-    def call(self: "SyncClient", /, *args: P.args, **kwargs: P.kwargs) -> R:
-        return self.ask(method, *args, **kwargs)
-
-    return call
-
-
-class SyncClient:
+class SyncClient(BlockingCalls):
     """A blocking connection to one server. Open it with `with`; it is thread-safe.
 
     Arguments, responses and errors are those of `Client`.
@@ -192,36 +180,6 @@ class SyncClient:
         """Like `hold`, for the whole tree of a group or member."""
         held = HeldGroup(self._client, hold=hold, owner_token=owner_token, profile=profile, group=group, wait=wait)
         return SyncHeld(self, held)
-
-    filter = _blocking(Client.filter)
-    score = _blocking(Client.score)
-    plan = _blocking(Client.plan)
-    plan_batch = _blocking(Client.plan_batch)
-    plan_group = _blocking(Client.plan_group)
-    reserve_group = _blocking(Client.reserve_group)
-    bind_group = _blocking(Client.bind_group)
-    release_group = _blocking(Client.release_group)
-    reserve = _blocking(Client.reserve)
-    renew_reservation = _blocking(Client.renew_reservation)
-    get_reservation = _blocking(Client.get_reservation)
-    renew_reservations = _blocking(Client.renew_reservations)
-    wait_for_reservation = _blocking(Client.wait_for_reservation)
-    transfer_reservation = _blocking(Client.transfer_reservation)
-    release = _blocking(Client.release)
-    bind = _blocking(Client.bind)
-    explain = _blocking(Client.explain)
-    explain_pending = _blocking(Client.explain_pending)
-    simulate = _blocking(Client.simulate)
-    preview_preemption = _blocking(Client.preview_preemption)
-    list_runs = _blocking(Client.list_runs)
-    list_pods = _blocking(Client.list_pods)
-    list_groups = _blocking(Client.list_groups)
-    list_candidates = _blocking(Client.list_candidates)
-    list_reservations = _blocking(Client.list_reservations)
-    list_pending = _blocking(Client.list_pending)
-    pop = _blocking(Client.pop)
-    done = _blocking(Client.done)
-    server_info = _blocking(Client.server_info)
 
 
 class SyncHeld(Generic[R]):

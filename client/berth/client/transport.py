@@ -111,13 +111,18 @@ class Transport:
         """Store the connection settings. `async with` opens the connection.
 
         Args:
-            target: `host:port` or `unix:///path`.
+            target: `host:port` or `unix:///path`. In a Pod, `in-cluster://NAMESPACE[/NAME]` works as `in_cluster` does.
             deadline: The time limit of one call in seconds, retries included.
             credentials: TLS credentials, with a client certificate if the server requires one. They are also used after
                 a redirect to the leader.
             options: gRPC channel arguments.
             on_notice: Gets each `Notice` that the client logs. It runs on the client's event loop, and must not block.
         """
+        if target.startswith("in-cluster://"):
+            from berth.in_cluster import find_target  # noqa: PLC0415 - other targets need no HTTP client
+
+            target, pod_credentials = find_target(target, deadline)
+            credentials = credentials or pod_credentials
         self.target = target
         self.notices = Notices(on_notice)
         self._deadline = deadline

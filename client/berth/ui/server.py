@@ -23,7 +23,7 @@ from berth.client import Client
 from berth.embedded import EmbeddedError
 from berth.errors import BerthError
 from berth.ui.browser_check import START, BrowserCheck, add_headers
-from berth.ui.pages import cluster, decisions, groups, item, reservations, waiting, what_if
+from berth.ui.pages import cluster, decisions, groups, item, reservations, runs, waiting, what_if
 from berth.ui.pages.page import Page, Query
 from berth.ui.rendering import STATIC, stylesheet
 from berth.ui.responses import ShowPage, respond_with_page
@@ -123,6 +123,7 @@ def _add_pages(router: web.UrlDispatcher, source: Source) -> None:
     # Each route has its path, the section whose tab is highlighted, and the function that builds the page.
     routes: list[tuple[str, str, ShowPage]] = [
         ("/", "cluster", cluster.show),
+        ("/runs", "cluster", runs.show),
         ("/waiting", "waiting", waiting.show),
         ("/{kind:pods|runs}" + _OBJECT_PATH, "waiting", item.show),
         ("/groups", "groups", groups.show_all),

@@ -105,7 +105,8 @@ def serve_metrics(
         server = make_server(host, port, app, _server_class_for(host, encryption), handler_class=_Silent)
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
-        raise ExpositionError(f"cannot serve metrics on {host}:{port}: {reason}") from error
+        fix = "choose another address with --metrics-listen, or give --metrics-listen off"
+        raise ExpositionError(f"cannot serve metrics on {host}:{port}: {reason}; {fix}") from error
 
     thread = Thread(target=server.serve_forever, args=(_POLL_SECONDS,), name="metrics", daemon=True)
     thread.start()

@@ -4,6 +4,9 @@ import pytest
 
 import berth
 from berth import in_cluster
+from testkit.builders import runtime_pod
+from testkit.cli import Terminal
+from testkit.rpc.served_harness import served
 
 
 @pytest.mark.parametrize("client", [berth.Client, berth.SyncClient])
@@ -26,3 +29,19 @@ def test_an_unreadable_config_map_is_named(status, want, monkeypatch):
     monkeypatch.setattr(in_cluster, "_get", lambda *_: (status, b"{}"))
     with pytest.raises(berth.BerthError, match=f"ConfigMap berth-system/berth-connection: .*{want}"):
         berth.Client.in_cluster("berth-system")
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(("target", "want"), [("system", ("system", "berth")), ("system/other", ("system", "other"))])
+async def test_the_command_line_connects_by_an_in_cluster_address(target, want, monkeypatch):
+    async with served(runtime_pod()) as (_, server):
+        servers = {want: (str(server.addresses[0]), None)}
+        monkeypatch.setattr(in_cluster, "find_server", lambda namespace, name, _: servers[namespace, name])
+        result = await Terminal(f"in-cluster://{target}")("get", "runtimepods", "-o", "name")
+    assert result.stdout == "candidate/p1\n"
+
+
+@pytest.mark.parametrize(("target", "want"), [("", "write in-cluster://NAMESPACE"), ("system", "needs a Pod")])
+async def test_the_command_line_says_what_an_in_cluster_address_needs(target, want):
+    result = await Terminal(f"in-cluster://{target}")("get", "runs")
+    assert (result.exit_code, want in result.stderr) == (1, True)

@@ -145,7 +145,10 @@ def _with_session(command: F, *, is_read: bool) -> F:
     @click.option("--as", "as_user", default="", hidden=True)
     @click.option("--as-group", "as_groups", multiple=True, hidden=True)
     @click.option(
-        "-s", "--server", metavar="HOST:PORT", help="Server address, or unix:///PATH.  [default: 127.0.0.1:50051]"
+        "-s",
+        "--server",
+        metavar="HOST:PORT",
+        help="Server address, unix:///PATH, or in-cluster://NAMESPACE.  [default: 127.0.0.1:50051]",
     )
     @click.option("--context", metavar="NAME", help=_CONTEXT_HELP_OF_READS if is_read else _CONTEXT_HELP)
     @click.option("--timeout", type=seconds, default="10s", hidden=True)

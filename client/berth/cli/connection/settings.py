@@ -32,7 +32,7 @@ class Settings:
     """Connection settings. The docstrings go to docs/generated/configuration-keys.md."""
 
     server: str = DEFAULT_SERVER
-    """The server's `host:port` or `unix:///path`."""
+    """The server's `host:port` or `unix:///path`, or in a Pod `in-cluster://NAMESPACE[/NAME]`."""
     namespace: str = DEFAULT_NAMESPACE
     """The namespace of commands without `-n`."""
     ca_file: str = ""

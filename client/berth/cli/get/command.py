@@ -107,6 +107,8 @@ _ALIASES: Final = {
     "po": "pods",
     "group": "groups",
     "candidate": "candidates",
+    "runtimepods": "candidates",
+    "runtimepod": "candidates",
     "node": "nodes",
     "no": "nodes",
     "reservation": "reservations",
@@ -134,7 +136,7 @@ def get(
     watch: bool,
     no_headers: bool,
 ) -> None:
-    """List Runs, Pods, groups, candidates (Runtime Pods), Nodes, reservations, or what is pending.
+    """List Runs, Pods, groups, candidates (or runtimepods), Nodes, reservations, or what is pending.
 
     `pending` lists the queue, and then the unassigned Pods and Runs that are not in it, such as those of other
     schedulers.

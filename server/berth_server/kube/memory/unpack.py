@@ -34,6 +34,13 @@ _TYPE_FIRST: Final = re.compile(rb'\{\s*"apiVersion": ?"([\w./-]+)",\s*"kind": ?
 """kubectl prints these fields first, which saves a pass over the object."""
 _LARGE_FLOAT: Final = re.compile(rb":\s*-?(?:\d[\d.]*[eE]|\d{16,}\.)")
 """A number that a float may not hold exactly. Its object takes the slow path, which checks that."""
+_UNUSUAL_TIME: Final = re.compile(
+    rb'Time(?:stamp)?"\s*:\s*"(?![12]\d{3}-(?!02-29|02-3|0[469]-31|11-31)(?:0[1-9]|1[0-2])-(?:0[1-9]|[12]\d|3[01])'
+    rb'T(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:\.\d{1,9})?Z")'
+)
+"""A time that is not surely valid. Its object takes the slow path too."""
+_TIME_FIELDS: Final = ("lastProbeTime", "lastTransitionTime", "startTime", "allocationTimestamp")
+"""The times in a status on which a placement can depend."""
 _resources: Final = msgspec.json.Decoder(Resource)
 
 
@@ -142,7 +149,10 @@ class Unpacker:
         if not name or (metadata.namespace and not usual_type.is_namespaced):
             return None
         # An API server has checked an object that has a version.
-        if not version and _has_doubtful_value(source, created):
+        if not version and _LARGE_FLOAT.search(source):
+            return None
+        # People edit the times even of such an object, to make a heartbeat fresh.
+        if _UNUSUAL_TIME.search(source):
             return None
 
         namespace = ""
@@ -206,13 +216,6 @@ def _with_implied_type(manifest: JSON, implied: JSON) -> JSON:
     return completed
 
 
-def _has_doubtful_value(source: msgspec.Raw, created: str) -> bool:
-    """Whether an object has a malformed creation time, or a number that may have lost digits."""
-    if created and not parse_time(created):
-        return True
-    return _LARGE_FLOAT.search(source) is not None
-
-
 # --- checking a parsed object field by field --------------------------------------------------------------------------
 
 
@@ -235,6 +238,9 @@ def validate_object(where: str, kind: str, manifest: JSON, scheme: Scheme) -> Ma
     created = _read_creation_time(subject, metadata)
 
     raw = _normalize(subject, manifest, namespace)
+    if store_name in scheme.decoder:
+        _check_time(subject, "metadata.deletionTimestamp", metadata.get("deletionTimestamp"))
+        _check_times_of_status(subject, raw.get("status"))
     version = str(metadata.get("resourceVersion") or "")
     heartbeat = _decode_for_heartbeat(where, store_name, raw, scheme)
     return ManifestObject(
@@ -276,9 +282,28 @@ def _read_namespace(where: str, api: Api, name: str, metadata: JSON) -> str:
 
 def _read_creation_time(subject: str, metadata: JSON) -> str:
     created = read_text(metadata, "creationTimestamp", f"{subject}: metadata")
-    if created and parse_time(created) is None:
-        raise ManifestError(f"{subject}: metadata.creationTimestamp {created!r} is not an RFC 3339 time")
+    _check_time(subject, "metadata.creationTimestamp", created)
     return created
+
+
+def _check_times_of_status(subject: str, status: object) -> None:
+    if not isinstance(status, dict):
+        return
+    parts = {"status": status, "status.allocation": status.get("allocation")}
+    conditions = status.get("conditions")
+    if isinstance(conditions, list):
+        parts |= {f"status.conditions[{index}]": condition for index, condition in enumerate(conditions)}
+    for path, part in parts.items():
+        if isinstance(part, dict):
+            for field in _TIME_FIELDS:
+                _check_time(subject, f"{path}.{field}", part.get(field))
+
+
+def _check_time(subject: str, path: str, value: object) -> None:
+    """Berth would take an unreadable time as unset, and so call a heartbeat stale. The decoder checks the type."""
+    if value and isinstance(value, str) and parse_time(value) is None:
+        problem = "is not an RFC 3339 time; write it like 2026-01-01T00:00:00Z"
+        raise ManifestError(f"{subject}: {path} {shown(repr(value))} {problem}")
 
 
 def _normalize(subject: str, manifest: JSON, namespace: str) -> JSON:
