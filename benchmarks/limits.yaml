@@ -91,6 +91,8 @@
   limit: {at_least: 0.5, of: "one slot freed, 10 Runs wait for it"}
 - name: one slot freed, 100,000 Runs wait for it
   limit: {at_least: 0.5, of: "one slot freed, 10 Runs wait for it"}
+- name: the same in 1,000 shares
+  limit: {at_least: 0.67, of: "one slot freed, 100,000 Runs wait for it"}
 - name: JSON of 100,000 Runs and 10,000 Runtime Pods
 - name: memory, 100,000 Runs and 10,000 Runtime Pods
   limit: {at_most: 7.8, of: "JSON of 100,000 Runs and 10,000 Runtime Pods"}

@@ -11,6 +11,8 @@ from benchmarks.support.services import Silent, service_of
 from benchmarks.support.worlds import SCHEME, pods, runs
 from berth_server.api.ports import ObjectRef
 from berth_server.driver.loop import Driver
+from berth_server.framework.kinds import Kinds
+from berth_server.kinds.run.kind import run_kind
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.item import Item
 from berth_server.placement.service import PlacementService
@@ -19,6 +21,7 @@ WAITING = (10, 1_000, 100_000)
 PODS, SLOTS = 2, 8
 FREED = 40
 ROUNDS = 3
+SHARES = 1_000
 
 
 def freeing() -> Iterator[Figure]:
@@ -26,13 +29,18 @@ def freeing() -> Iterator[Figure]:
     for waiting in WAITING:
         seconds = asyncio.run(_measure(waiting))
         yield Figure(f"one slot freed, {waiting:,} Runs wait for it", 1 / seconds, f"{seconds * 1e6:,.0f} us")
+    seconds = asyncio.run(_measure(WAITING[-1], share_by="team"))
+    yield Figure(f"the same in {SHARES:,} shares", 1 / seconds, f"{seconds * 1e6:,.0f} us")
 
 
-async def _measure(waiting: int) -> float:
+async def _measure(waiting: int, share_by: str = "") -> float:
     """Return the CPU seconds per freed slot, in the best of several rounds."""
     store = EmbeddedStore(SCHEME, history=4 * (waiting + 2 * PODS * SLOTS + ROUNDS * FREED))
-    store.load([*pods(PODS, SLOTS), *runs(PODS * SLOTS + ROUNDS * FREED + waiting)])
-    service = service_of(store)
+    all_runs = list(runs(PODS * SLOTS + ROUNDS * FREED + waiting))
+    for number, run in enumerate(all_runs):
+        run["metadata"]["labels"]["team"] = f"team-{number % SHARES}"
+    store.load([*pods(PODS, SLOTS), *all_runs])
+    service = service_of(store, Kinds([run_kind(share_by=share_by)]))
     await service.start()
     driver = Driver(service, Silent())
     assigned: deque[Item] = deque()

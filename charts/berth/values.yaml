@@ -61,6 +61,10 @@ kinds:
   run:
     # -- `auto` (schedule Runs whenever kruntimes is installed), `schedule` (also stay unready until it is) or `off`.
     mode: auto
+    # -- A label of Runs, such as `team`, whose values get fair shares of each pool. If empty, the oldest Run goes first.
+    shareBy: ""
+    # -- How many pools of Runtime Pods get gauges of their own, such as `berth_pool_waiting_runs`.
+    poolMetrics: 0
   pod:
     # -- `off`, `read` (answer questions about Pods) or `schedule` (also bind them). `auto` is `off` if Runs are on, the cluster serves them and neither the extender nor `schedulerConfig` is used, else `read`.
     mode: auto

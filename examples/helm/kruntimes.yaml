@@ -6,5 +6,5 @@ leaderElection:
   leaseName: kruntimes-scheduler.kruntimes.com
 
 kinds:
-  run: {mode: schedule}
+  run: {mode: schedule, poolMetrics: 200}
   pod: {mode: "off"}

@@ -1678,7 +1678,14 @@ type PendingItem struct {
 	// Why the entry waits, such as Unschedulable, Preempting or Brake. Empty while it is active or in flight.
 	WaitReason string `protobuf:"bytes,12,opt,name=wait_reason,json=waitReason,proto3" json:"wait_reason,omitempty"`
 	// When the entry is looked at again at the latest. Unset if only a change in the cluster ends its wait.
-	WaitUntil     *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=wait_until,json=waitUntil,proto3" json:"wait_until,omitempty"`
+	WaitUntil *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=wait_until,json=waitUntil,proto3" json:"wait_until,omitempty"`
+	// The priority of the item or group.
+	Priority int32 `protobuf:"varint,14,opt,name=priority,proto3" json:"priority,omitempty"`
+	// A Run's value of the label that `kinds.run.shareBy` names. Empty without that label or that setting.
+	Share string `protobuf:"bytes,15,opt,name=share,proto3" json:"share,omitempty"`
+	// What goes before this Run in its pool, however old the Run is: "a higher priority (1000)" or "a smaller share (2
+	// slots in use, against 38)". Empty if nothing does.
+	Behind        string `protobuf:"bytes,16,opt,name=behind,proto3" json:"behind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1802,6 +1809,27 @@ func (x *PendingItem) GetWaitUntil() *timestamppb.Timestamp {
 		return x.WaitUntil
 	}
 	return nil
+}
+
+func (x *PendingItem) GetPriority() int32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+func (x *PendingItem) GetShare() string {
+	if x != nil {
+		return x.Share
+	}
+	return ""
+}
+
+func (x *PendingItem) GetBehind() string {
+	if x != nil {
+		return x.Behind
+	}
+	return ""
 }
 
 // A page of the queue.
@@ -3734,7 +3762,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12%\n" +
 	"\x0elabel_selector\x18\x04 \x01(\tR\rlabelSelector\x12)\n" +
-	"\x10include_unqueued\x18\x05 \x01(\bR\x0fincludeUnqueued\"\xf6\x03\n" +
+	"\x10include_unqueued\x18\x05 \x01(\bR\x0fincludeUnqueued\"\xc0\x04\n" +
 	"\vPendingItem\x12'\n" +
 	"\x04item\x18\x01 \x01(\v2\x13.berth.v1.ObjectKeyR\x04item\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.berth.v1.PendingStateR\x05state\x12\x1a\n" +
@@ -3752,7 +3780,10 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\vwait_reason\x18\f \x01(\tR\n" +
 	"waitReason\x129\n" +
 	"\n" +
-	"wait_until\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\twaitUntil\"j\n" +
+	"wait_until\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\twaitUntil\x12\x1a\n" +
+	"\bpriority\x18\x0e \x01(\x05R\bpriority\x12\x14\n" +
+	"\x05share\x18\x0f \x01(\tR\x05share\x12\x16\n" +
+	"\x06behind\x18\x10 \x01(\tR\x06behind\"j\n" +
 	"\x13ListPendingResponse\x12+\n" +
 	"\x05items\x18\x01 \x03(\v2\x15.berth.v1.PendingItemR\x05items\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x80\x01\n" +

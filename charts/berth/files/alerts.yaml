@@ -129,3 +129,10 @@ groups:
         annotations:
           summary: A preemption failed, or its victims did not terminate.
           description: Berth's log has the API server's reason. Check its right to delete Pods, admission webhooks, and Pods that stay Terminating.
+      - alert: BerthRunsWaitLong
+        expr: max by (runtime_namespace, runtime) (berth_pool_oldest_wait_seconds{job="berth-metrics",namespace="berth"}) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Runs have been waiting for a Runtime Pod for over ten minutes.
+          description: The labels name the runtime. `berth why -A` says what the Runs lack, and how many more Runtime Pods would start them.

@@ -6,8 +6,12 @@
 {{- with include "berth.routing" . | fromJson -}}
 {{- $_ := set $kinds.pod "routing" . -}}
 {{- end -}}
-{{- if ne (include "berth.runMode" .) "auto" -}}
-{{- $_ := set $kinds "run" (deepCopy .Values.kinds.run) -}}
+{{- /* Defaults are left out, so that an older image still reads the file. */ -}}
+{{- $run := dict -}}
+{{- range $key, $value := .Values.kinds.run -}}
+{{- if and $value (ne (printf "%s=%v" $key $value) "mode=auto") -}}
+{{- $_ := set $kinds "run" (set $run $key $value) -}}
+{{- end -}}
 {{- end -}}
 {{- $own := dict
   "listen" (list (ternary "0.0.0.0:50051" "127.0.0.1:50051" $encrypted))

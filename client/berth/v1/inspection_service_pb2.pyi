@@ -941,6 +941,9 @@ class PendingItem(_message.Message):
     ERRORS_FIELD_NUMBER: _builtins.int
     WAIT_REASON_FIELD_NUMBER: _builtins.int
     WAIT_UNTIL_FIELD_NUMBER: _builtins.int
+    PRIORITY_FIELD_NUMBER: _builtins.int
+    SHARE_FIELD_NUMBER: _builtins.int
+    BEHIND_FIELD_NUMBER: _builtins.int
     state: Global___PendingState.ValueType
     position: _builtins.int
     """The position among all entries in the same state, starting at 1."""
@@ -956,6 +959,14 @@ class PendingItem(_message.Message):
     """The number of consecutive attempts that ended in an error."""
     wait_reason: _builtins.str
     """Why the entry waits, such as Unschedulable, Preempting or Brake. Empty while it is active or in flight."""
+    priority: _builtins.int
+    """The priority of the item or group."""
+    share: _builtins.str
+    """A Run's value of the label that `kinds.run.shareBy` names. Empty without that label or that setting."""
+    behind: _builtins.str
+    """What goes before this Run in its pool, however old the Run is: "a higher priority (1000)" or "a smaller share (2
+    slots in use, against 38)". Empty if nothing does.
+    """
     @_builtins.property
     def item(self) -> _resources_pb2.ObjectKey: ...
     @_builtins.property
@@ -990,10 +1001,13 @@ class PendingItem(_message.Message):
         errors: _builtins.int = ...,
         wait_reason: _builtins.str = ...,
         wait_until: _timestamp_pb2.Timestamp | None = ...,
+        priority: _builtins.int = ...,
+        share: _builtins.str = ...,
+        behind: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["backoff_left", b"backoff_left", "item", b"item", "not_before", b"not_before", "wait_until", b"wait_until"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "backoff_left", b"backoff_left", "errors", b"errors", "item", b"item", "kind", b"kind", "message", b"message", "not_before", b"not_before", "pool_position", b"pool_position", "position", b"position", "reasons", b"reasons", "state", b"state", "wait_reason", b"wait_reason", "wait_until", b"wait_until"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "backoff_left", b"backoff_left", "behind", b"behind", "errors", b"errors", "item", b"item", "kind", b"kind", "message", b"message", "not_before", b"not_before", "pool_position", b"pool_position", "position", b"position", "priority", b"priority", "reasons", b"reasons", "share", b"share", "state", b"state", "wait_reason", b"wait_reason", "wait_until", b"wait_until"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

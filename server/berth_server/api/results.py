@@ -322,6 +322,10 @@ class PendingItem(Frozen):
     wait_reason: str = ""
     """The value of a `WaitReason`, or empty."""
     wait_until: datetime | None = None
+    priority: int = 0
+    share: str = ""
+    behind: str = ""
+    """What goes before a Run however old it is, such as "a higher priority (1000)"."""
 
 
 class QueueStats(Frozen):

@@ -55,7 +55,7 @@ def build_kinds(settings: Settings, config: Config) -> tuple[Kind, ...]:
     kinds: list[Kind] = []
     if config.run_mode != "off":
         # With `required`, a cluster must have kruntimes. Otherwise Runs count as empty until it is installed.
-        kinds.append(run_kind(required=config.run_mode == "schedule"))
+        kinds.append(run_kind(required=config.run_mode == "schedule", share_by=config.share_by))
     pod_mode = _pod_mode(settings, config)
     if pod_mode != "off":
         kinds.append(pod_kind(_pod_ownership(settings, config, pod_mode), PodAdvice()))

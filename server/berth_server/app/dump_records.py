@@ -63,6 +63,7 @@ from berth_server.objects.followed import OlderApi
 from berth_server.objects.gang_owners import GangOwner, JobProgress
 from berth_server.objects.group import ClaimEntry, Group
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.priority_classes import NamedPriority
 from berth_server.objects.related import ParentRef, Referring, Related
 from berth_server.objects.selectors import Operator, Requirement, Selector
 from berth_server.queue.entry import EntryState, PendingRow, QueueEntry, Rank
@@ -88,6 +89,7 @@ RECORDS: Final = Registry(
     # Objects of every kind
     # Many items have an equal spec, so a dump stores each distinct spec only once.
     Record("Item", Item, renamed={"effects": "terms"}, shared="spec"),
+    Record("NamedPriority", NamedPriority),
     Record("ItemStage", Stage),
     Record("Candidate", Candidate),
     Record("CandidateRef", CandidateRef),

@@ -8,7 +8,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from berth_server.config.file import QueueConfig
-from berth_server.inspection import gauges
+from berth_server.inspection import gauges, pool_gauges
 from berth_server.placement.recovery import sweep
 from berth_server.placement.service import PlacementService
 
@@ -17,7 +17,12 @@ if TYPE_CHECKING:
 
 
 async def upkeep(
-    service: PlacementService, queue: QueueConfig, *, rescues: bool = True, sleep: "Sleep" = asyncio.sleep
+    service: PlacementService,
+    queue: QueueConfig,
+    *,
+    rescues: bool = True,
+    max_pools: int = 0,
+    sleep: "Sleep" = asyncio.sleep,
 ) -> None:
     """Run until cancelled. With `rescues`, also requeue Runs whose Runtime Pod was lost before they started."""
     # A round runs the cheap checks. The sweeps, which look for pending work that fits, run only in some rounds.
@@ -30,6 +35,7 @@ async def upkeep(
         service.preemption.resume()  # a new leader takes over its predecessor's taints and evictions
         await service.standing.check(queue)  # updates the standing reservations
         gauges.refresh(service)
+        pool_gauges.refresh(service, max_pools)
         if rescues:
             service.recovery.rescuer.check()
         round_number += 1

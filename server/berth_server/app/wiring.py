@@ -216,7 +216,9 @@ def _background_tasks(
         "ingest": service.follow,  # applies the events of the watches
         "time": service.timers.keep,  # runs the timers that are due
         "settler": service.binding.settler.run,  # finds out whether binds with an unknown outcome were applied
-        "upkeep": lambda: upkeep(service, config.queue, rescues=settings.rescue_scheduled),
+        "upkeep": lambda: upkeep(
+            service, config.queue, rescues=settings.rescue_scheduled, max_pools=config.pool_metrics
+        ),
         **cluster.background,
     }
     if cluster.connection is not None:

@@ -238,3 +238,7 @@ class Config(Frozen):
     scheduler_lease: str = KUBE_SCHEDULER_LEASE
     """The Lease of kube-scheduler, as namespace/name."""
     reservations: ReservationsConfig = msgspec.field(default_factory=ReservationsConfig)
+    share_by: str = ""
+    """`kinds.run.shareBy`."""
+    pool_metrics: int = 0
+    """`kinds.run.poolMetrics`."""

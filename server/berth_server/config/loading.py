@@ -109,6 +109,8 @@ def parse_config(text: str, imported: SchedulerImport | None = None) -> Config:
         groups=sections.groups,
         warnings=tuple(warnings),
         run_mode=sections.kinds.run.mode,
+        share_by=sections.kinds.run.share_by,
+        pool_metrics=sections.kinds.run.pool_metrics,
         queue=sections.queue,
         reservations=sections.reservations,
         preemption=sections.preemption,
@@ -278,9 +280,16 @@ class ProfileEntry(Frozen):
     """Whether its running Pods may preempt too, when their resize is deferred."""
 
 
+_LABEL_KEY: Final = r"^(([a-z0-9][-a-z0-9.]{0,252}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?\Z"
+
+
 class _RunsSection(Frozen):
     mode: RunMode = "auto"
     """`auto` schedules Runs whenever their API is served. With `schedule`, Berth is also not ready until then."""
+    share_by: Annotated[str, Meta(pattern=_LABEL_KEY, description="the key of a label, such as team")] = ""
+    """The label whose values get fair shares of each pool."""
+    pool_metrics: Annotated[int, Meta(ge=0, le=10_000)] = 0
+    """How many pools have gauges of their own."""
 
 
 class _KindsSection(Frozen):

@@ -36,7 +36,7 @@ from berth_server.objects.timestamps import instant
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.queueing.pending_rows import pending_item_of_row
+from berth_server.placement.queueing.pending_rows import pending_item_of_row, what_is_ahead
 from berth_server.placement.service import PlacementService
 from berth_server.state.reservation_records import Reservation
 
@@ -172,6 +172,7 @@ class StateLister:
         state = self._service.state
         queue = self._service.queue
         rows = []
+        first_by_pool = queue.first_by_pool()
         seen_count = 0
         pause = ShortSteps(self._service.clock)
         for listed in queue.listed(pause.is_used_up):
@@ -188,7 +189,9 @@ class StateLister:
             if seen_count > end:
                 break
             if seen_count > start:
-                rows.append(pending_item_of_row(self._service.reader, queue.row(record, position, pool_position)))
+                row = queue.row(record, position, pool_position)
+                behind = what_is_ahead(queue, row.entry, first_by_pool)
+                rows.append(pending_item_of_row(self._service.reader, row, behind))
         return rows, seen_count
 
 

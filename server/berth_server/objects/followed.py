@@ -169,7 +169,9 @@ def _merge_pair(first: Followed, second: Followed) -> Followed:
     selector = first.selector if first.selector == second.selector else ""
     heartbeat = first.heartbeat if second.heartbeat is no_heartbeat else second.heartbeat
     # The resource stays optional only if both can do without it.
-    limitation = first.limitation if second.optional else ""
+    limitation = ""
+    if first.optional and second.optional:
+        limitation = ", and ".join(dict.fromkeys([first.limitation, second.limitation]))
     is_metadata_only = first.metadata_only and second.metadata_only
     return replace(
         first,

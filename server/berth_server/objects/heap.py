@@ -62,6 +62,13 @@ class LazyHeap(Generic[KeyT, RankT]):
             heappop(heap)
         return None
 
+    def first(self) -> KeyT:
+        """Return the first key without removing it. The heap must not be empty."""
+        head = self.head()
+        assert head is not None
+        _rank, key = head
+        return key
+
     def pop(self) -> KeyT | None:
         """Remove and return the first key, or None if the heap is empty."""
         first = self.head()

@@ -15,10 +15,13 @@ from berth_server.objects.declarations import Declaration
 from berth_server.objects.faults import Fault
 from berth_server.objects.frozen import read_only
 from berth_server.objects.group import Group
+from berth_server.objects.priority_classes import NamedPriority
 from berth_server.objects.sensitive import OMITTED, PSEUDONYM
 
 Requests = tuple[tuple[str, int], ...]
 """Whole units by resource name, sorted, without zeros."""
+SLOTS: Final = "runs"
+"""The resource that counts the slots of a Runtime Pod."""
 PLACED_BY: Final = "berth.dev/placed-by"
 """The label that leaves an item or a group to a caller. Its value names that caller, for messages."""
 
@@ -117,6 +120,10 @@ class Item:
 
     The time tells one run of a gang from the next. It is None for the Pod of a Job, because the Job itself does that.
     """
+    priority_class: NamedPriority | None = None
+    """The class that a Run names in its label. `placement.context.priorities` looks it up, and sets `priority`."""
+    share: str | None = field(default=None, metadata=PSEUDONYM)
+    """A Run's value of the label `kinds.run.shareBy`, or "" if it has none. None if the pool is not shared out."""
     draft_group: Group | None = field(default=None, metadata=OMITTED)
     """For a member that a request gives as a manifest: its PodGroup, if that has claims. The state may lack it."""
     admitted: Admitted | None = field(default=None, compare=False, metadata=OMITTED)
@@ -134,6 +141,11 @@ class Item:
         It compares identities, so it is valid only while the items are alive, and equal items may still differ in it.
         """
         return id(self.spec), id(self.labels), self.requests
+
+    @property
+    def slots(self) -> int:
+        """What the item adds to the use of its share, or 0 if it has no share."""
+        return 0 if self.share is None else dict(self.requests).get(SLOTS, 0)
 
     @property
     def assigned(self) -> bool:
@@ -172,7 +184,7 @@ class Item:
     @property
     def retried_by(self) -> object:
         """The fields outside the spec whose change makes the queue retry the item. Berth's own message is not one."""
-        return self.labels, self.group, self.attempt, self.status, self.nominated, self.generation
+        return self.labels, self.group, self.attempt, self.status, self.nominated, self.generation, self.priority_class
 
     # Decoding puts the facts below into the spec, which replicas share. A kind leaves out those that it lacks.
 
@@ -199,6 +211,8 @@ class Item:
     @property
     def preempts(self) -> bool:
         """Whether the item's own policy lets it evict others."""
+        if self.priority_class is not None:
+            return self.priority_class.preempts
         return getattr(self.spec, "preempts", True)
 
     @property

@@ -1,11 +1,42 @@
-"""Resolves the PriorityClass of a Pod or group, as the API server's Priority admission plugin does."""
+"""Resolves the name of a PriorityClass, as the API server's Priority admission plugin does."""
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
+from berth_server.objects.followed import Api
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.resources import Resource
+
+PRIORITY_CLASS: Final = "PriorityClass"
+PRIORITY_CLASSES: Final = Api(
+    PRIORITY_CLASS, "scheduling.k8s.io", "v1", "priorityclasses", namespaced=False, has_status=False
+)
 SYSTEM_CLASSES: Final = {"system-node-critical": 2_000_001_000, "system-cluster-critical": 2_000_000_000}
 """The PriorityClasses that every cluster has."""
 _POLICIES: Final = ("Never", "PreemptLowerPriority")
+
+
+class NamedPriority(Frozen):
+    """What a PriorityClass gives to the Runs that name it."""
+
+    name: str
+    value: int | None = None
+    """None if the class is unknown."""
+    preempts: bool = True
+
+
+class BasePriorityClass(Resource, frozen=True, rename="camel"):
+    """The fields of a PriorityClass. They stay untyped, so that one bad class in a file spoils no other."""
+
+    kind: ClassVar[str] = PRIORITY_CLASS
+    value: Any = None
+    global_default: Any = None
+    preemption_policy: Any = None
+
+    def priority(self) -> NamedPriority:
+        """Return what the class gives to a Run."""
+        value = self.value if _is_int32(self.value) else None
+        return NamedPriority(self.metadata.name, value, preempts=self.preemption_policy != "Never")
 
 
 class PriorityClasses:

@@ -2,7 +2,7 @@
 
 Each label has a fixed set of values. A metric with labels is a mapping from each allowed value to its series, so an
 unknown value raises KeyError instead of creating a series. No label value is the name of an object, a namespace or a
-requested resource.
+requested resource. The exception is `_PoolGauge`, whose series `kinds.run.poolMetrics` limits.
 """
 
 from __future__ import annotations
@@ -76,6 +76,22 @@ class _Series(Mapping[_K, _M]):
         list(self.values())
 
 
+class _PoolGauge:
+    """A gauge with a series for each (namespace, runtime) that was set last."""
+
+    def __init__(self, family: Gauge) -> None:
+        self._family = family
+        self._pools: set[tuple[str, str]] = set()
+
+    def set_all(self, values: Mapping[tuple[str, str], float]) -> None:
+        """Set these series, and remove the others."""
+        for pool in self._pools - values.keys():
+            self._family.remove(*pool)
+        for pool, value in values.items():
+            self._family.labels(*pool).set(value)
+        self._pools = set(values)
+
+
 class _NoMetric:
     """Stands in for any metric of a server that nobody can scrape, and does nothing."""
 
@@ -83,7 +99,7 @@ class _NoMetric:
         return self
 
     # Every method of a metric does the same: nothing.
-    labels = inc = dec = set = set_function = observe = __call__
+    labels = remove = inc = dec = set = set_function = observe = __call__
 
 
 def _factory(metric_type: str, registry: CollectorRegistry | None) -> Callable[..., Any]:
@@ -133,6 +149,7 @@ class Metrics:
         self._add_scheduling(rejections)
         self._add_plugins(plugins)
         self._add_state(wait_reasons)
+        self._add_pools()
         self._add_preemption()
         self._add_watches()
         self._add_extender()
@@ -315,6 +332,23 @@ class Metrics:
         )
         self.scheduled_on_missing_pod = self._gauge(
             "berth_scheduled_on_missing_pod", "Runs in phase Scheduled whose Runtime Pod is gone."
+        )
+
+    def _add_pools(self) -> None:
+        def gauge(name: str, text: str) -> _PoolGauge:
+            # Prometheus gives each series the label `namespace` of the Pod that it scrapes.
+            return _PoolGauge(self._new_gauge(name, text, ["runtime_namespace", "runtime"]))
+
+        self.pool_slots = gauge("berth_pool_slots", "Slots of a runtime's available Runtime Pods.")
+        self.pool_used_slots = gauge(
+            "berth_pool_used_slots", "Slots of a runtime's available Runtime Pods that are used or reserved."
+        )
+        self.pool_waiting = gauge("berth_pool_waiting_runs", "Runs that wait for a Runtime Pod, by runtime.")
+        self.pool_oldest_wait = gauge(
+            "berth_pool_oldest_wait_seconds", "Seconds since the oldest waiting Run of a runtime was created, or 0."
+        )
+        self.pools_omitted = self._gauge(
+            "berth_pools_omitted", "Pools of Runtime Pods without gauges, because kinds.run.poolMetrics is too low."
         )
 
     def _add_preemption(self) -> None:

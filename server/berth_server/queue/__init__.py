@@ -4,6 +4,7 @@ The package does no I/O. The caller passes in the time, as monotonic seconds, an
 reasons are opaque strings here. docs/design/queue.md has the design. In reading order:
 
 - `entry`: what the queue holds (one item or one tree of groups), its order, and its states.
+- `order`: keeps entries in queue order, while the use of their shares changes.
 - `wait`: why an entry waits after an attempt, and what ends the wait.
 - `events`: cluster events, and the queueing hints that say which events can end a rejection.
 - `pending`: `PendingQueue`, the queue as `placement` uses it. The remaining files are its parts.

@@ -14,21 +14,24 @@ from collections.abc import Iterator
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.entry import QueueEntry
+from berth_server.queue.order import EntryHeap, Shares
 
 
 class _Level:
     """The non-empty pools of one priority level, and the pools that remain in the current round."""
 
-    __slots__ = ("pools", "rest_of_round")
+    __slots__ = ("_shares", "pools", "rest_of_round")
 
-    def __init__(self) -> None:
-        self.pools: dict[PoolKey, LazyHeap[str, int]] = {}
-        """For each pool, the UIDs of its entries, ordered by `QueueEntry.seniority`."""
+    def __init__(self, shares: Shares) -> None:
+        self._shares = shares
+        self.pools: dict[PoolKey, EntryHeap] = {}
         self.rest_of_round: deque[PoolKey] = deque()
         """The pools that have not been served in this round. A pool may have become empty since."""
 
     def push(self, entry: QueueEntry) -> None:
-        self.pools.setdefault(entry.pool, LazyHeap()).push(entry.uid, entry.seniority)
+        if entry.pool not in self.pools:
+            self.pools[entry.pool] = EntryHeap(self._shares)
+        self.pools[entry.pool].push(entry)
 
     def discard(self, entry: QueueEntry) -> None:
         heap = self.pools[entry.pool]
@@ -36,15 +39,14 @@ class _Level:
         if not heap:
             del self.pools[entry.pool]
 
-    def pop(self) -> str:
-        """Remove the next entry and return its UID. The level must have an entry."""
+    def pop(self) -> QueueEntry:
+        """Remove and return the next entry. The level must have an entry."""
         pool = self._take_next_pool()
         heap = self.pools[pool]
-        uid = heap.pop()
-        assert uid is not None
+        entry = heap.pop()
         if not heap:
             del self.pools[pool]
-        return uid
+        return entry
 
     def _take_next_pool(self) -> PoolKey:
         """Return the pool to serve next. If every pool has been served, start a new round."""
@@ -55,26 +57,24 @@ class _Level:
             if pool in self.pools:
                 return pool
 
-    def copy(self) -> "_Level":
-        copied = _Level()
-        copied.pools = {pool: heap.copy() for pool, heap in self.pools.items()}
+    def copy(self, shares: Shares) -> "_Level":
+        copied = _Level(shares)
+        copied.pools = {pool: heap.copy(shares) for pool, heap in self.pools.items()}
         copied.rest_of_round = self.rest_of_round.copy()
         return copied
 
     def _order_in_round(self, pool: PoolKey) -> tuple[int, PoolKey]:
         """Return the sort key of a pool within a round: the seniority of its first entry."""
-        head = self.pools[pool].head()
-        assert head is not None
-        seniority, _ = head
-        return seniority, pool
+        return self.pools[pool].first().seniority, pool
 
 
 class ActiveQueue:
     """The active sub-queue. Only `PendingQueue` changes it, and it holds each entry at most once."""
 
-    __slots__ = ("_level_numbers", "_levels", "_size")
+    __slots__ = ("_level_numbers", "_levels", "_shares", "_size")
 
-    def __init__(self) -> None:
+    def __init__(self, shares: Shares) -> None:
+        self._shares = shares
         self._levels: dict[int, _Level] = {}
         """The non-empty levels, by `QueueEntry.level`."""
         self._level_numbers: LazyHeap[int, int] = LazyHeap()
@@ -89,7 +89,7 @@ class ActiveQueue:
         number = entry.level
         level = self._levels.get(number)
         if level is None:
-            level = self._levels[number] = _Level()
+            level = self._levels[number] = _Level(self._shares)
             self._level_numbers.push(number, -number)  # negated, because the heap has the smallest rank first
         level.push(entry)
         self._size += 1
@@ -108,17 +108,26 @@ class ActiveQueue:
             return None
         _rank, number = head
         level = self._levels[number]
-        uid = level.pop()
+        uid = level.pop().uid
         self._after_removal(number, level)
         return uid
 
     def in_order(self) -> Iterator[str]:
         """Yield the UIDs in pop order, from a copy of the queue that is taken when iteration starts."""
+        shares = self._shares.copy()
         highest_first = sorted(self._levels, reverse=True)
-        copies = [self._levels[number].copy() for number in highest_first]
+        copies = [self._levels[number].copy(shares) for number in highest_first]
         for level in copies:
             while level.pools:
-                yield level.pop()
+                entry = level.pop()
+                shares.add(entry.pool, entry.share, entry.slots)  # as if the entry were placed
+                yield entry.uid
+
+    def first_entries(self) -> Iterator[QueueEntry]:
+        """Yield the first entry of each pool at each level."""
+        for level in self._levels.values():
+            for heap in level.pools.values():
+                yield heap.first()
 
     def _after_removal(self, number: int, level: _Level) -> None:
         self._size -= 1

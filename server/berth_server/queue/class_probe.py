@@ -30,7 +30,7 @@ from typing import Final
 
 from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.heap import LazyHeap
-from berth_server.queue.entry import EntryState
+from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.events import QueueingHint
 from berth_server.queue.record import EntryRecord
 from berth_server.queue.subqueues import SubQueues
@@ -48,7 +48,7 @@ def no_signature(_uid: str) -> Signature:
 class ClassProbe:
     """Moves entries between the unschedulable pool and the other sub-queues. Only `PendingQueue` calls it."""
 
-    __slots__ = ("_probe_deadlines", "_queues", "_schedule_wakeup", "_signature", "_unreported")
+    __slots__ = ("_open_to_review", "_probe_deadlines", "_queues", "_schedule_wakeup", "_signature", "_unreported")
 
     def __init__(
         self, queues: SubQueues, signature: Callable[[str], Signature], schedule_wakeup: ScheduleWakeup
@@ -58,6 +58,8 @@ class ClassProbe:
         self._schedule_wakeup = schedule_wakeup
         self._probe_deadlines: LazyHeap[str, float] = LazyHeap()
         """The deadline of each in-flight probe, by UID."""
+        self._open_to_review: dict[EntryClass, None] = {}
+        """The classes in which a member may overtake the probing one before that is popped."""
         self._unreported: OrderedDict[str, None] = OrderedDict()
         """The UIDs of the entries whose status does not show the latest rejection of their class, oldest first."""
 
@@ -103,6 +105,7 @@ class ClassProbe:
             # The entry may be placed in a moment, so its status is updated only if the class is blocked again.
             entry_class.newcomers.append(record.entry.uid)
             self._start_next_probe(entry_class, now)
+            self._open_to_review[entry_class] = None
         else:
             self._unreported[record.entry.uid] = None
 
@@ -150,14 +153,34 @@ class ClassProbe:
 
     def _start_next_probe(self, entry_class: EntryClass, now: float) -> bool:
         """Start a probe with a cleared class's first member, unless a probe is running. Return whether one began."""
-        if entry_class.probing_uid != NOBODY:
+        if entry_class.probing_uid != NOBODY or not entry_class.waiting:
             return False
-        first_in_line = entry_class.waiting.head()
-        if first_in_line is None:
-            return False
-        _order, uid = first_in_line
-        self._start_probe(entry_class, self._queues.records[uid], now)
+        if entry_class.waiting.has_several_shares:
+            self._open_to_review[entry_class] = None
+        self._start_probe(entry_class, self._queues.records[entry_class.waiting.first().uid], now)
         return True
+
+    def review_probes(self, now: float) -> None:
+        """Pass each probe that has not been popped to the member that has overtaken it, if one has.
+
+        For example, a freed slot wakes a Run of team a. Before the Pop, two Runs of team b end too, so that team b has
+        the smaller share. Or a Run of higher priority joins the class.
+        """
+        for entry_class in list(self._open_to_review):
+            probing = self._queues.records.get(entry_class.probing_uid)
+            if probing is None or probing.state is EntryState.IN_FLIGHT or not entry_class.waiting:
+                del self._open_to_review[entry_class]
+            elif entry_class.is_clear and self._has_overtaken(entry_class.waiting.first(), probing.entry):
+                self._end_probe(entry_class)
+                if not probing.must_be_tried:
+                    self._queues.leave(probing)
+                    self._join_class(probing, entry_class, now)
+                self._start_next_probe(entry_class, now)
+
+    def _has_overtaken(self, entry: QueueEntry, probing: QueueEntry) -> bool:
+        if entry.share is None:
+            return entry.level > probing.level
+        return self._queues.shares.order_of(entry) < self._queues.shares.order_of(probing)
 
     def _start_probe(self, entry_class: EntryClass, record: EntryRecord, now: float) -> None:
         """Move a member out of the unschedulable pool, so that it is tried once its backoff has ended."""
@@ -218,6 +241,7 @@ class ClassProbe:
 
     def _end_probe(self, entry_class: EntryClass) -> None:
         self._probe_deadlines.discard(entry_class.probing_uid)
+        self._open_to_review.pop(entry_class, None)
         entry_class.probing_uid = NOBODY
 
     # --- time -----------------------------------------------------------------------------------------------------

@@ -1,15 +1,16 @@
 """Queue entries, and the values that the queue returns about them.
 
 An entry is what is scheduled in one attempt: an item or a whole tree of groups. Entries are ordered by level, then by
-seniority (a custom plugin's sort key, then the creation time).
+the use of their shares, and then by seniority (a custom plugin's sort key, then the creation time).
 """
 
-from dataclasses import replace
+from dataclasses import field, replace
 from enum import Enum, IntEnum
 from typing import Final
 
 from berth_server.objects.candidate import PoolKey
-from berth_server.objects.frozen import Frozen
+from berth_server.objects.frozen import Frozen, read_only
+from berth_server.objects.sensitive import PSEUDONYM
 from berth_server.queue.wait import WaitReason
 
 _ABOVE_ALL: Final = 2**40
@@ -44,7 +45,8 @@ class EntryState(Enum):
     """Waits until a set time, such as the end of the item's own retry delay."""
 
 
-class QueueEntry(Frozen):
+@read_only
+class QueueEntry:
     """The queue's view of an item, or of a tree of groups with all its members."""
 
     uid: str
@@ -62,6 +64,10 @@ class QueueEntry(Frozen):
     """The result of a custom QueueSort plugin, or 0 without such a plugin. Smaller values go first."""
     ordinal: int = 0
     """Orders the entries that were created in the same second: the entry that Berth saw first has the lowest number."""
+    share: str | None = field(default=None, metadata=PSEUDONYM)
+    """See `Item.share`. A tree has the share of its oldest waiting member."""
+    slots: int = 0
+    """What the entry would add to the use of its share."""
 
     @property
     def all_pools(self) -> tuple[PoolKey, ...]:
@@ -89,7 +95,7 @@ class QueueEntry(Frozen):
 
     @property
     def order(self) -> tuple[int, int, str]:
-        """The sort key for queue order: level, then seniority, then UID. A requeued entry keeps its position."""
+        """The sort key within a share: level, then seniority, then UID. A requeued entry keeps its position."""
         return -self.level, self.seniority, self.uid
 
     def last_of_level(self) -> "QueueEntry":

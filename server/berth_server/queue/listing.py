@@ -10,6 +10,7 @@ from heapq import heapify, heappop
 from typing import TYPE_CHECKING, Any, Final
 
 from berth_server.queue.entry import EntryState, PendingRow
+from berth_server.queue.order import EntryHeap, Shares
 from berth_server.queue.record import EntryRecord
 from berth_server.queue.subqueues import SubQueues
 
@@ -20,12 +21,7 @@ ListedEntry = tuple[EntryRecord, int, int]
 """A record, its position among the entries of its state, and its position among those of its state and pool, from 1."""
 _PAUSE: Final = None
 """Yielded in place of an entry, so that the caller can yield to the event loop."""
-_STATES_AFTER_ACTIVE: Final = (
-    EntryState.IN_FLIGHT,
-    EntryState.BACKOFF,
-    EntryState.RETRY_DELAY,
-    EntryState.UNSCHEDULABLE,
-)
+_STATES_AFTER_ACTIVE: Final = (EntryState.IN_FLIGHT, EntryState.BACKOFF, EntryState.RETRY_DELAY)
 _RecordHeap = list[tuple[Any, int, EntryRecord]]
 """A heap of (`EntryRecord.order`, a serial number that breaks ties, record)."""
 
@@ -39,14 +35,18 @@ def list_entries(queues: SubQueues, must_pause: Callable[[], bool]) -> Iterator[
     yield from _list_active(queues, must_pause)
 
     heaps: dict[EntryState, _RecordHeap] = {state: [] for state in _STATES_AFTER_ACTIVE}
+    unschedulable: dict[str, EntryRecord] = {}
     for serial, record in enumerate(inactive_records):
-        if record.state in heaps:  # the entry may have become active during a pause
+        if record.state is EntryState.UNSCHEDULABLE:
+            unschedulable[record.entry.uid] = record
+        elif record.state in heaps:  # the entry may have become active during a pause
             heaps[record.state].append((record.order, serial, record))
         if must_pause():
             yield _PAUSE
 
     for heap in heaps.values():
         yield from _list_in_order(heap, must_pause)
+    yield from _list_unschedulable(unschedulable, queues.shares.copy(), must_pause)
 
 
 def _list_active(queues: SubQueues, must_pause: Callable[[], bool]) -> Iterator[ListedEntry | None]:
@@ -67,6 +67,26 @@ def _list_in_order(heap: _RecordHeap, must_pause: Callable[[], bool]) -> Iterato
         _order, _serial, record = heappop(heap)
         pool_positions[record.entry.pool] += 1
         yield record, position, pool_positions[record.entry.pool]
+        if must_pause():
+            yield _PAUSE
+
+
+def _list_unschedulable(
+    records: dict[str, EntryRecord], shares: Shares, must_pause: Callable[[], bool]
+) -> Iterator[ListedEntry | None]:
+    """Yield the entries in the order in which they would get new capacity, if nothing ended meanwhile."""
+    heap = EntryHeap(shares)
+    for record in records.values():
+        heap.push(record.entry)
+        if must_pause():
+            yield _PAUSE
+
+    pool_positions: Counter[PoolKey] = Counter()
+    for position in range(1, len(heap) + 1):
+        entry = heap.pop()
+        shares.add(entry.pool, entry.share, entry.slots)
+        pool_positions[entry.pool] += 1
+        yield records[entry.uid], position, pool_positions[entry.pool]
         if must_pause():
             yield _PAUSE
 

@@ -26,12 +26,14 @@ from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Final
 
+from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
 from berth_server.queue.class_probe import ClassProbe, no_signature
 from berth_server.queue.entry import EntryState, PendingRow, Popped, QueueEntry
 from berth_server.queue.events import ClusterEvent, QueueingHint, QueueingHints
 from berth_server.queue.listing import ListedEntry, list_entries, pending_row
+from berth_server.queue.order import Shares
 from berth_server.queue.outranking import Outranking
 from berth_server.queue.precedence import POSTPONED_WORK, REJECTED_WORK
 from berth_server.queue.record import EntryRecord
@@ -80,6 +82,11 @@ class PendingQueue:
         self._classes = ClassProbe(self._queues, signature, schedule_wakeup)
         """Decides which member of a class is tried next."""
         self._outranking = Outranking(self._queues, self._hints, order_lapsed)
+
+    @property
+    def shares(self) -> Shares:
+        """The slots that each share uses. The state's changes must be added to it."""
+        return self._queues.shares
 
     def __len__(self) -> int:
         return len(self._queues.records)
@@ -232,6 +239,7 @@ class PendingQueue:
         self.pass_time(now)
         popped: list[Popped] = []
         while len(popped) < limit:
+            self._classes.review_probes(now)
             record = self._queues.take_next(now)
             if record is None:
                 break
@@ -271,6 +279,10 @@ class PendingQueue:
             # The next entry of this class may outrank the other active entries. Popping those first would let them take
             # the capacity that it needs.
             return True
+        if self._queues.shares.has_competitor(record.entry):
+            return True  # which share is next depends on whether this entry fits
+        if record.entry.share is not None and record.was_ever_unschedulable:
+            return True  # until it is planned, it is first in `precedence`, and hides the woken entries behind it
         # Only an entry whose signature was computed has taken noticeable time.
         return record.signature is not None and must_pause()
 
@@ -300,6 +312,7 @@ class PendingQueue:
         With that wait, `is_outranked` can tell that an event has woken this entry even before its `done` arrives.
         """
         if attempt in self._queues.in_flight:
+            self._queues.note_planned(attempt)
             self._queues.waits_before_done[attempt] = wait
 
     def is_outranked(self, attempt: int, now: float) -> bool:
@@ -312,6 +325,7 @@ class PendingQueue:
         record = self._queues.in_flight.get(attempt)
         if record is not None:
             self._queues.waits_before_done.pop(attempt, None)
+            self._queues.note_planned(attempt)
             self._classes.record_success(record, now)
 
     def done(self, attempt: int, wait: Wait | None, now: float) -> bool:
@@ -451,6 +465,10 @@ class PendingQueue:
         for uid in self._queues.precedence.uids():
             yield self._queues.records[uid].entry
 
+    def first_by_pool(self) -> dict[PoolKey, QueueEntry]:
+        """Return the entry to which each pool offers its next free capacity."""
+        return self._queues.first_by_pool()
+
     def all_entries(self) -> list[QueueEntry]:
         """Return all entries, unordered."""
         return [record.entry for record in self._queues.records.values()]
@@ -506,8 +524,5 @@ def _members_short_of_capacity(entry_class: EntryClass, whole_class_if_first: Co
     waits_for_an_item_to_end = any(hint.kind in _CHANGES_WHEN_AN_ITEM_ENDS for hint in entry_class.hints)
     if not waits_for_an_item_to_end:
         return ()
-    first_in_line = entry_class.waiting.head()
-    if first_in_line is None:
-        return ()
-    _order, first_uid = first_in_line
+    first_uid = entry_class.waiting.first().uid
     return entry_class.members if first_uid in whole_class_if_first else [first_uid]

@@ -4,17 +4,16 @@ An entry is a Pod, a Run or a tree of groups. Suppose that a freed Node wakes a 
 left. If a younger Pod of the same pool were tried meanwhile, it could take that Node. Two things prevent that:
 
 - `ahead_of`: when an entry is about to be popped, a woken entry that is earlier in queue order ends its backoff early.
-- `above`: an attempt that was already popped is postponed, but only for a woken entry of a higher level. Queue order is
-  by level, and then by seniority.
+- `above`: an attempt that was already popped is postponed, but only for a woken entry of a higher level.
 
 Early attempts that fail, and postponed attempts, are wasted work. `Allowance` limits that work.
 """
 
 from typing import TYPE_CHECKING, Final
 
-from berth_server.objects.heap import LazyHeap
 from berth_server.objects.token_bucket import TokenBucket
 from berth_server.queue.entry import QueueEntry
+from berth_server.queue.order import EntryHeap, Shares
 
 if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
@@ -38,11 +37,12 @@ _KEPT_FOR_HIGHER_LEVELS: Final = BURST_WORK / 2
 class Precedence:
     """The woken entries of each pool that have not been planned yet, and the allowance. Times are monotonic seconds."""
 
-    __slots__ = ("_heaps", "_woken", "allowance")
+    __slots__ = ("_heaps", "_shares", "_woken", "allowance")
 
-    def __init__(self) -> None:
-        self._heaps: dict[PoolKey, LazyHeap[str, tuple[int, int, str]]] = {}
-        """For each pool, the UIDs of its woken entries in queue order. A tree can be in several pools."""
+    def __init__(self, shares: Shares) -> None:
+        self._shares = shares
+        self._heaps: dict[PoolKey, EntryHeap] = {}
+        """For each pool, its woken entries. A tree can be in several pools."""
         self._woken: dict[str, QueueEntry] = {}
         self.allowance = Allowance()
 
@@ -50,8 +50,10 @@ class Precedence:
         """Add a woken entry, or update it."""
         self.discard(entry.uid)
         self._woken[entry.uid] = entry
-        for pool in entry.all_pools:
-            self._heaps.setdefault(pool, LazyHeap()).push(entry.uid, entry.order)
+        for pool in set(entry.all_pools):
+            if pool not in self._heaps:
+                self._heaps[pool] = EntryHeap(self._shares)
+            self._heaps[pool].push(entry)
 
     def discard(self, uid: str) -> None:
         """Remove an entry if it is present."""
@@ -71,7 +73,7 @@ class Precedence:
     def ahead_of(self, entry: QueueEntry, now: float) -> str | None:
         """Return the UID of the woken entry to try before `entry`. None if there is none, or too little allowance."""
         first = self._first_woken_in_pools_of(entry)
-        if first is None or first.order >= entry.order:  # a smaller `order` goes first
+        if first is None or self._shares.order_of(first) >= self._shares.order_of(entry):
             return None
         needed_work = 0 if first.level > entry.level else _KEPT_FOR_HIGHER_LEVELS
         return first.uid if self.allowance.work_left(now) > needed_work else None
@@ -87,16 +89,8 @@ class Precedence:
         """Return the first woken entry, in queue order, that shares a pool with `entry`."""
         if not self._woken:
             return None
-        heads = []
-        for pool in entry.all_pools:
-            heap = self._heaps.get(pool)
-            head = None if heap is None else heap.head()
-            if head is not None:
-                heads.append(head)
-        if not heads:
-            return None
-        _order, uid = min(heads)
-        return self._woken[uid]
+        firsts = [self._heaps[pool].first() for pool in entry.all_pools if pool in self._heaps]
+        return min(firsts, key=self._shares.order_of, default=None)
 
 
 class Allowance:

@@ -24,10 +24,11 @@ from berth_server.objects.heap import LazyHeap
 from berth_server.queue.active import ActiveQueue
 from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.events import ClusterEvent, EventIndexKey, QueueingHint, Scope, index_key
+from berth_server.queue.order import Shares
 from berth_server.queue.precedence import Precedence
 from berth_server.queue.record import EntryRecord
 from berth_server.queue.unschedulable import UnschedulablePool
-from berth_server.queue.wait import IMMEDIATE, Wait, WaitReason
+from berth_server.queue.wait import IMMEDIATE, REJECTED, Wait, WaitReason
 
 _Timers = LazyHeap[str, tuple[float, int, int, str]]
 """The UIDs of entries, ordered by the end of the timer, then by queue order. See `EntryRecord.order`."""
@@ -48,10 +49,12 @@ class SubQueues:
         "_notify",
         "_retry_delay",
         "_schedule_wakeup",
+        "_unplanned",
         "in_flight",
         "log",
         "precedence",
         "records",
+        "shares",
         "waiting",
         "waits_before_done",
     )
@@ -61,7 +64,10 @@ class SubQueues:
         self._notify = notify
         self._schedule_wakeup = schedule_wakeup
         self._last_attempt = 0
-        self.precedence = Precedence()
+        self.shares = Shares()
+        self._unplanned: dict[int, QueueEntry] = {}
+        """The attempts that count for their share until they are planned, because a driver may pop far ahead."""
+        self.precedence = Precedence(self.shares)
         """The rejected entries that have been woken since. They go before later entries, even during a backoff."""
         self.records: dict[str, EntryRecord] = {}
         """All records, by the UID of their entry."""
@@ -70,8 +76,8 @@ class SubQueues:
         self._full_backoff: _Timers = LazyHeap()
         """The backoffs that do not: those of groups, of preemptors, and after an error."""
         self._retry_delay: _Timers = LazyHeap()
-        self._active = ActiveQueue()
-        self.waiting = UnschedulablePool()
+        self._active = ActiveQueue(self.shares)
+        self.waiting = UnschedulablePool(self.shares)
         """The unschedulable entries, in their classes."""
         self.in_flight: dict[int, EntryRecord] = {}
         """The entries that are being tried, by the ID of the attempt."""
@@ -126,6 +132,16 @@ class SubQueues:
         record.attempt = self._last_attempt
         self.in_flight[record.attempt] = record
         self.log.mark_snapshot(record.attempt)  # from now on, events are logged for this attempt
+        entry = record.entry
+        if entry.share is not None:
+            self._unplanned[record.attempt] = entry
+            self.shares.add(entry.pool, entry.share, entry.slots)
+
+    def note_planned(self, attempt: int) -> None:
+        """Stop counting an attempt for its share. If it has made a reservation, that counts instead."""
+        entry = self._unplanned.pop(attempt, None)
+        if entry is not None:
+            self.shares.add(entry.pool, entry.share, -entry.slots)
 
     def leave(self, record: EntryRecord) -> None:
         """Remove a record from its container, leaving `record.state` unchanged."""
@@ -147,6 +163,7 @@ class SubQueues:
             case EntryState.IN_FLIGHT:
                 del self.in_flight[record.attempt]
                 self.waits_before_done.pop(record.attempt, None)
+                self.note_planned(record.attempt)
                 self.log.end(record.attempt)
 
     def take_next(self, now: float) -> EntryRecord | None:
@@ -229,6 +246,14 @@ class SubQueues:
     def active_uids(self) -> Iterator[str]:
         """Yield the UIDs of the active entries in pop order, as they are when the iteration starts."""
         return self._active.in_order()
+
+    def first_by_pool(self) -> dict[PoolKey, QueueEntry]:
+        """Return the entry to which each pool offers its next free capacity. A class costs the same at any size."""
+        contenders = list(self._active.first_entries())
+        contenders += [self.records[uid].entry for uid in self.precedence.uids()]
+        contenders += [each.waiting.first() for each in self.waiting.classes() if each.wait.reason in REJECTED]
+        contenders.sort(key=self.shares.order_of, reverse=True)
+        return {entry.pool: entry for entry in contenders}  # the last of each pool stays
 
     def counts(self) -> dict[EntryState, int]:
         """Return how many entries are in each state."""

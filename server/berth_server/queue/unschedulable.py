@@ -24,6 +24,7 @@ from berth_server.objects.frozen import Mutable
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.entry import QueueEntry
 from berth_server.queue.events import ClusterEvent, EventIndexKey, QueueingHint, QueueingHints, Scope, index_key
+from berth_server.queue.order import EntryHeap, Shares
 from berth_server.queue.wait import NOT_TRIED, REJECTED, Wait
 
 NO_HINTS: Final[frozenset[QueueingHint]] = frozenset()
@@ -46,6 +47,8 @@ class EntryClass(Mutable, eq=False):
     """The pools in which a matching event must happen. The first is the `pool` of the members' entries."""
     is_of_groups: bool
     """Whether the members are trees of groups. An item never shares a class with a tree."""
+    waiting: EntryHeap
+    """The members, in queue order."""
     hints: frozenset[QueueingHint] = NO_HINTS
     """The events that clear the class."""
     wait: Wait = NOT_TRIED
@@ -56,8 +59,6 @@ class EntryClass(Mutable, eq=False):
     """The members that joined while the class was clear, and have not had a status update yet."""
     probing_uid: str = NOBODY
     """The UID of the member that is being tried, or NOBODY. It is out of the unschedulable pool meanwhile."""
-    waiting: LazyHeap[str, tuple[int, int, str]] = msgspec.field(default_factory=LazyHeap)
-    """The members, in queue order."""
     backoffs: LazyHeap[str, float] = msgspec.field(default_factory=LazyHeap)
     """The members, by the end of their backoff in monotonic seconds."""
 
@@ -76,9 +77,10 @@ class EntryClass(Mutable, eq=False):
 class UnschedulablePool:
     """Holds each waiting entry once, and each class while it has members. Only the queue's own parts change it."""
 
-    __slots__ = ("_class_counts", "_class_of", "_classes", "_serials", "_wake_index", "deadlines")
+    __slots__ = ("_class_counts", "_class_of", "_classes", "_serials", "_shares", "_wake_index", "deadlines")
 
-    def __init__(self) -> None:
+    def __init__(self, shares: Shares) -> None:
+        self._shares = shares
         self._classes: dict[ClassId, EntryClass] = {}
         self._class_of: dict[str, EntryClass] = {}
         """The class of each waiting entry, by the entry's UID."""
@@ -101,13 +103,13 @@ class UnschedulablePool:
         entry_class = self._classes.get(class_id)
         if entry_class is None:
             entry_class = self._create_class(entry, class_id)
-        entry_class.waiting.push(entry.uid, entry.order)
+        entry_class.waiting.push(entry)
         entry_class.backoffs.push(entry.uid, backoff_until)
         self._class_of[entry.uid] = entry_class
         return entry_class
 
     def _create_class(self, entry: QueueEntry, class_id: ClassId) -> EntryClass:
-        entry_class = EntryClass(class_id, pools=(entry.pool, *entry.others), is_of_groups=entry.is_group)
+        entry_class = EntryClass(class_id, entry.all_pools, entry.is_group, EntryHeap(self._shares))
         self._classes[class_id] = entry_class
         self._class_counts[entry.pool, entry.is_group] += 1
         self._wake_index.add(entry_class)

@@ -187,7 +187,21 @@ class KeptPlaceTable:
         priority = self._groups.priority_of(item)
         own = _find_by_member(self.standings, item.uid)
         ahead = (standing for standing in self.standings if _is_ahead(standing, item, own))
+        if item.share is not None:
+            ahead = (standing for standing in ahead if not self._is_left_to_shares(standing, item, priority))
         return tuple(standing for standing in ahead if standing.priority >= priority and run_seconds > standing.window)
+
+    def _is_left_to_shares(self, standing: Standing, item: Item, priority: int) -> bool:
+        """Whether the order of the shares decides between the item and the recipient, in place of the reservation.
+
+        A reservation protects its recipient from smaller items. Where an item fits that is at least as large, the
+        recipient fits too, and the queue offers that place to the smaller share first.
+        """
+        recipient = self._items.get(standing.uid)
+        if recipient is None or standing.priority != priority or recipient.effects:
+            return False  # a group, or a Run with anti-affinity, needs more than its requests
+        requests = dict(item.requests)
+        return all(requests.get(resource, 0) >= amount for resource, amount in recipient.requests)
 
     def wanted_by_others(self, item: Item, pool: Pool, profile: str, find_new_rows: FindNewRows) -> Wanted | None:
         """Return the capacity that the item should use last, whatever its priority. None if there is no such capacity.

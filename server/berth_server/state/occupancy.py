@@ -17,6 +17,7 @@ from types import MappingProxyType
 
 from msgspec import Struct
 
+from berth_server.objects.candidate import PoolKey
 from berth_server.objects.item import Item, Requests
 from berth_server.state.targets import LabelSet, Target, TargetCatalog, Targets
 
@@ -41,6 +42,8 @@ class Presence(Struct, frozen=True):
     """The item's requests, followed by its `tally`: amounts that are summed up too, but that no capacity limits."""
     target: Target
     priority: int
+    share: tuple[PoolKey, str, int] | None = None
+    """The item's pool, share and slots, if it has a share."""
 
 
 class Occupancy:
@@ -54,6 +57,7 @@ class Occupancy:
         "_where",
         "catalogs",
         "ledger",
+        "on_share_change",
         "priorities",
         "targets",
     )
@@ -66,6 +70,8 @@ class Occupancy:
         """The index over the `targets` of all namespaces, by the kind of the items."""
         self.priorities: dict[tuple[str, int], int] = {}
         """The number of presences for each (kind, priority) that has any. It shows cheaply if preemption can help."""
+        self.on_share_change: Callable[[PoolKey, str, int], None] = lambda *_: None
+        """Called with the slots that a share has gained, or lost if negative. The queue keeps the sums."""
         self._resolve = resolve
         self._on_change = on_change
         self._where: dict[str, dict[str, Presence]] = {}
@@ -170,15 +176,22 @@ class Occupancy:
     def _remove_presence(self, uid: str, candidate: str, presence: Presence) -> None:
         self.ledger.discharge(candidate, uid)
         self._count_priority(presence, -1)
+        self._count_share(presence, -1)
         self.targets[presence.scope].remove(presence.target, candidate)
 
     def _add_presence(self, uid: str, candidate: str, presence: Presence) -> None:
         self.ledger.charge(candidate, uid, presence.requests)
         self._count_priority(presence, 1)
+        self._count_share(presence, 1)
         if presence.scope not in self.targets:
             kind, namespace = presence.scope
             self.targets[presence.scope] = Targets(self.catalogs[kind], namespace)
         self.targets[presence.scope].add(presence.target, candidate)
+
+    def _count_share(self, presence: Presence, sign: int) -> None:
+        if presence.share is not None:
+            pool, share, slots = presence.share
+            self.on_share_change(pool, share, sign * slots)
 
     def _count_priority(self, presence: Presence, change: int) -> None:
         kind, _namespace = presence.scope
@@ -192,7 +205,8 @@ def presence_of(item: Item) -> Presence:
     """Return what an item contributes to any candidate that it occupies."""
     labels = _label_set(tuple(item.labels.items()))
     target = Target(labels, item.effects, leaving=item.terminating)
-    return Presence((item.kind, item.namespace), item.requests + item.tally, target, item.priority)
+    share = None if item.share is None else (item.pool, item.share, item.slots)
+    return Presence((item.kind, item.namespace), item.requests + item.tally, target, item.priority, share)
 
 
 @lru_cache(maxsize=1024)

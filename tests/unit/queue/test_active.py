@@ -4,11 +4,12 @@ import pytest
 
 from berth_server.queue.active import ActiveQueue
 from berth_server.queue.entry import QueueEntry
+from berth_server.queue.order import Shares
 from testkit.queueing.queue_entries import entry
 
 
 def active_of(*entries: QueueEntry) -> ActiveQueue:
-    active = ActiveQueue()
+    active = ActiveQueue(Shares())
     for one in entries:
         active.push(one)
     return active

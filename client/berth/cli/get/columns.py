@@ -154,6 +154,10 @@ def _attempts_cell(row: "inspection_pb.PendingItem", _now: datetime) -> str:
     return str(row.attempts) if _is_queued(row) else ""
 
 
+def _pending_message_cell(row: "inspection_pb.PendingItem", _now: datetime) -> str:
+    return f"behind {row.behind}; {row.message}".removesuffix("; ") if row.behind else row.message
+
+
 def _is_queued(row: "inspection_pb.PendingItem") -> bool:
     return row.position > 0  # positions start at 1
 
@@ -237,8 +241,10 @@ PENDING: Final = (
     Column("ATTEMPTS", _attempts_cell),
     Column("WAIT", _wait_cell, ticks=True),
     Column.of("REASON", "wait_reason"),
+    Column("PRIORITY", lambda row, _: str(row.priority)),
+    Column.of("SHARE", "share", wide=True),
     Column.of("UID", "item.uid", wide=True),
-    Column.of("MESSAGE", "message"),
+    Column("MESSAGE", _pending_message_cell),
 )
 
 

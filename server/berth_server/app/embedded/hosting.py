@@ -17,7 +17,7 @@ from berth_server.rpc.server import RpcServer, build_server
 
 
 def read_config(path: str, warn: Callable[[str], None], scheduler_path: str = "") -> Config:
-    """Return the defaults with the profiles, preemption and routing of the given files. Raises StartError."""
+    """Return the defaults with the profiles, preemption, shares and routing of the given files. Raises StartError."""
     try:
         config = load_config(path, scheduler_path)
     except ConfigError as error:
@@ -25,7 +25,7 @@ def read_config(path: str, warn: Callable[[str], None], scheduler_path: str = ""
     for warning in config.warnings:
         warn(warning)
     pods = config.pods if config.pods.routing.enabled else PodsConfig()
-    return Config(config.profiles, pods=pods, preemption=config.preemption)
+    return Config(config.profiles, pods=pods, preemption=config.preemption, share_by=config.share_by)
 
 
 @asynccontextmanager

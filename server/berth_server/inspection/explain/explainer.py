@@ -8,7 +8,7 @@ deeper, with a clause such as "it needs 3 cpu, more than is free". It is returne
 `Advisor` may find a root cause behind it. The `Advisor` then adds the cause and the remedies to the answer.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
@@ -39,6 +39,9 @@ from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
+from berth_server.placement.context.priorities import (
+    priority_warning,
+)
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS, with_nearest_miss
 from berth_server.placement.cycle.dry_run import build_plan_result, dry_run
@@ -152,7 +155,7 @@ class Explainer:
     def _notes(self, evaluation: Evaluation, plan: PlanResult, cause: Cause | None, now: int) -> list[str]:
         """Return sentences about standing reservations, a Runtime Pod, callers, others' reservations and steering."""
         item = evaluation.item
-        notes = standing_notes(self._reader.state, item, now)
+        notes = [*self._notes_on_order(item), *standing_notes(self._reader.state, item, now)]
         if trouble := trouble_with_runtime_pod(evaluation):
             notes.append(f"It has not started, and {trouble}.")
 
@@ -169,6 +172,18 @@ class Explainer:
         if isinstance(plan.result, Fits):
             notes += steering_notes(evaluation)
         return notes
+
+    def _notes_on_order(self, item: Item) -> Iterator[str]:
+        """Yield sentences about a Run's priority, and about what goes before the Run."""
+        state = self._reader.state
+        if warning := priority_warning(state, item):
+            yield warning
+        elif item.priority_class is not None:
+            priority = state.groups.priority_of(item)
+            origin = f"the PriorityClass {item.priority_class.name}" if priority == item.priority else "its group"
+            yield f"It has priority {priority}, from {origin}."
+        if behind := self.queue.what_is_ahead_of(item):
+            yield f"It waits behind {behind}."
 
     def _unproven_hints(self, cycle: Cycle) -> Sequence[str]:
         """Return hints for an item that gets no proven remedies because its kind proposes none."""

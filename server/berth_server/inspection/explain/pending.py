@@ -249,6 +249,7 @@ class PendingExplainer:
             pool_position=0,
             backoff_left=0.0,
             errors=0,
+            priority=self._reader.state.groups.priority_of(item),
         )
 
 

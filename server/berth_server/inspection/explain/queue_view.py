@@ -14,7 +14,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
-from berth_server.placement.queueing.pending_rows import pending_item_of_row
+from berth_server.placement.queueing.pending_rows import pending_item_of_row, what_is_ahead
 from berth_server.queue.listing import ListedEntry
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import PREEMPTION_LEAD, Wait
@@ -67,6 +67,13 @@ class QueueView:
         wait_for_caller = why_left_to_caller(self._reader, may_have_label, only_present=True)
         return wait_for_caller or self._queue.wait_of(entry_uid)
 
+    def what_is_ahead_of(self, item: Item) -> str:
+        """Return what goes before a Run, such as "a higher priority (1000)". Any replica knows that from the state."""
+        entry = self._queue.entry(self.entry_uid_of(item))
+        if entry is None or not entry.pool.namespace or item.uid in self._reader.state.reserved:
+            return ""
+        return what_is_ahead(self._queue, entry, self._queue.first_by_pool())
+
     async def position_of(self, item: Item) -> QueuePlace | None:
         """Return the queue position of the item or its tree, or None if this replica has not queued it."""
         entry_uid = self.entry_uid_of(item)
@@ -82,7 +89,7 @@ class QueueView:
         if item.uid not in self._reader.state.items or entry_uid != self.entry_uid_of(item):
             return None
 
-        row = pending_item_of_row(self._reader, self._queue.row(*found.listed))
+        row = pending_item_of_row(self._reader, self._queue.row(*found.listed), self.what_is_ahead_of(item))
         # Of a preemptor's message, keep only the part about preemption. Any other message stays whole.
         _rejections, _, wait_detail = row.message.rpartition(PREEMPTION_LEAD)
         return QueuePlace(row, found.count_in_state, found.count_in_state_and_pool, wait_detail=wait_detail)

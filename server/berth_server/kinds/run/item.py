@@ -6,11 +6,12 @@ from typing import Final
 import msgspec
 
 from berth_server.kinds.run.messages import WAITING_SUFFIX
-from berth_server.kinds.run.objects import GROUP_ANNOTATION, RUN, Run, RunSpec, RunStatus
+from berth_server.kinds.run.objects import GROUP_ANNOTATION, PRIORITY_LABEL, RUN, Run, RunSpec, RunStatus
 from berth_server.kinds.run.spec import ParsedSpec, parse_spec, parsed
 from berth_server.objects.candidate import shared_pool
 from berth_server.objects.frozen import read_only
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.priority_classes import NamedPriority
 from berth_server.objects.resources import Condition
 from berth_server.objects.timestamps import micros
 
@@ -52,7 +53,7 @@ def stage_of(phase: str) -> Stage:
     return _STAGE_OF_PHASE.get(phase, Stage.UNKNOWN)
 
 
-def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
+def item_of(run: Run, *, monotonic: float, before: Item | None = None, share_by: str = "") -> Item:
     """Translate a Run. `before` is the previous version of the item with the same UID, if any."""
     metadata = run.metadata
     status = run.status or RunStatus()
@@ -60,6 +61,7 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
     pool = shared_pool(RUN, metadata.namespace, spec.runtime)
     annotations = metadata.annotations or {}
     labels = metadata.labels or {}
+    class_name = labels.get(PRIORITY_LABEL)
     arrival = micros(metadata.creation_timestamp) or 0
 
     phase = status.phase or ""
@@ -104,6 +106,8 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None) -> Item:
         generation=metadata.generation,
         max_run_time=spec.timeout_seconds,
         started=started,
+        priority_class=NamedPriority(class_name) if class_name else None,
+        share=labels.get(share_by, "") if share_by else None,
     )
 
 

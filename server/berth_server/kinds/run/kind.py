@@ -25,6 +25,7 @@ from berth_server.objects.admission import Admitted, TooCostlyError
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.followed import Followed
 from berth_server.objects.item import Item
+from berth_server.objects.priority_classes import BasePriorityClass
 from berth_server.objects.quantity import whole_units
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import BaseNode, BasePod, Resource
@@ -34,12 +35,12 @@ _MAX_REQUESTS: Final = 32
 """The most requests in a Run's manifest. A simulation lists what each Runtime Pod lacks of each request."""
 
 
-def run_kind(*, required: bool = False) -> Kind:
+def run_kind(*, required: bool = False, share_by: str = "") -> Kind:
     """Return the kind for Runs. With `required`, the server is not ready until the Run API is served."""
     return Kind(
         name=RUN,
         plugins=PLUGINS,
-        decoding=_RunDecoding(required=required),
+        decoding=_RunDecoding(required=required, share_by=share_by),
         eligibility=RunEligibility(),
         writes=RunWrites(),
         messages=MESSAGES,
@@ -49,12 +50,13 @@ def run_kind(*, required: bool = False) -> Kind:
 
 
 class _RunDecoding(KindDecoding):
-    """Translates Runs, Runtime Pods, Nodes and workspaces.
+    """Translates Runs, Runtime Pods, Nodes, PriorityClasses and workspaces.
 
     The base class provides `self.kept`, which copies to the result the metadata that custom plugins read.
     """
 
-    def __init__(self, *, required: bool) -> None:
+    def __init__(self, *, required: bool, share_by: str) -> None:
+        self._share_by = share_by
         self.follows = list(FOLLOWS)
         if required:
             self.follows = [_require_if_run_api(followed) for followed in FOLLOWS]
@@ -62,12 +64,14 @@ class _RunDecoding(KindDecoding):
     @override
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
         if isinstance(resource, Run):
-            item = item_of(resource, monotonic=monotonic, before=before)
+            item = item_of(resource, monotonic=monotonic, before=before, share_by=self._share_by)
             return self.kept.added_to(item, resource)
         if isinstance(resource, BasePod):
             return self.kept.added_to(candidate_of(resource), resource)
         if isinstance(resource, BaseNode):
             return node_of(resource)
+        if isinstance(resource, BasePriorityClass):
+            return _cluster_wide(resource, resource.priority())
         if isinstance(resource, PersistentWorkspace):
             return workspace_of(resource)
         return None
@@ -132,14 +136,18 @@ def node_of(node: BaseNode) -> Related:
     Nodes affect only the placement of groups. So the affected pool has no namespace, and a change to a Node does not
     requeue Runs that are outside a group.
     """
-    metadata = node.metadata
+    return _cluster_wide(node, node.metadata.labels or {})
+
+
+def _cluster_wide(resource: Resource, value: object) -> Related:
+    metadata = resource.metadata
     affected_pool = PoolKey(RUN, namespace="", name="")
     return Related(
         affected_pool,
-        node.kind,
+        resource.kind,
         namespace="",
         name=metadata.name,
         uid=metadata.uid,
         version=metadata.version,
-        value=metadata.labels or {},
+        value=value,
     )

@@ -11,6 +11,8 @@ from typing_extensions import override
 
 from berth_server.objects.conditions import check_conditions
 from berth_server.objects.followed import Api, Followed, Role
+from berth_server.objects.item import SLOTS
+from berth_server.objects.priority_classes import PRIORITY_CLASSES, BasePriorityClass
 from berth_server.objects.resources import BaseNode, BasePod, Resource
 
 RUN: Final = "Run"
@@ -19,7 +21,8 @@ RUNTIME_LABEL: Final = "runtime"
 CAPACITY_PREFIX: Final = "kruntimes.io/capacity."
 RUNTIMED_READY: Final = "kruntimes.io/RuntimedReady"
 GROUP_ANNOTATION: Final = "berth.dev/pod-group-name"
-RUNS: Final = "runs"
+PRIORITY_LABEL: Final = "berth.dev/priority-class"
+RUNS: Final = SLOTS
 """The resource that every Run requests. The default amount is 1."""
 TOPOLOGY_KEY: Final = "kruntimes.io/runtime-pod"
 """The only topology key of a Run's affinity terms. Each Runtime Pod is a domain of its own."""
@@ -106,6 +109,7 @@ def heartbeat_of(pod: BasePod) -> str | None:
 
 
 FOLLOWS: Final = (
+    Followed(PRIORITY_CLASSES, BasePriorityClass, Role.RELATED, limitation=f"the label {PRIORITY_LABEL} has no effect"),
     Followed(Api("Node", plural="nodes", namespaced=False), BaseNode, Role.RELATED, metadata_only=True),
     Followed(Api("Pod", plural="pods"), BasePod, Role.CANDIDATE, selector=RUNTIME_LABEL, heartbeat=heartbeat_of),
     Followed(

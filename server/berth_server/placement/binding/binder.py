@@ -48,6 +48,7 @@ from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.binding.pre_bind import PreBinder
 from berth_server.placement.context.attempts import CONFLICT, RESERVED_FOR_OTHER, Attempts, CycleResult, Done
 from berth_server.placement.context.parts import Telemetry
+from berth_server.placement.context.priorities import record_priority_warning
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import check_owner, check_single, unknown_reservation
 from berth_server.placement.cycle.reserve import Reserver
@@ -349,6 +350,7 @@ class AssignmentWriter:
         seconds_waited = (self._reader.clock.wall() - reservation.item.arrival) / SECOND
         self._telemetry.metrics.run_queue_duration.observe(max(seconds_waited, 0.0))
         self._emit_scheduled_event(reservation)
+        record_priority_warning(self._reader.state, self._telemetry.recorder, reservation.item)
 
     def _emit_scheduled_event(self, reservation: Reservation) -> None:
         item = reservation.item

@@ -27,6 +27,7 @@ from berth_server.observability.logging import Log
 from berth_server.placement.context.absence import mark_absence
 from berth_server.placement.context.declared_groups import DeclaredGroups
 from berth_server.placement.context.kind_view import KindView, Named, key_of
+from berth_server.placement.context.priorities import PriorityUpdater, with_priority
 from berth_server.placement.context.timers import Deadlines
 from berth_server.placement.context.updates import UpdatePublisher
 from berth_server.state.cluster import ClusterState
@@ -61,6 +62,10 @@ class ObjectApplier:
     _publisher: UpdatePublisher
     _clock: Clock
     _log: Log
+    _schedule_wakeup: ScheduleWakeup
+
+    def __post_init__(self) -> None:
+        self.priorities = PriorityUpdater(self._state, self._store_item, self._clock, self._schedule_wakeup)
 
     # --- added and updated objects --------------------------------------------------------------------------------
 
@@ -100,7 +105,7 @@ class ObjectApplier:
         for kind, role in self._kinds.followers(observed.kind):
             translation = self._translate(kind, role, observed)
             if translation is not None:
-                self._store_translation(translation, observed.kind)
+                self._store_translation(translation)
             elif not is_new:
                 # The object does not matter to this kind now, but its earlier version may have.
                 self._remove_translation(kind, role, observed.kind, key, observed.metadata.uid)
@@ -117,24 +122,25 @@ class ObjectApplier:
         before = self._state.items.get(observed.metadata.uid) if role is Role.ITEM else None
         return kind.decoding.translate(observed, monotonic=self._clock.monotonic(), before=before)
 
-    def _store_translation(self, translation: Item | Candidate | Related, resource: str) -> None:
+    def _store_translation(self, translation: Item | Candidate | Related) -> None:
         match translation:
             case Item() as item:
-                self._store_item(item, resource)
+                self._store_item(with_priority(self._state, item))
             case Candidate() as candidate:
                 self._state.put_candidate(candidate, monotonic=self._clock.monotonic(), wall=self._clock.wall())
                 self._publisher.publish()
             case Related() as related:
                 self._related.put(related)
                 self._publisher.publish(related=related.key)
+                self.priorities.related_changed(related.key)
 
-    def _store_item(self, item: Item, resource: str) -> None:
+    def _store_item(self, item: Item) -> None:
         before = self._state.items.get(item.uid)
         # A member of a declared gang is stored with the group of its own gang run.
         self._state.put_item(self._declared.with_group_of_run(item))
         after = self._state.items[item.uid]
 
-        is_first_list = resource in self._open_lists and not self._views[resource].listed
+        is_first_list = item.kind in self._open_lists and not self._views[item.kind].listed
         if is_first_list and before is None and _is_only_running(after):
             return  # nearly all items at start-up are like this, and no subscriber has anything to note about them
         self._publisher.publish(before, after)
@@ -179,6 +185,8 @@ class ObjectApplier:
                 self._related.remove(related_key)
         self._publisher.publish(before=removed_item, related=related_key)
         self._declared.member_changed(before=removed_item, after=None)
+        if related_key is not None:
+            self.priorities.related_changed(related_key)
 
     # --- undecodable objects --------------------------------------------------------------------------------------
 
@@ -207,7 +215,7 @@ class ObjectApplier:
                 self._start_hiding(resource, key)
                 return "what depends on its kind waits until it is fixed or deleted"
             if substitute is not None:
-                self._store_translation(substitute, resource)
+                self._store_translation(substitute)
                 self._stop_hiding(resource, key)
                 return "counting what it may hold"
         return None

@@ -83,7 +83,16 @@ class Ingest(Timed):
         self.declared = DeclaredGroups(state, kinds, self._publisher)
         self._related = RelatedObjects(state, clock, schedule_wakeup)
         self._objects = ObjectApplier(
-            state, kinds, self.views, self._open_lists, self._related, self.declared, self._publisher, clock, log
+            state,
+            kinds,
+            self.views,
+            self._open_lists,
+            self._related,
+            self.declared,
+            self._publisher,
+            clock,
+            log,
+            schedule_wakeup,
         )
         self._lists = ListApplier(
             kinds, self.views, self._open_lists, self._objects, self.declared, self._publisher, self._advance_to
@@ -319,13 +328,18 @@ class Ingest(Timed):
     @override
     def next_due(self) -> float:
         """Return when the next heartbeat or related object expires, which no watch event would report."""
-        return min(self.state.heartbeats.next_change(), self._related.deadlines.next_due())
+        return min(
+            self.state.heartbeats.next_change(),
+            self._related.deadlines.next_due(),
+            self._objects.priorities.next_step.next_due(),
+        )
 
     @override
     def pass_time(self, now: float) -> None:
         """Expire heartbeats and related objects. This also detects a jump of the wall clock."""
         self.state.advance(monotonic=now, wall=self._clock.wall())
         self._related.deadlines.pass_time(now)
+        self._objects.priorities.next_step.pass_time(now)
         self.flush_events()
 
     # --- changing the state ---------------------------------------------------------------------------------------

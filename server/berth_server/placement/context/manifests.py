@@ -19,6 +19,7 @@ from berth_server.objects.clock import Clock
 from berth_server.objects.decode import DecodeError
 from berth_server.objects.item import Item
 from berth_server.objects.resources import Resource
+from berth_server.placement.context.priorities import with_priority
 from berth_server.state.cluster import ClusterState
 
 
@@ -134,7 +135,7 @@ class ManifestItemBuilder:
         decoding = self._kinds[self._ref.kind].decoding
         item = decoding.translate(self._decode(manifest), monotonic=self._clock.monotonic(), before=None)
         assert isinstance(item, Item)
-        return item
+        return with_priority(self._state, item)
 
     def _decode(self, manifest: bytes) -> Resource:
         try:

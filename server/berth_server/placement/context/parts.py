@@ -98,6 +98,7 @@ class ContextParts:
         self.queue = PendingQueue(
             hints, given.jitter, wakeup, signature, self.notifier.notify, order_lapsed=given.metrics.order_lapses.inc
         )
+        self.state.occupancy.on_share_change = self.queue.shares.add
         # Timers run in the order in which they are added: the state first, so that the others see it up to date.
         self.timers.add(self.ingest, self.reservations, self.queue)
         self.attempts = Attempts(self.queue, clock, self.timers, lease_expired)

@@ -232,7 +232,14 @@ class Reader:
         """Return the entry under which an item without a group waits."""
         ordinal = self.arrivals.ordinal(item.uid)  # orders the items that were created in the same second
         return QueueEntry(
-            item.uid, item.pool, item.priority, item.arrival, sort_key=self.sort_key(item), ordinal=ordinal
+            item.uid,
+            item.pool,
+            item.priority,
+            item.arrival,
+            sort_key=self.sort_key(item),
+            ordinal=ordinal,
+            share=item.share,
+            slots=item.slots,
         )
 
     def sort_key(self, item: Item) -> int:

@@ -133,6 +133,8 @@ class GroupEntries:
         if top is None or not members:
             return None
         first_pool, *other_pools = self._pools_of_tree(top, members)
+        with_share = [item for item in members if item.share is not None and item.pool == first_pool]
+        oldest = min(with_share, key=lambda item: (item.arrival, item.name), default=None)
         return QueueEntry(
             uid,
             pool=first_pool,
@@ -143,6 +145,8 @@ class GroupEntries:
             rank=rank_of(self._state, self._reader.kinds, top),  # a partly bound gang goes first
             sort_key=min(map(self._reader.sort_key, members)) if self._reader.sorts_queue else 0,
             ordinal=self._reader.arrivals.ordinal(uid),
+            share=None if oldest is None else oldest.share,
+            slots=sum(item.slots for item in with_share),
         )
 
     def _pools_of_tree(self, top: Group, members: Sequence[Item]) -> list[PoolKey]:

@@ -3,18 +3,22 @@
 The queue keeps monotonic times, which mean nothing to a client, so they become wall times here.
 """
 
+from collections.abc import Mapping
 from datetime import datetime
 
 from berth_server.api import results
 from berth_server.api.results import PendingState
+from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND
+from berth_server.objects.plural import counted
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.reader import Reader
-from berth_server.queue.entry import PendingRow
-from berth_server.queue.wait import WaitReason
+from berth_server.queue.entry import PendingRow, QueueEntry
+from berth_server.queue.pending import PendingQueue
+from berth_server.queue.wait import REJECTED, WaitReason
 
 
-def pending_item_of_row(reader: Reader, row: PendingRow) -> results.PendingItem:
+def pending_item_of_row(reader: Reader, row: PendingRow, behind: str = "") -> results.PendingItem:
     """Return a queue row as a PendingItem, with its remaining backoff as of now."""
     uid = row.entry.uid
     clock = reader.clock
@@ -45,7 +49,27 @@ def pending_item_of_row(reader: Reader, row: PendingRow) -> results.PendingItem:
         errors=row.errors,
         wait_reason="" if row.wait_reason is None else row.wait_reason.value,
         wait_until=wall_time_of(row.wait_until),
+        priority=row.entry.priority,
+        share=row.entry.share or "",
+        behind=behind,
     )
+
+
+def what_is_ahead(queue: PendingQueue, entry: QueueEntry, first_by_pool: Mapping[PoolKey, QueueEntry]) -> str:
+    """Return what goes before a Run in its pool, however old the Run is. Return "" if nothing does."""
+    wait = queue.wait_of(entry.uid)
+    first = first_by_pool.get(entry.pool)
+    waits_for_capacity = wait is None or wait.reason in REJECTED
+    # All Nodes are one pool, which has no namespace. Two Pods may well wait for different Nodes.
+    if first is None or not waits_for_capacity or not entry.pool.namespace:
+        return ""
+    if first.priority > entry.priority:
+        return f"a higher priority ({first.priority})"
+    fewest_slots = queue.shares.slots_of(first)
+    own_slots = queue.shares.slots_of(entry)
+    if first.level == entry.level and fewest_slots < own_slots:
+        return f"a smaller share ({counted(fewest_slots, 'slot')} in use, against {own_slots})"
+    return ""
 
 
 def _seconds_until(monotonic_time: float, now: float) -> float:

@@ -106,7 +106,7 @@ class StandingKeeper:
             self._ingest.flush_events()
 
     def _waiting_entries_above(self, priority: float) -> list[QueueEntry]:
-        return [entry for entry in self._waiting_entries() if entry.priority > priority]
+        return [entry for entry in self._rules.of_smallest_shares(self._waiting_entries()) if entry.priority > priority]
 
     def _waiting_entries(self) -> list[QueueEntry]:
         """Return the entries that wait for capacity, each once."""

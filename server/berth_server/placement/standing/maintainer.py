@@ -105,7 +105,9 @@ class StandingMaintainer:
     ) -> bool:
         """Review a reservation if that is due, or if one of its candidates is gone. Return False if it must end."""
         has_lost_candidate = any(uid not in self._state.candidates for uid in standing.kept)
-        if now < progress.review_at and not has_lost_candidate:
+        entry = self._queue.entry(standing.uid)
+        has_new_priority = entry is not None and entry.priority != standing.priority  # a Run's label can change
+        if now < progress.review_at and not has_lost_candidate and not has_new_priority:
             return True
         progress.review_at = now + REVIEW_SECONDS
         return await self._review(standing.uid, progress, planner)

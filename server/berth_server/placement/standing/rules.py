@@ -58,6 +58,17 @@ class StandingRules:
         has_hard_form = existing is not None and not existing.is_soft
         return entry.arrival <= self.latest_due_arrival() and not has_hard_form
 
+    def of_smallest_shares(self, entries: list[QueueEntry]) -> list[QueueEntry]:
+        """Return the entries that no smaller share waits ahead of. Otherwise a team's backlog would win by its age.
+
+        An entry that was passed over, such as a Run that fits nowhere, holds up no other.
+        """
+        slots_of = self._queue.shares.slots_of
+        contenders = [entry for entry in entries if (entry.uid, False) not in self._passed_over_until]
+        smallest_last = sorted(contenders, key=slots_of, reverse=True)
+        fewest_slots = {(entry.pool, entry.level): slots_of(entry) for entry in smallest_last}
+        return [entry for entry in contenders if slots_of(entry) == fewest_slots[entry.pool, entry.level]]
+
     async def is_entitled(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
         """Whether the recipient qualifies for this form, if there is a place for it. Raises OutdatedError."""
         is_due = self.seconds_until_due(recipient) == 0

@@ -24,6 +24,7 @@ from berth_server.objects.conditions import NO_CALLER, SCHEDULER_ERROR, says_no_
 from berth_server.objects.item import Item, Stage, is_waiting
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.parts import Telemetry
+from berth_server.placement.context.priorities import record_priority_warning
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.status.item_writes import STATUS_MESSAGE, WITHDRAWN_NOMINATION, ItemStatusWrites
 from berth_server.placement.status.wanted_status import StatusComparer, WantedStatus
@@ -100,6 +101,7 @@ class Reporter:
             return  # it does not wait for a place
         text = event_text or wanted.message
         self._telemetry.recorder.record(ref_of(item), "FailedScheduling", text, decision_id=wanted.decision_id)
+        record_priority_warning(self._reader.state, self._telemetry.recorder, item)
         if self._reader.state.kept_places.is_preempting(item.uid):
             return  # the preemption writes the item's status
 

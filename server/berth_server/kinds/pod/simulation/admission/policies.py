@@ -15,6 +15,7 @@ from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.frozen import read_only
+from berth_server.objects.priority_classes import PRIORITY_CLASSES, BasePriorityClass
 from berth_server.objects.related import Related
 from berth_server.objects.resources import Resource
 from berth_server.objects.sensitive import OMITTED
@@ -51,13 +52,8 @@ class RuntimeClass(PolicyResource, frozen=True, rename="camel"):
     scheduling: Any = None
 
 
-class PriorityClass(PolicyResource, frozen=True, rename="camel"):
+class PriorityClass(BasePriorityClass, PolicyResource, frozen=True, rename="camel"):
     """The priority of the Pods that name it."""
-
-    kind: ClassVar[str] = "PriorityClass"
-    value: Any = None
-    global_default: Any = None
-    preemption_policy: Any = None
 
 
 def _followed(struct: type[Resource], api: Api, effect: str) -> Followed:
@@ -73,11 +69,7 @@ FOLLOWS: Final = (
         Api("RuntimeClass", "node.k8s.io", "v1", "runtimeclasses", namespaced=False, has_status=False),
         "runtimeClassName",
     ),
-    _followed(
-        PriorityClass,
-        Api("PriorityClass", "scheduling.k8s.io", "v1", "priorityclasses", namespaced=False, has_status=False),
-        "priorityClassName",
-    ),
+    _followed(PriorityClass, PRIORITY_CLASSES, "priorityClassName"),
 )
 KINDS: Final = frozenset(followed.kind for followed in FOLLOWS)
 
@@ -136,6 +128,8 @@ class Policies:
 
     def apply(self, before: Related | None, after: Related | None) -> None:
         """Apply the addition, update or removal of one policy."""
+        if any(related is not None and related.near.kind != POD for related in (before, after)):
+            return  # Runs keep PriorityClasses in a form of their own
         if after is not None:
             by_name = self._by_kind_and_namespace.setdefault((after.kind, after.namespace), {})
             by_name[after.name] = after.value

@@ -1,0 +1,147 @@
+"""The order in which Runs are placed equals that of a slow, plain model of priorities and fair shares."""
+
+from dataclasses import dataclass
+from random import Random
+
+import pytest
+
+from berth_server.api.requests import ReleaseRequest
+from berth_server.kinds.run.objects import PRIORITY_LABEL
+from testkit.builders import KINDS, runtime_pod
+from testkit.harness import Harness
+from testkit.queueing.shares import BY_TEAM, priority_class, team_run
+from testkit.sampling import sampled
+from testkit.seeds import base_seed
+
+SLOTS = 9
+TEAMS = ("a", "a", "b", "c", None)
+CLASSES = (None, None, None, None, "high", "low")
+
+
+@dataclass
+class ModelRun:
+    number: int
+    team: str | None
+    priority_class: str | None
+    slots: int
+    state: str = "waiting"
+    reservation_id: str = ""
+
+    @property
+    def name(self):
+        return f"r{self.number}"
+
+
+class World:
+    """Applies each change to the model and to the service."""
+
+    def __init__(self, rng, kinds):
+        self.rng, self.runs, self.classes, self.placed = rng, [], {}, []
+        self.harness = Harness(runtime_pod(capacity={"runs": SLOTS}), kinds=kinds)
+
+    def those(self, *states):
+        return [run for run in self.runs if run.state in states]
+
+    def fitting(self):
+        free = SLOTS - sum(run.slots for run in self.those("placed", "reserved"))
+        return [run for run in self.those("waiting") if run.slots <= free]
+
+    def order(self, run):
+        if self.harness.kinds is not BY_TEAM:
+            return -self.classes.get(run.priority_class, 0)
+        used = sum(other.slots for other in self.those("placed", "reserved") if other.team == run.team)
+        return -self.classes.get(run.priority_class, 0), used, run.number
+
+    def check_placements(self):
+        """Each placed Run was the first of those that fitted then, and no Run fits now."""
+        while self.placed:
+            run = self.runs[int(self.placed.pop(0).removeprefix("r"))]
+            assert run in self.fitting()
+            assert self.order(run) == min(map(self.order, self.fitting()))
+            run.state = "placed"
+        assert not self.fitting()
+
+    def some(self, runs):
+        return self.rng.sample(runs, min(len(runs), self.rng.randint(1, 3)))
+
+    async def start(self):
+        await self.harness.start()
+        self.harness.service.ingest.subscribe(self.note_placement)
+
+    def note_placement(self, change):
+        if change.after and change.after.assigned and not change.before.assigned:
+            self.placed.append(change.after.name)
+
+    async def arrive(self):
+        choice = self.rng.choice
+        for _ in range(self.rng.randint(1, 5)):
+            run = ModelRun(len(self.runs), choice(TEAMS), choice(CLASSES), choice((1, 1, 1, 2, 3)))
+            self.runs.append(run)
+            more = {"age": 9000 - run.number, "requests": {"runs": run.slots}}
+            self.harness.put(team_run(run.name, run.team, run.priority_class, **more))
+
+    async def end(self):
+        for run in self.some(self.those("placed")):
+            run.state = "ended"
+            await self.harness.set_status("Run", run.name, phase="Succeeded")
+
+    async def delete(self):
+        for run in self.some(self.those("waiting", "reserved")):
+            run.state = "ended"
+            await self.harness.delete("Run", run.name)
+
+    async def relabel(self):
+        for run in self.some(self.those("waiting", "placed", "reserved")):
+            run.team, run.priority_class = self.rng.choice(TEAMS), self.rng.choice(CLASSES)
+            await self.harness.label("Run", run.name, **{"team": run.team, PRIORITY_LABEL: run.priority_class})
+
+    async def reserve(self):
+        for run in self.some(self.fitting())[:1]:
+            run.state = "reserved"
+            run.reservation_id = (await self.harness.reserve(run.name, owner=run.name, hold=9000)).id
+
+    async def release(self):
+        for run in self.those("reserved"):
+            run.state = "waiting"
+            await self.harness.service.release(ReleaseRequest(run.reservation_id, run.name))
+
+    async def toggle_class(self):
+        name, value = self.rng.choice((("high", 10), ("low", -10)))
+        if self.classes.pop(name, None):
+            await self.harness.delete("PriorityClass", name, "")
+        else:
+            self.classes[name] = value
+            self.harness.put(priority_class(name, value))
+
+    async def wait(self):
+        await self.harness.advance(self.rng.choice((0.5, 3)))
+
+    async def fail_over(self):
+        await self.release()
+        await self.harness.advance(1)
+        self.harness.kill()
+        self.harness = Harness(kinds=self.harness.kinds, store=self.harness.store, clock=self.harness.clock)
+        await self.start()
+
+
+@pytest.mark.parametrize("seed", sampled(range(60), fast=2))
+@pytest.mark.parametrize("kinds", [BY_TEAM, KINDS], ids=["shares", "only priorities"])
+async def test_the_order_is_that_of_the_model(seed, kinds):
+    rng = Random(base_seed() * 1000 + seed)
+    world = World(rng, kinds)
+    await world.start()
+    rare = [world.delete, world.relabel, world.reserve, world.release, world.toggle_class, world.wait]
+    changes = [world.fail_over, *rare * 3, *[world.arrive, world.end] * 9]
+    for _ in range(40):
+        for change in rng.choices(changes, k=rng.randint(1, 4)):
+            await change()
+            await world.harness.rest()
+            world.harness.pump()
+        await world.harness.drive()
+        world.check_placements()
+
+    for run in world.those("waiting", "placed", "reserved"):
+        await world.harness.delete("Run", run.name)
+    await world.harness.drive()
+    shares = world.harness.service.queue.shares
+    assert (shares._slots, shares._heaps) == ({}, {})
