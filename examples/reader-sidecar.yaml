@@ -25,6 +25,9 @@ rules:
   - apiGroups: [kruntimes.io]
     resources: [runs, persistentworkspaces]
     verbs: [get, list, watch]
+  - apiGroups: [scheduling.k8s.io]
+    resources: [priorityclasses]
+    verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

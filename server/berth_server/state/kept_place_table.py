@@ -198,8 +198,10 @@ class KeptPlaceTable:
         recipient fits too, and the queue offers that place to the smaller share first.
         """
         recipient = self._items.get(standing.uid)
-        if recipient is None or standing.priority != priority or recipient.effects:
-            return False  # a group, or a Run with anti-affinity, needs more than its requests
+        if recipient is None or standing.priority != priority:
+            return False  # a group needs several places
+        if not set(recipient.effects) <= set(item.effects):
+            return False  # a session, or a Run with anti-affinity, needs more than its requests
         requests = dict(item.requests)
         return all(requests.get(resource, 0) >= amount for resource, amount in recipient.requests)
 

@@ -84,8 +84,8 @@ n1     Available   cpu 1/2, memory 0/8Gi, pods 2/110   -
         pytest.param(
             ["pending"],
             """
-ITEM       STATE    POSITION   ATTEMPTS   WAIT   REASON   MESSAGE
-run/idle   ACTIVE   2          0          -      -        -
+ITEM       STATE    POSITION   ATTEMPTS   WAIT   REASON   PRIORITY   MESSAGE
+run/idle   ACTIVE   2          0          -      -        0          -
 """,
             id="pending",
         ),

@@ -192,9 +192,9 @@ def test_get_pending_and_top_include_other_schedulers(tmp_path):
     pods = [pod_json("ours"), pod_json("gated", gates=["g"]), waiting("stuck", "3"), pod_json("runs", on="n1")]
     cluster = Cluster(tmp_path, node_json(), *pods)
     assert [" ".join(line.split()) for line in cluster.ask("get", "pending", "--no-headers").stdout.splitlines()] == [
-        "pod/ours ACTIVE 1 0 - - -",
-        "pod/gated NOT_QUEUED - - - - held by the scheduling gate g",
-        "pod/stuck OTHER_SCHEDULER - - - - 0/1 nodes: 1 Insufficient cpu",
+        "pod/ours ACTIVE 1 0 - - 0 -",
+        "pod/gated NOT_QUEUED - - - - 0 held by the scheduling gate g",
+        "pod/stuck OTHER_SCHEDULER - - - - 0 0/1 nodes: 1 Insufficient cpu",
     ]
     assert "1 InsufficientCPU pod/stuck" in " ".join(cluster.ask("top").stdout.split())
 

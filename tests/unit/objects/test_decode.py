@@ -12,6 +12,7 @@ import pytest
 
 from berth_server.kinds.run.objects import PersistentWorkspace, Run
 from berth_server.objects.decode import MAX_DEPTH, DecodeError, containers, version_of, without
+from berth_server.objects.priority_classes import BasePriorityClass
 from berth_server.objects.resources import BaseNode, BasePod, Identity
 from testkit.builders import KINDS
 
@@ -61,7 +62,7 @@ def test_nulls_are_absent(kind: str) -> None:
     empty = KINDS.decoder.decode(
         kind, b'{"metadata": {"name": "a", "labels": null, "annotations": null}, "spec": null, "status": null}'
     )
-    assert isinstance(empty, Run | BasePod | PersistentWorkspace | BaseNode)
+    assert isinstance(empty, Run | BasePod | PersistentWorkspace | BaseNode | BasePriorityClass)
     assert empty.metadata.labels is None
     assert version_of(empty) == 0
 

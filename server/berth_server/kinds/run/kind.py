@@ -145,7 +145,7 @@ def _cluster_wide(resource: Resource, value: object) -> Related:
     return Related(
         affected_pool,
         resource.kind,
-        namespace="",
+        namespace=metadata.namespace,
         name=metadata.name,
         uid=metadata.uid,
         version=metadata.version,
