@@ -39,6 +39,7 @@ FORMAT_2 = [
     "dump-2-0f26a100-held",
     "dump-2-796af363-held",
     "dump-2-12cef179-held",
+    "dump-2-a6e71e3b-held",
 ]
 NOT_IN_THE_QUEUE = {"PENDING_STATE_OTHER_SCHEDULER", "PENDING_STATE_NOT_QUEUED"}
 
