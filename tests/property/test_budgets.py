@@ -5,6 +5,7 @@ from itertools import combinations, product
 from operator import sub
 from random import Random
 
+import numpy as np
 import pytest
 
 from berth_server.api.requests import GroupRef, ReadOptions
@@ -49,14 +50,14 @@ class Services:
 
     def most_workers(self, rack):
         """Try every set of victims on every Node. For each remainder of the budgets, keep the most workers."""
-        most = {(*self.allowed, self.launchers): 0}
+        most = np.full([allowed + 1 for allowed in (*self.allowed, self.launchers)], -np.inf)
+        most[*self.allowed, self.launchers] = 0
         for apps in self.nodes[rack :: self.racks]:
-            before, most = most, {}
-            for (left, workers), (used, more) in product(before.items(), self.choices(apps).items()):
-                after = tuple(map(sub, left, used))
-                if min(after) >= 0:
-                    most[after] = max(most.get(after, 0), workers + more)
-        return max((workers for left, workers in most.items() if left[-1] == 0), default=0)
+            before = most.copy()
+            for used, workers in self.choices(apps).items():
+                after = most[tuple(slice(-count or None) for count in used)]
+                np.maximum(after, before[tuple(slice(count, None) for count in used)] + workers, out=after)
+        return int(most[..., 0].max(initial=0))
 
     def choices(self, apps):
         choices = {}

@@ -137,7 +137,8 @@ class StandingKeeper:
         if recipient is None:
             return False
 
-        closed = frozenset(uid for standing in blocking if standing.uid not in yielding for uid in standing.kept)
+        staying = [standing for standing in blocking if standing.uid not in yielding]
+        closed = frozenset(uid for standing in staying for uid in standing.kept)
         places = await places_on_kept_capacity(self._reader, ready.tree, closed, pause)
         needed = {member.candidate for member in places}
         in_the_way = [each for each in self._kept_places.standings if each.uid in yielding and needed & set(each.kept)]

@@ -194,7 +194,8 @@ class _BudgetSearch:
         scenario = self._scenario
         placed = self._place(chosen)
         victims = {unit for offer in chosen for unit in offer.cover}
-        victims.update(unit for offer in chosen for unit in self._evictable_on(offer.row) if not unit.budgets)
+        for offer in chosen:
+            victims.update(unit for unit in self._evictable_on(offer.row) if not unit.budgets)
         if not await scenario.all_fit(victims, placed):
             await self._spend(1)
             return None
