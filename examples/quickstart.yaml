@@ -407,7 +407,7 @@ metadata: {name: bob, namespace: data}
 spec: {runtime: python}
 status: {phase: Bound, boundPod: python-9, boundPodUID: data-python-9}
 ---
-# Not bound yet: restricts nobody.
+# Not bound yet: a Run that named it would wait.
 apiVersion: kruntimes.io/v1alpha1
 kind: PersistentWorkspace
 metadata: {name: carol, namespace: data}
@@ -787,11 +787,11 @@ kind: Run
 metadata: {name: notebook-bob, namespace: data, creationTimestamp: "2025-12-31T23:53:05Z"}
 spec: {runtime: python, mode: {task: {}}, workspace: {name: bob}}
 ---
-# Its workspace is not bound, and does not hold it back.
+# It names no workspace, so any Pod will do.
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: notebook-carol, namespace: data, creationTimestamp: "2025-12-31T23:53:10Z"}
-spec: {runtime: python, mode: {task: {}}, workspace: {name: carol}}
+spec: {runtime: python, mode: {task: {}}}
 ---
 # Its workspace belongs to the runtime gpu (WorkspaceMismatch).
 apiVersion: kruntimes.io/v1alpha1

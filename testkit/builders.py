@@ -221,6 +221,8 @@ def spec_of(**spec: Any) -> ParsedSpec:
             resources=raw.get("resources"),
             affinity=raw.get("affinity"),
             workspace=raw.get("workspace"),
+            mode=raw.get("mode"),
+            termination=raw.get("termination"),
             cancel_requested=raw.get("cancelRequested"),
             retry_policy=raw.get("retryPolicy"),
         )
@@ -267,7 +269,7 @@ def item(
         assigned_name=on,
         assigned_uid=assigned_uid,
         group=group,
-        effects=parsed.required_anti,
+        effects=parsed.effects,
         message=message,
     )
 

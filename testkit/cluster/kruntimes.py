@@ -12,13 +12,33 @@ from datetime import UTC, datetime
 from typing import Any
 
 import msgspec
+import yaml
 
 from berth_server.api.ports import ConflictError, NotFoundError
 from berth_server.objects.conditions import OwnCondition, with_own_conditions
 from berth_server.objects.timestamps import format_time
 from testkit.cluster.api import JSON, Api
+from testkit.cluster.processes import CRDS
 
 HEARTBEAT_SECONDS = 4.0
+GENERATIONS = ("cad3923", "0.0.5")
+
+
+def crds_of(generation: str) -> list[JSON]:
+    """Return the test kit's CRDs, with only the fields that one of GENERATIONS has."""
+    crds = [yaml.safe_load((CRDS / name).read_text()) for name in ("runs.yaml", "persistentworkspaces.yaml")]
+    run, workspace = (crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"] for crd in crds)
+    spec = run["spec"]["properties"]
+    status = run["status"]["properties"]
+    if generation == GENERATIONS[0]:
+        del spec["termination"], spec["mode"]["properties"]["session"], status["mode"]
+        del workspace["status"]["properties"]["boundPodUID"]
+        status["phase"]["enum"].remove("Finalizing")
+    else:
+        del spec["cancelRequested"]
+        rules = run["spec"]["x-kubernetes-validations"]
+        rules[:] = [rule for rule in rules if "cancelRequested" not in rule["rule"]]
+    return crds
 
 
 def now() -> str:

@@ -97,7 +97,7 @@ class _Eligibility(KindEligibility):
 
 
 class _Writes(KindWrites):
-    def assignment(self, candidate: Candidate) -> StatusPatch:
+    def assignment(self, item: Item, candidate: Candidate) -> StatusPatch:
         return StatusPatch({"worker": candidate.name, "workerUID": candidate.uid})
 
     def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:

@@ -91,11 +91,12 @@ async def stage(
     followed: bool = True,
     held: bool = False,
     config: Config | None = None,
+    **more: Any,
 ) -> Harness:
     """Start a service with Runs, Pods and their groups."""
     kinds = Kinds([run_kind(), pod_kind(claims)], FOLLOWED if followed else ())
     return await Harness(
-        *things, kinds=kinds, engines=ENGINES, metrics=new_metrics(kinds, POD_PROFILE), held=held, config=config
+        *things, kinds=kinds, engines=ENGINES, metrics=new_metrics(kinds, POD_PROFILE), held=held, config=config, **more
     ).start()
 
 

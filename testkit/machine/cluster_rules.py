@@ -1,16 +1,19 @@
 """The rules by which users, controllers and kubelets change the cluster. None of them assigns an item."""
 
 from collections.abc import Iterable
+from functools import partial
 from typing import Final, TypeVar
 
 from hypothesis.stateful import precondition, rule
 from hypothesis.strategies import booleans, integers, sampled_from
 
 from berth_server.kube.memory.edits import merge_patch
-from testkit.builders import Json
+from berth_server.placement.recovery.rescue import PATIENCE_SECONDS
+from testkit.builders import Json, run, workspace
+from testkit.fakes.runtimed import RetryingRuntimed
 from testkit.groups.group_objects import RACK, composite, pod_group
-from testkit.machine.cluster import key_of
-from testkit.machine.kinds import SHAPES, seat_of
+from testkit.machine.cluster import key_of, uid_of
+from testkit.machine.kinds import SHAPES, is_cancelled, seat_of
 from testkit.machine.world import World
 
 T = TypeVar("T")
@@ -115,6 +118,58 @@ class ClusterRules:
             condition = {"type": "Running", "status": running, "lastTransitionTime": self.world.stamp()}
             status = {"phase": "Pending", "attempt": item["status"].get("attempt", 1) + 1, "conditions": [condition]}
             self.world.cluster.edit(item, {"status": status | {"assignedPod": None, "assignedPodUID": None}})
+
+    # --- what only kruntimes has ----------------------------------------------------------------------------------
+
+    @precondition(has_runs)
+    @rule(spec=sampled_from(({"mode": {"session": {}}}, {"mode": {"session": {}}}, {"workspace": "w"})))
+    def create_later_run(self, spec: Json) -> None:
+        """A user creates a session, or a Run with a workspace."""
+        self.world.cluster.put(run(self.new_name(), **spec))
+
+    @precondition(has_runs)
+    @rule(pick=PICK, mode=sampled_from(("Immediate", "Drain")))
+    def terminate_run(self, pick: int, mode: str) -> None:
+        """A user sets `spec.termination`, which cannot be taken back."""
+        for item in picked((each for each in self.items() if not is_cancelled(each)), pick):
+            self.world.cluster.edit(item, {"spec": {"termination": {"mode": mode}}})
+
+    @precondition(has_runs)
+    @rule(name=sampled_from("wwv"), phase=sampled_from(("Pending", "Bound", "Bound", "Lost", "deleted")), pick=PICK)
+    def change_workspace(self, name: str, phase: str, pick: int) -> None:
+        """A workspace is created with its first Run, or is bound, lost or deleted."""
+        cluster = self.world.cluster
+        existing = cluster.now("PersistentWorkspace").get(("ns", name))
+        if existing is None:
+            existing = cluster.put(workspace(name, phase="Pending", bound=""))
+            self.create_later_run({"workspace": name})
+        if phase == "deleted":
+            cluster.remove(existing)
+            return
+        for pod in picked(self.candidates(), pick):
+            cluster.edit(existing, {"status": {"phase": phase, "boundPod": key_of(pod)[1], "boundPodUID": uid_of(pod)}})
+
+    @precondition(has_runs)
+    @rule(pick=PICK)
+    def stall_runtimed(self, pick: int) -> None:
+        """A Pod is unready until its Run is rescued, while its runtimed retries the claim. ONE: no second claim."""
+        world = self.world
+        world.heal()
+        pods = world.replica.candidates()
+        scheduled = [each for each in self.items() if each["status"]["phase"] == "Scheduled"]
+        for item in picked((each for each in scheduled if world.kind.assigned(each) in pods), pick):
+            pod = pods[world.kind.assigned(item)]
+            runtimed = RetryingRuntimed(world.clock, partial(self._status_of, item))
+            world.cluster.edit(pod, world.kind.set_ready(ready=False))
+            for seconds in (0.5, PATIENCE_SECONDS, 15.0):
+                world.wait(seconds)
+            assert not runtimed.has_claimed_foreign_run, f"ONE: {uid_of(item)} is claimed twice"
+            world.cluster.edit(pod, world.kind.set_ready(ready=True))
+        world.network.held = world.network.latency > 0
+
+    def _status_of(self, item: Json) -> Json:
+        status: Json = self.world.cluster.now("Run").get(key_of(item), {}).get("status", {})
+        return status
 
     # --- candidates -----------------------------------------------------------------------------------------------
 

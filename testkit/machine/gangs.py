@@ -9,9 +9,10 @@ from testkit.builders import Json
 from testkit.groups.declared_gangs import MIN_COUNT, SOURCES, TOPOLOGY_KEY
 from testkit.groups.group_objects import pod_group
 from testkit.machine.cluster import key_of, uid_of
-from testkit.machine.kinds import ENDED, is_waiting, seat_of
+from testkit.machine.kinds import ENDED, is_cancelled, is_waiting, seat_of
 from testkit.machine.replica import Replica
 from testkit.oracle import groups as oracle
+from testkit.oracle.ask import is_session
 
 
 def check_gang(replica: Replica, held: Sequence[Reservation]) -> None:
@@ -107,7 +108,7 @@ def _leaf(replica: Replica, group: Json, *, with_leaving: bool, whole_waves: boo
         seat, is_deleted = kind.assigned(item) or reserved.get(uid_of(item)), "deletionTimestamp" in item["metadata"]
         if item["status"]["phase"] in ENDED:
             succeeded |= {key_of(item)[1]} if item["status"]["phase"] == "Succeeded" and not is_deleted else set()
-        elif is_deleted or item["spec"].get("cancelRequested") or (seat and seat not in replica.candidates()):
+        elif is_deleted or is_cancelled(item) or (seat and seat not in replica.candidates()):
             seats += [seat] if seat and with_leaving else []
         elif seat:
             seats.append(seat)
@@ -136,9 +137,10 @@ def _places(replica: Replica) -> dict[str, oracle.Place]:
     kind, places = replica.kind, {}
     for seat, candidate in replica.candidates().items():
         used: Counter[str] = Counter()
-        for item in replica.view(kind.items).values():
-            if seat_of(kind, item) == seat:
-                used.update(kind.requests(item))
-        capacity = kind.capacity(candidate) if kind.takes_members(candidate) else {}
+        seated = [item for item in replica.view(kind.items).values() if seat_of(kind, item) == seat]
+        for item in seated:
+            used.update(kind.requests(item))
+        is_open = kind.takes_members(candidate) and not any(map(is_session, seated))
+        capacity = kind.capacity(candidate) if is_open else {}
         places[seat] = oracle.Place(seat, capacity, used, candidate["metadata"]["labels"])
     return places

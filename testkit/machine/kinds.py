@@ -86,7 +86,7 @@ class Kind(Hashable, Protocol):
         """Return the name of an item's PodGroup, or "" if it has none."""
 
     def judge(self, item: Json, items: Sequence[Json], candidates: Sequence[Json], reserved: Reserved) -> Choice:
-        """Ask the oracle where an item can go."""
+        """Ask the oracle where an item can go. For a Run, `items` also has the workspaces."""
 
 
 def seat_of(kind: Kind, item: Json) -> str:
@@ -94,9 +94,14 @@ def seat_of(kind: Kind, item: Json) -> str:
     return "" if item["status"]["phase"] in ENDED else kind.assigned(item)
 
 
+def is_cancelled(item: Json) -> bool:
+    """Whether a Run is cancelled, in either way."""
+    return bool(item["spec"].get("cancelRequested")) or item["spec"].get("termination") == {"mode": "Immediate"}
+
+
 def is_waiting(kind: Kind, item: Json) -> bool:
     """Whether an item is waiting to be placed."""
-    given_up = item["spec"].get("cancelRequested") or item["metadata"].get("deletionTimestamp")
+    given_up = is_cancelled(item) or item["metadata"].get("deletionTimestamp")
     return item["status"]["phase"] == "Pending" and not kind.assigned(item) and not given_up
 
 

@@ -10,7 +10,7 @@ from berth_server.placement.writes.reconciler import RETRY_LIMIT
 from testkit.invariants import check_nothing_left
 from testkit.machine.cluster import uid_of
 from testkit.machine.gangs import placeable_trees
-from testkit.machine.kinds import is_waiting
+from testkit.machine.kinds import is_cancelled, is_waiting
 from testkit.machine.progress import check_waits
 from testkit.machine.replica import Replica
 from testkit.machine.world import World
@@ -53,7 +53,7 @@ def _unfinished(replica: Replica) -> Iterator[str]:
         yield "WAKE: the standby never leads"
     yield from _leaks(replica)
     for item in replica.cluster.now(kind.items).values():
-        if item["spec"].get("cancelRequested") and item["status"]["phase"] == "Pending":
+        if is_cancelled(item) and item["status"]["phase"] == "Pending":
             yield f"WAKE: {uid_of(item)} is never cancelled"
         if is_waiting(kind, item) and not kind.group(item) and replica.judge(item, all_fresh=True).feasible:
             yield f"WAKE: {uid_of(item)} fits and stays {service.queue.state_of(uid_of(item))}"

@@ -129,7 +129,8 @@ class Replica(Harness):
         candidates = list(self.candidates().values())
         if self.frozen_at is None:
             candidates = [self._restamped(each, is_fresh=all_fresh) for each in candidates]
-        return self.kind.judge(item, list(self.view(self.kind.items).values()), candidates, self.reserved())
+        workspaces = self.view("PersistentWorkspace").values() if self.kind.items == "Run" else ()
+        return self.kind.judge(item, [*self.view(self.kind.items).values(), *workspaces], candidates, self.reserved())
 
     def _restamped(self, candidate: Json, *, is_fresh: bool) -> Json:
         is_fresh = is_fresh or self.service.state.heartbeats.pulse(uid_of(candidate)) is Pulse.FRESH

@@ -19,6 +19,7 @@ from testkit.machine.kinds import is_waiting, seat_of
 from testkit.machine.network import target_of
 from testkit.machine.priority import check_priority
 from testkit.machine.replica import Replica
+from testkit.oracle.ask import is_session
 
 
 class Safety:
@@ -200,6 +201,10 @@ class Safety:
             assert use[resource] <= capacity[resource], (
                 f"CAP: {use[resource]} of {capacity[resource]} {resource} on {seat}"
             )
+        sharing = {uid_of(each): each for each, at in (*self._committed(), *replica.reserved()) if at == seat}
+        if any(map(is_session, sharing.values())):
+            assert len(sharing) == 1, f"FIT: a session shares {seat}: {sorted(sharing)}"
+            self._coverage["places of sessions checked"] += 1
         return item
 
     def _ended(self, reservation: Reservation, end: End) -> None:

@@ -37,6 +37,7 @@ class Ask:
 
     runtime: str
     cancelled: bool
+    session: bool
     requests: dict[str, int]
     affinity: tuple[Selector, ...]
     anti_affinity: tuple[Selector, ...]
@@ -59,9 +60,14 @@ def read_ask(run: Json) -> Ask:
     affinity, anti_affinity = _affinities(spec, faults)
     as_text(spec.get("timeout"), faults)
     _check_retry_policy(spec.get("retryPolicy"), faults)
+    as_map(spec.get("mode"), faults)
+    termination = as_text(as_map(spec.get("termination"), faults).get("mode"), faults)
+    if termination not in {"", "Immediate", "Drain"}:
+        faults.add(UNSUPPORTED)
     return Ask(
         runtime=as_text(spec.get("runtime"), faults),
-        cancelled=as_flag(spec.get("cancelRequested"), faults),
+        cancelled=as_flag(spec.get("cancelRequested"), faults) or termination == "Immediate",
+        session=is_session(run),
         requests=_read_requests(spec, faults),
         affinity=tuple(_read_term(term, faults) for term in _terms(affinity, REQUIRED, faults)),
         anti_affinity=tuple(_read_term(term, faults) for term in _terms(anti_affinity, REQUIRED, faults)),
@@ -72,6 +78,11 @@ def read_ask(run: Json) -> Ask:
         workspace=_read_workspace(spec.get("workspace"), faults),
         faults=frozenset(faults),
     )
+
+
+def is_session(run: Json) -> bool:
+    """Whether a Run needs a Pod to itself."""
+    return as_map(part(run, "spec").get("mode"), set()).get("session") is not None
 
 
 def use_of(run: Json) -> dict[str, int]:

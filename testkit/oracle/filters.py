@@ -32,12 +32,14 @@ REASONS = (
     "UnsatisfiedRunAffinity",
     "UnsatisfiedRunAntiAffinity",
     "ExistingRunAntiAffinity",
+    "HeldBySession",
+    "SessionNeedsEmptyPod",
 )
 
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """The filters' input: one Run and one view. `now` is seconds from the epoch; `unbound` is `ignore` or `wait`."""
+    """The filters' input: one Run and one view. `now` is seconds from the epoch; `unbound` is as in a profile."""
 
     ask: Ask
     labels: dict[str, str]
@@ -94,13 +96,14 @@ def room(question: Question, pod: RuntimePod) -> str | None:
     return None
 
 
-def workspace_placement(question: Question, pod: RuntimePod) -> str | None:
-    """Pin a Run to its workspace's Pod. A missing or unbound workspace rejects Pods only if `unbound` is `wait`."""
+def workspace_placement(question: Question, pod: RuntimePod | None) -> str | None:
+    """Pin a Run to its workspace's Pod. A missing or unbound workspace rejects Pods only if the Run `waits`."""
     if question.ask.workspace is None:
         return None
+    waits = question.view.binds_workspaces if question.unbound == "auto" else question.unbound == "wait"
     workspace = question.view.workspaces.get(question.ask.workspace)
     if workspace is None:
-        return "WorkspaceNotFound" if question.unbound == "wait" else None
+        return "WorkspaceNotFound" if waits else None
     phase = part(workspace, "status").get("phase")
     bound_pod = part(workspace, "status").get("boundPod")
     if part(workspace, "spec").get("runtime") != question.ask.runtime:
@@ -108,10 +111,10 @@ def workspace_placement(question: Question, pod: RuntimePod) -> str | None:
     if phase in {"Lost", "Released"}:
         return "WorkspaceLost"
     if phase != "Bound" or not bound_pod:
-        return "WorkspacePending" if question.unbound == "wait" else None
+        return "WorkspacePending" if waits else None
     if not _still_there(question.view, workspace):
         return "WorkspaceLost"
-    return None if pod.name == bound_pod else "WorkspacePinned"
+    return None if pod and pod.name == bound_pod else "WorkspacePinned"
 
 
 def _still_there(view: View, workspace: Json) -> bool:
@@ -146,6 +149,13 @@ def existing_run_anti_affinity(question: Question, pod: RuntimePod) -> str | Non
     return None
 
 
+def session_isolation(question: Question, pod: RuntimePod) -> str | None:
+    """Keep every Run away from a session, and a session away from every Run."""
+    if any(target.session for target in question.view.targets_on(pod)):
+        return "HeldBySession"
+    return "SessionNeedsEmptyPod" if question.ask.session and question.view.used(pod, "runs") else None
+
+
 def stands_on(view: View, pod: RuntimePod, term: Selector) -> bool:
     """Whether the Pod has a target that the term selects."""
     return any(term.matches(target.labels) for target in view.targets_on(pod))
@@ -158,4 +168,5 @@ CHAIN: tuple[tuple[str, Callable[[Question, RuntimePod], str | None]], ...] = (
     ("WorkspacePlacement", workspace_placement),
     ("RunAffinity", run_affinity),
     ("ExistingRunAntiAffinity", existing_run_anti_affinity),
+    ("SessionIsolation", session_isolation),
 )

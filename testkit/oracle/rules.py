@@ -13,7 +13,7 @@ from fractions import Fraction
 from testkit.oracle.ask import Ask, read_ask
 from testkit.oracle.clock import parse_duration, parse_instant, seconds
 from testkit.oracle.fields import UNSUPPORTED, Json, annotations_of, condition_of, labels_of, meta, part
-from testkit.oracle.filters import REASONS, Question, every_rejection, first_rejection
+from testkit.oracle.filters import REASONS, Question, every_rejection, first_rejection, workspace_placement
 from testkit.oracle.scores import PodScore, score_pods
 from testkit.oracle.view import PENDING_PHASES, TERMINAL_PHASES, Key, Reserved, build_view, is_active, phase_of
 
@@ -43,7 +43,7 @@ def judge(
     key: Key,
     *,
     reserved: Sequence[Reserved] = (),
-    unbound: str = "ignore",
+    unbound: str = "auto",
     hypothetical: Json | None = None,
 ) -> Verdict:
     """Evaluate the Run with the (namespace, name) `key` at `as_of`, as if it were Pending and unassigned.
@@ -63,6 +63,7 @@ def judge(
     verdicts = {pod.name: first_rejection(question, pod) for pod in pool}
     rejections = {name: rejection for name, rejection in verdicts.items() if rejection}
     scores = score_pods(question, [pod for pod in pool if pod.name not in rejections])
+    loss = "; its workspace was lost" if workspace_placement(question, None) == "WorkspaceLost" else ""
     return Verdict(
         eligibility=eligibility,
         rejections=rejections,
@@ -70,12 +71,12 @@ def judge(
         chosen=min(scores, key=lambda name: (-scores[name].total, name), default=None),
         considered=len(pool),
         feasible=len(scores),
-        message="" if scores else waiting_message(rejections),
+        message="" if scores else waiting_message(rejections) + loss,
     )
 
 
 def judge_by_all(
-    objects: Sequence[Json], as_of: datetime, key: Key, *, reserved: Sequence[Reserved] = (), unbound: str = "ignore"
+    objects: Sequence[Json], as_of: datetime, key: Key, *, reserved: Sequence[Reserved] = (), unbound: str = "auto"
 ) -> dict[str, dict[str, str]]:
     """Run every filter on every Pod of the Run's pool, and return Pod -> plugin -> reason. The Run must be valid."""
     run = _find_run(objects, key)

@@ -8,12 +8,12 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 
-from testkit.oracle.ask import repelled_by, use_of
+from testkit.oracle.ask import is_session, repelled_by, use_of
 from testkit.oracle.fields import Json, annotations_of, labels_of, meta, part
 from testkit.oracle.quantity import parse_quantity
 from testkit.oracle.selectors import Selector
 
-ACTIVE_PHASES = ("Scheduled", "Running", "Ready")
+ACTIVE_PHASES = ("Scheduled", "Running", "Ready", "Finalizing")
 TERMINAL_PHASES = ("Succeeded", "Failed", "Timeout", "Cancelled")
 PENDING_PHASES = ("", "Pending")
 CAPACITY_PREFIX = "kruntimes.io/capacity."
@@ -51,6 +51,7 @@ class Target:
     labels: dict[str, str]
     pod_uid: str
     repels: tuple[Selector, ...]
+    session: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +63,7 @@ class View:
     use: dict[str, dict[str, int]]
     targets: list[Target]
     workspaces: dict[str, Json]
+    binds_workspaces: bool
 
     def pool(self, runtime: str) -> list[RuntimePod]:
         """Return the candidates of a runtime, sorted by name."""
@@ -90,6 +92,7 @@ def build_view(objects: Iterable[Json], reserved: Sequence[Reserved], namespace:
         use=_sum_use(placements, runs),
         targets=_targets(placements, runs, here, namespace),
         workspaces={meta(ws, "name"): ws for ws in kinds["PersistentWorkspace"] if meta(ws, "namespace") == namespace},
+        binds_workspaces=any(phase_of(ws) in {"Bound", "Lost"} for ws in kinds["PersistentWorkspace"]),
     )
 
 
@@ -131,7 +134,7 @@ def _targets(
 ) -> list[Target]:
     in_view = {pod.uid for pod in here}
     return [
-        Target(labels_of(runs[run_uid]), pod_uid, repelled_by(runs[run_uid]))
+        Target(labels_of(runs[run_uid]), pod_uid, repelled_by(runs[run_uid]), is_session(runs[run_uid]))
         for run_uid, pod_uid in placements
         if pod_uid in in_view and meta(runs[run_uid], "namespace") == namespace
     ]

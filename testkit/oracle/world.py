@@ -22,7 +22,7 @@ T = TypeVar("T")
 class World:
     """One test case: the objects, the evaluation time, the reservations, and the Runs to evaluate.
 
-    `unbound` is the argument of WorkspacePlacement: `ignore` or `wait`.
+    `unbound` is the argument of WorkspacePlacement: `auto`, `ignore` or `wait`.
     """
 
     objects: list[Json]

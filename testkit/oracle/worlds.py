@@ -44,8 +44,21 @@ def random_world(seed: int) -> World:
     most = 4 if count > LARGE else 7 if count > SMALL else 10
     judged = draft.judged if len(draft.judged) <= most else rng.sample(draft.judged, most)
     rng.shuffle(draft.objects)
-    unbound = draft.pick(("ignore", "wait"))
+    unbound = draft.pick(("auto", "ignore", "wait", "wait"))
+    if draft.chance(0.4):
+        _use_later_fields(draft)
     return World(draft.objects, draft.as_of, draft.reserved, judged, unbound)
+
+
+def _use_later_fields(draft: Draft) -> None:
+    """Make some Runs sessions, and cancel by `termination`, as from kruntimes 0.0.5 on."""
+    for spec in (thing["spec"] for thing in draft.objects if thing["kind"] == "Run"):
+        spec["mode"] = {draft.pick(("task", "task", "function", "session")): {}}
+        if spec.get("cancelRequested") is True:
+            del spec["cancelRequested"]
+            spec["termination"] = {"mode": "Immediate"}
+        elif draft.chance(0.1):
+            spec["termination"] = {"mode": draft.pick(("Drain", "Drain", "Immediate", "Later"))}
 
 
 def _moment(rng: Random) -> datetime:

@@ -12,7 +12,7 @@ from testkit.property.wake_events import Event, annotate, capacity, comes, gone,
 
 ENGINES = {
     unbound: Engine(build("default", [PluginConfig("WorkspacePlacement", arguments={"unbound": unbound})], PLUGINS))
-    for unbound in ("ignore", "wait")
+    for unbound in ("auto", "ignore", "wait")
 }
 P1 = runtime_pod("p1", capacity={"runs": 1})
 P2 = runtime_pod("p2", capacity={"runs": 2})
@@ -126,6 +126,16 @@ HINTS: list[tuple[str, list[Json], dict[str, Event]]] = [
             "its Pod changes pool": label("Pod", "q1", runtime="py"),
             "bound elsewhere": status("PersistentWorkspace", "w", boundPod="p1"),
         },
+    ),
+    (
+        "HeldBySession",
+        [wants(), P2, run("holder", on=P2, mode={"session": {}})],
+        {"it ends": _run_ends, "another Pod comes": comes(P1)},
+    ),
+    (
+        "SessionNeedsEmptyPod",
+        [wants(mode={"session": {}}), P2, TARGET],
+        {"the Run ends": _run_ends, "another Pod comes": comes(P1)},
     ),
     ("WorkspaceNotFound", [BOUND, P1], {"it comes": comes(workspace())}),
     (

@@ -244,6 +244,11 @@ def test_the_monitor_scrapes_as_the_server_asks(chart: Chart) -> None:
         pytest.param({"kinds": {"run": {"mode": "read"}}}, "at '/kinds/run/mode'", id="no such mode of Runs"),
         pytest.param({"kinds": {"run": {"mode": "off"}, "pod": {"mode": "off"}}}, "are both off", id="no kind"),
         pytest.param(
+            {"kinds": {"run": {"mode": "off"}}, "leaderElection": {"leaseName": "kruntimes-scheduler.kruntimes.com"}},
+            "set leaderElection.leaseName to berth",
+            id="the shared Lease without Runs",
+        ),
+        pytest.param(
             {"config": {"kinds": {"run": {"mode": "off"}}}}, "set the value kinds.run.mode", id="Runs in config"
         ),
         pytest.param({"tls": {"mode": "secret"}}, "tls.secretName: name the Secret", id="no Secret"),

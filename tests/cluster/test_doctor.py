@@ -136,7 +136,7 @@ async def test_the_other_scheduler_is_named(shared_cluster: Cluster) -> None:
         assert "old-scheduler" not in said
         code, said = await doctor(shared_cluster, "--lease-name", name, "--lease-namespace", there)
         assert code == 0, said
-        assert f"ok       lease        {there}/{name} is held by kruntimes-scheduler-0" in said
+        assert f"warning  lease        {there}/{name} is held by the scheduler of kruntimes" in said
         for namespace in (gone, there):
             await api.send("DELETE", f"/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases/{name}")
 

@@ -12,6 +12,8 @@ SHARD = 250
 WANT_EVENTS = (
     "Runs assigned",
     "Pods assigned",
+    "places of sessions checked",
+    "assignments taken back",
     "trees of groups reserved",
     "HELD ended: expired",
     "HELD ended: rejected",

@@ -42,7 +42,7 @@ Json = dict[str, Any]
 METRICS = new_metrics()
 ENGINES = {
     unbound: Engine(build("default", [PluginConfig("WorkspacePlacement", arguments={"unbound": unbound})], PLUGINS))
-    for unbound in ("ignore", "wait")
+    for unbound in ("auto", "ignore", "wait")
 }
 LOSSES = {"RESERVATION_CONFLICT", "STALE_ITEM", "NOT_ELIGIBLE", "RESERVED_BY_OTHER", "UNKNOWN_RESERVATION"}
 """The error reasons that a client may get when it loses a race to the driver."""

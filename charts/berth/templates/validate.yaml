@@ -25,6 +25,9 @@
 {{- if and (eq (include "berth.runMode" .) "off") (eq (include "berth.podMode" .) "off") -}}
 {{- fail "kinds.run.mode and kinds.pod.mode are both off: set kinds.pod.mode to read or schedule" -}}
 {{- end -}}
+{{- if and (eq (include "berth.runMode" .) "off") (eq .Values.role "scheduler") (eq .Values.leaderElection.leaseName "kruntimes-scheduler.kruntimes.com") -}}
+{{- fail "kinds.run.mode: off with the Lease of kruntimes' scheduler lets no scheduler place Runs: set leaderElection.leaseName to berth" -}}
+{{- end -}}
 {{- if and .Values.schedulerConfig (eq (include "berth.podMode" .) "off") -}}
 {{- fail "schedulerConfig: needs kinds.pod.mode read or schedule" -}}
 {{- end -}}

@@ -17,8 +17,8 @@ Background tasks:
 
 - `leadership`: promotes a replica that has won the Lease.
 - `upkeep`: runs the periodic checks.
-- `kube_scheduler`: notices a kube-scheduler that competes for the same Pods.
-- `kruntimes_scheduler`: leaves the Runs to the scheduler of kruntimes while that runs.
+- `other_schedulers`: reads the Leases of kube-scheduler and of the scheduler of kruntimes.
+- `workspace_binding`: finds out whether kruntimes binds workspaces.
 - `decision_log`: logs each decision.
 
 The other commands of `berth-server`:

@@ -311,3 +311,15 @@ class _Observer(PluginObserver):
         if problem != self._logged_problem:
             self._logged_problem = problem
             self._log.exception("a plugin failed", plugin=self._name, problem=problem)
+
+
+def preemption_warnings(settings: Settings, config: Config) -> list[str]:
+    """Return a warning if kube-scheduler's imported profiles preempt, and nobody has said whether Berth may evict."""
+    is_undecided = config.pods.mode == "schedule" and config.preemption.enabled is None
+    if settings.scheduler_config is None or not is_undecided:
+        return []
+
+    imported_profiles = [profile for profile in config.profiles if profile.scheduler_names]
+    if not any(profile.preemption for profile in imported_profiles):  # none has the plugin DefaultPreemption
+        return []
+    return [f"{settings.scheduler_config} has DefaultPreemption, but Berth evicts only with preemption.enabled: true"]

@@ -20,12 +20,24 @@ from berth.manifests.gangs import LABEL, MIN_COUNT
 from berth.manifests.limits import problem_of, read_bytes
 from berth_server.api.ports import KubeError
 from berth_server.app.cluster_access import lease_namespace, user_agent
-from berth_server.app.components import build_kinds, engines_of, filter_warnings, groups_of
+from berth_server.app.components import build_kinds, engines_of, filter_warnings, groups_of, preemption_warnings
 from berth_server.app.errors import StartError
-from berth_server.app.kruntimes_scheduler import EXPIRY_SECONDS, KRUNTIMES_LEASE, shared_namespace
-from berth_server.app.kube_scheduler import RACE, KubeSchedulerLease, find_kube_scheduler_lease, preemption_warnings
 from berth_server.app.needs import needed_rights
 from berth_server.app.neighbours import neighbours
+from berth_server.app.other_schedulers import (
+    EXPIRY_SECONDS,
+    KEEPS_LEASE_IN_VAIN,
+    KRUNTIMES_LEASE,
+    RACE,
+    USE_OWN_LEASE,
+    KubeSchedulerLease,
+    find_kruntimes_leases,
+    find_kube_scheduler_lease,
+    find_leases,
+    keeps_lease_in_vain,
+    may_miss_kruntimes,
+    shared_namespace,
+)
 from berth_server.config.file import OFF, VERSIONS, Config
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.framework.kinds import Kinds
@@ -36,6 +48,7 @@ from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.discovery import older_api, serves, version_and_clock
 from berth_server.kube.client.library import LibraryClient
 from berth_server.kube.election.election import LeaseRecord
+from berth_server.kube.election.lease import LEASES
 from berth_server.objects.clock import SECOND
 from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.reports import LIMITATIONS
@@ -131,7 +144,7 @@ async def _check_objects(
     async for finding in api_checks.check_rights(needed_rights(settings, config, kinds, own_namespace)):
         yield finding
 
-    lease_checks = LeaseChecks(checkup, own_namespace, now)
+    lease_checks = LeaseChecks(client.connection, checkup, own_namespace, now)
     async for finding in lease_checks.run(settings, config, has_runs=api_checks.has_runs):
         yield finding
 
@@ -294,7 +307,8 @@ class LeaseChecks:
     `own_namespace` has Berth's Lease, and `now` is in microseconds.
     """
 
-    def __init__(self, checkup: Checkup, own_namespace: str, now: int) -> None:
+    def __init__(self, connection: Connection, checkup: Checkup, own_namespace: str, now: int) -> None:
+        self._connection = connection
         self._checkup = checkup
         self._own_namespace = own_namespace
         self._now = now
@@ -304,6 +318,8 @@ class LeaseChecks:
         own_finding = await self._check_own_lease(settings)
         if own_finding is not None:
             yield own_finding
+        if keeps_lease_in_vain(settings, config):
+            yield Finding("lease", State.FAILED, KEEPS_LEASE_IN_VAIN, USE_OWN_LEASE)
 
         if settings.role == "scheduler" and has_runs:
             async for finding in self._check_kruntimes_schedulers(settings):
@@ -314,45 +330,52 @@ class LeaseChecks:
             yield await self._check_kube_scheduler(kube_scheduler_lease)
 
     async def _check_own_lease(self, settings: Settings) -> Finding | None:
-        lease_by_namespace = await self._checkup.leases(settings.lease_name, self._own_namespace)
         if not settings.leader_elect:
             return Finding("lease", State.OK, "not used: --leader-elect off")
-        if lease_by_namespace is None:
+        found = await find_leases(self._connection, settings.lease_name, [self._own_namespace], self._may_read)
+        if not found.searched:
             return None  # Berth may not read the Lease, and that missing right has its own finding
 
         title = f"{self._own_namespace}/{settings.lease_name}"
-        record = lease_by_namespace.get(self._own_namespace)
+        record = found.records.get(self._own_namespace)
         if record is None or not record.holder:
             return Finding("lease", State.OK, f"{title} has no holder: the first replica to start will lead")
+        if self._is_held(record) and record.is_of_other_program and settings.lease_name == KRUNTIMES_LEASE:
+            message = f"{title} is held by the scheduler of kruntimes ({record.holder}), so Berth stands by"
+            return Finding("lease", State.WARNING, message, "Stop that scheduler when Berth is to take over.")
         if self._is_held(record):
             return Finding("lease", State.OK, f"{title} is held by {self._describe_holder(record)}")
         return Finding("lease", State.OK, f"{title} was held by {self._describe_holder(record)}: it has expired")
 
     async def _check_kruntimes_schedulers(self, settings: Settings) -> AsyncIterator[Finding]:
-        lease_by_namespace = await self._checkup.leases(KRUNTIMES_LEASE, self._own_namespace)
-        if lease_by_namespace is None:
-            remedy = "To see whether the kruntimes scheduler runs, run doctor as a user who may list Leases."
+        found = await find_kruntimes_leases(self._connection, self._own_namespace, self._may_read)
+        shared_in = shared_namespace(settings, self._own_namespace)
+        if may_miss_kruntimes(found, shared_in):
+            remedy = "Allow get and list on it in all namespaces, or Berth may place Runs beside that scheduler."
             yield Finding("lease", State.WARNING, f"may not read {KRUNTIMES_LEASE}", remedy)
-            return
 
-        for namespace, record in lease_by_namespace.items():
-            if self._is_held(record) and namespace != shared_namespace(settings, self._own_namespace):
+        for namespace, record in found.records.items():
+            if self._is_held(record) and namespace != shared_in:
                 holder = self._describe_holder(record)
                 message = f"{namespace}/{KRUNTIMES_LEASE} is held by {holder}, so Berth places no Run"
                 flags = f"--lease-name {KRUNTIMES_LEASE} --lease-namespace {namespace}"
                 yield Finding("lease", State.FAILED, message, f"Stop that scheduler, or share its Lease: {flags}.")
 
     async def _check_kube_scheduler(self, lease: KubeSchedulerLease) -> Finding:
-        lease_by_namespace = await self._checkup.leases(lease.name, lease.namespace)
-        if lease_by_namespace is None:
+        found = await find_leases(self._connection, lease.name, [lease.namespace], self._may_read)
+        if not found.searched:
             remedy = f"To see whether kube-scheduler runs, allow Berth to get the Lease {lease.title}."
             return Finding("lease", State.WARNING, f"may not read {lease.title}", remedy)
 
-        record = lease_by_namespace.get(lease.namespace)
+        record = found.records.get(lease.namespace)
         if record is not None and self._is_held(record):
             message = f"{RACE}: {lease.title} is held by {self._describe_holder(record)}"
             return Finding("lease", State.FAILED, message, lease.remedy)
         return Finding("lease", State.OK, f"kube-scheduler does not renew {lease.title}")
+
+    async def _may_read(self, name: str, namespace: str) -> bool:
+        verb = "get" if namespace else "list"
+        return await self._checkup.may(NeededRight(verb, LEASES, namespace=namespace, name=name))
 
     def _is_held(self, record: LeaseRecord) -> bool:
         return bool(record.holder) and self._seconds_since_renewal(record) < EXPIRY_SECONDS

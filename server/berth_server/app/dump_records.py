@@ -51,7 +51,7 @@ from berth_server.kinds.pod.volumes.facts import (
 )
 from berth_server.kinds.run.item import Retry
 from berth_server.kinds.run.messages import Availability
-from berth_server.kinds.run.spec import ParsedSpec
+from berth_server.kinds.run.spec import ParsedSpec, Session
 from berth_server.kinds.run.workspace import Workspace
 from berth_server.objects.advice import MissingReplicas
 from berth_server.objects.assumptions import Assumption, ReservedDevice
@@ -112,6 +112,7 @@ RECORDS: Final = Registry(
     # Runs
     Record("RunSpec", ParsedSpec),
     Record("RunRetry", Retry),
+    Record("RunSession", Session),
     Record("RuntimePodAvailability", Availability),
     Record("Workspace", Workspace),
     # Pods

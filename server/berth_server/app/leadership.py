@@ -163,6 +163,10 @@ class Candidacy:
         """Tell the replica where to send calls for the leader, and wake `_promote` if this replica has won."""
         leader = self._find_other_leader()
         self._replica.knows_other_leader = leader is not None
+        is_other_program = leader is not None and leader.is_of_other_program
+        self._replica.displaced_by = self._replica.shared_lease_notice if is_other_program else ""
+        if self._replica.displaced_by:
+            leader = None  # any address in the Lease is that of an earlier leader
         self._replica.address = "" if leader is None else leader.address
         self._replica.extender = "" if leader is None else leader.extender
         self._replica.tls_name = "" if leader is None else leader.tls_name
@@ -176,7 +180,8 @@ class Candidacy:
         if leader is None:
             return None
         # A Lease with our own address is that of this replica before a restart. Nobody leads until it expires.
-        if leader.address and leader.address == self._elector.address:
+        is_other_scheduler = leader.is_of_other_program and self._replica.shared_lease_notice
+        if leader.address and leader.address == self._elector.address and not is_other_scheduler:
             return None
         return leader
 

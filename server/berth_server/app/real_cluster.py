@@ -10,20 +10,20 @@ from datetime import UTC, datetime
 from functools import partial
 
 from berth_server.app.cluster_access import EVENTS_TASK, ClusterAccess, lease_namespace, user_agent
-from berth_server.app.kruntimes_scheduler import (
-    KRUNTIMES_LEASE,
-    KRUNTIMES_NAMESPACE,
+from berth_server.app.leadership import Candidacy
+from berth_server.app.other_schedulers import (
     KruntimesSchedulerWatch,
+    describe_pause,
+    find_kruntimes_leases,
     shared_namespace,
 )
-from berth_server.app.leadership import Candidacy
 from berth_server.config.settings import Settings
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
 from berth_server.kube.cluster import KubernetesStore
 from berth_server.kube.election.election import Election
 from berth_server.kube.election.elector import Elector
-from berth_server.kube.election.lease import LeaseClient, find_leases
+from berth_server.kube.election.lease import LeaseClient
 from berth_server.kube.lookup import ClusterLookup
 from berth_server.kube.recorder import EventRecorder
 from berth_server.kube.scheme import Scheme
@@ -68,7 +68,10 @@ def access_real_cluster(
     connection = Connection(source, user_agent(), trace_headers, may_write=may_write)
 
     if replica.elects:
-        lease = LeaseClient(connection, lease_namespace(settings, source), settings.lease_name)
+        own_namespace = lease_namespace(settings, source)
+        if shared_namespace(settings, own_namespace):
+            replica.shared_lease_notice = describe_pause(own_namespace)
+        lease = LeaseClient(connection, own_namespace, settings.lease_name)
         elector = Elector(lease, election, election_clock, log)
         store = KubernetesStore(connection, scheme, metrics, log, clock, extend_lease=elector.extended_by)
         candidacy = Candidacy(elector, replica, store.newest, election_clock, log, store.last_change)
@@ -98,6 +101,5 @@ def watch_kruntimes_scheduler(
 ) -> KruntimesSchedulerWatch:
     """Build the watch of the Lease of kruntimes' scheduler."""
     own_namespace = lease_namespace(settings, Source(settings.kubeconfig, settings.context))
-    likely_namespaces = sorted({own_namespace, KRUNTIMES_NAMESPACE})
-    read_leases = partial(find_leases, connection, KRUNTIMES_LEASE, likely_namespaces, settings.renew_deadline)
+    read_leases = partial(find_kruntimes_leases, connection, own_namespace)
     return KruntimesSchedulerWatch(service, read_leases, shared_namespace(settings, own_namespace))

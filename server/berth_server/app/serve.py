@@ -179,6 +179,8 @@ async def _load_cluster(settings: Settings, parts: Parts) -> None:
 
     if parts.kruntimes_watch is not None:
         await parts.kruntimes_watch.check()
+    if parts.workspace_watch is not None:
+        await parts.workspace_watch.check()
 
     # With leader election, the replica derives the standing reservations later, when it becomes the leader.
     if parts.candidacy is None:
@@ -277,6 +279,8 @@ class RunningServer:
             stage.start(name, make_coroutine())
         if self._parts.kruntimes_watch is not None:
             self._ended_first.start("kruntimes' Lease", self._parts.kruntimes_watch.run())
+        if self._parts.workspace_watch is not None:
+            self._ended_first.start("kruntimes' schema", self._parts.workspace_watch.run())
 
         garbage_collector = Collector(self._service.clock.monotonic, self._log)
         self._ended_after_work.start("collector", garbage_collector.run())

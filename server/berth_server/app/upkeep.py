@@ -1,6 +1,6 @@
 """Periodic work: refreshes gauges and standing reservations, and looks for Pods, Runs and groups that are stuck.
 
-It finds Runs whose Runtime Pod is gone, groups that are bound below their minimum, and pending Pods, Runs and groups
+It finds Runs whose Runtime Pod is dead, groups that are bound below their minimum, and pending Pods, Runs and groups
 that fit but were never requeued.
 """
 
@@ -24,7 +24,7 @@ async def upkeep(
     max_pools: int = 0,
     sleep: "Sleep" = asyncio.sleep,
 ) -> None:
-    """Run until cancelled. With `rescues`, also requeue Runs whose Runtime Pod was lost before they started."""
+    """Run until cancelled. With `rescues`, also requeue the Runs that their Runtime Pod cannot claim."""
     # A round runs the cheap checks. The sweeps, which look for pending work that fits, run only in some rounds.
     rounds_per_sweep = round(sweep.PERIOD_SECONDS / gauges.PERIOD_SECONDS)
     round_number = 0

@@ -12,6 +12,7 @@ import uuid
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from typing import TYPE_CHECKING
 
 from berth_server.app.cluster_access import Background, ClusterAccess, lease_namespace
@@ -23,12 +24,11 @@ from berth_server.app.components import (
     groups_of,
     observe_plugins,
     preemption_of,
+    preemption_warnings,
 )
 from berth_server.app.decision_log import log_decisions
 from berth_server.app.dump_records import RECORDS
 from berth_server.app.errors import StartError
-from berth_server.app.kruntimes_scheduler import KruntimesSchedulerWatch
-from berth_server.app.kube_scheduler import find_kube_scheduler_lease, preemption_warnings, watch_kube_scheduler
 from berth_server.app.upkeep import upkeep
 from berth_server.auth.access import AccessControl, Authenticator, Authorizer
 from berth_server.config.file import Config
@@ -55,6 +55,8 @@ if TYPE_CHECKING:
 
     from berth_server.app.demo.play import Play
     from berth_server.app.leadership import Candidacy
+    from berth_server.app.other_schedulers import KruntimesSchedulerWatch
+    from berth_server.app.workspace_binding import WorkspaceBindingWatch
     from berth_server.kube.client.connection import Connection
 
 
@@ -80,8 +82,10 @@ class Parts:
     """None if there is no leader election."""
     access: AccessControl | None = None
     """None if authentication is off."""
-    kruntimes_watch: KruntimesSchedulerWatch | None = None
+    kruntimes_watch: "KruntimesSchedulerWatch | None" = None
     """None unless this server places Runs on a real cluster."""
+    workspace_watch: "WorkspaceBindingWatch | None" = None
+    """None unless this server watches the Runs of a real cluster."""
 
 
 def build_parts(
@@ -118,7 +122,7 @@ def build_parts(
     replica = _new_replica(settings)
     scheme = Scheme(kinds.followed, kinds.decoder)
     if cluster is None:
-        cluster = _access_cluster(settings, scheme, metrics, clock, replica, log, tracer)
+        cluster = _access_cluster(settings, config, scheme, metrics, clock, replica, log, tracer)
 
     frozen_at_micros = None if cluster.frozen_at is None else micros(format_time(cluster.frozen_at))
     preemption = preemption_of(settings, config) if may_evict else replace(config.preemption, enabled=False)
@@ -141,11 +145,12 @@ def build_parts(
         tracer=NoTracer() if tracer is None else tracer,
     )
     service = PlacementService(dependencies, only_explains=only_explains)
+    kruntimes_watch = _build_kruntimes_watch(settings, service, cluster.connection)
 
     return Parts(
         service=service,
         background={} if only_explains else _background_tasks(settings, config, service, cluster, log),
-        inspector=_build_inspector(service, config, cluster, revision),
+        inspector=_build_inspector(service, config, cluster, revision, kruntimes_watch),
         metrics=metrics,
         registry=registry,
         origin=cluster.origin,
@@ -154,18 +159,29 @@ def build_parts(
         tracer=tracer,
         candidacy=cluster.candidacy,
         access=_build_access_control(settings, config, cluster.connection, clock, log),
-        kruntimes_watch=_build_kruntimes_watch(settings, service, cluster.connection),
+        kruntimes_watch=kruntimes_watch,
+        workspace_watch=_build_workspace_watch(service, cluster.connection),
     )
 
 
 def _build_kruntimes_watch(
     settings: Settings, service: PlacementService, connection: "Connection | None"
-) -> KruntimesSchedulerWatch | None:
+) -> "KruntimesSchedulerWatch | None":
     if connection is None or settings.role != "scheduler" or "Run" not in service.kinds:
         return None
     from berth_server.app.real_cluster import watch_kruntimes_scheduler  # noqa: PLC0415
 
     return watch_kruntimes_scheduler(settings, service, connection)
+
+
+def _build_workspace_watch(
+    service: PlacementService, connection: "Connection | None"
+) -> "WorkspaceBindingWatch | None":
+    if connection is None or "Run" not in service.kinds:
+        return None
+    from berth_server.app.workspace_binding import WorkspaceBindingWatch  # noqa: PLC0415
+
+    return WorkspaceBindingWatch(service, connection)
 
 
 def _build_tracer(settings: Settings) -> OtelTracer | None:
@@ -191,6 +207,7 @@ def _new_replica(settings: Settings) -> Replica:
 
 def _access_cluster(
     settings: Settings,
+    config: Config,
     scheme: Scheme,
     metrics: Metrics,
     clock: Clock,
@@ -199,8 +216,11 @@ def _access_cluster(
     tracer: OtelTracer | None,
 ) -> ClusterAccess:
     if settings.cluster == KUBERNETES:
+        from berth_server.app import other_schedulers  # noqa: PLC0415
         from berth_server.app.real_cluster import access_real_cluster  # noqa: PLC0415
 
+        if other_schedulers.keeps_lease_in_vain(settings, config):
+            raise StartError(f"{other_schedulers.KEEPS_LEASE_IN_VAIN}. {other_schedulers.USE_OWN_LEASE}")
         return access_real_cluster(settings, scheme, metrics, clock, replica, log, tracer)
 
     from berth_server.app.file_cluster import access_file_cluster  # noqa: PLC0415
@@ -234,19 +254,31 @@ def _kube_scheduler_watch(
     settings: Settings, config: Config, connection: "Connection", clock: Clock, log: Log
 ) -> Background | None:
     """Return the task that watches for a competing kube-scheduler, or None if none can compete."""
+    from berth_server.app import other_schedulers  # noqa: PLC0415
     from berth_server.kube.client.credentials import Source  # noqa: PLC0415
-    from berth_server.kube.election.lease import LeaseClient  # noqa: PLC0415
 
     own_namespace = lease_namespace(settings, Source(settings.kubeconfig, settings.context))
-    lease = find_kube_scheduler_lease(settings, config, own_namespace)
+    lease = other_schedulers.find_kube_scheduler_lease(settings, config, own_namespace)
     if lease is None:
         return None
-    return lambda: watch_kube_scheduler(LeaseClient(connection, lease.namespace, lease.name).read, lease, clock, log)
+    read_leases = partial(other_schedulers.find_leases, connection, lease.name, [lease.namespace])
+    return lambda: other_schedulers.watch_kube_scheduler(read_leases, lease, clock, log)
 
 
-def _build_inspector(service: PlacementService, config: Config, cluster: ClusterAccess, revision: str) -> Inspector:
-    # Only a server on a real cluster reports the memory of its process. `dict()` gives no counts.
-    process_counts = dict if cluster.connection is None else memory_counts
+def _build_inspector(
+    service: PlacementService,
+    config: Config,
+    cluster: ClusterAccess,
+    revision: str,
+    kruntimes_watch: "KruntimesSchedulerWatch | None",
+) -> Inspector:
+    def process_counts() -> dict[str, int]:
+        # Only a server on a real cluster reports the memory of its process.
+        counts = {} if cluster.connection is None else memory_counts()
+        if kruntimes_watch is not None and kruntimes_watch.is_blind:
+            counts["unreadable_leases"] = 1
+        return counts
+
     return Inspector(
         service,
         config,

@@ -183,7 +183,7 @@ class Settings:
     events: bool = _on_off_option("Write Kubernetes Events", default=True)
     log_decisions: bool = _on_off_option("Log every scheduling decision with its ID", default=False)
     rescue_scheduled: bool = _on_off_option(
-        "Requeue a Run if its Runtime Pod disappears or fails before the Run starts", default=True
+        "Requeue a Run that its Runtime Pod has been unable to claim for a minute", default=True
     )
     traces: Literal["otlp", "off"] = choice(
         "off", "otlp|off", "Export OTLP traces; needs the otel extra (default off)."

@@ -71,3 +71,14 @@ class Member(Frozen):
 Settled = AlreadyAssigned | Ineligible | Invalid
 """A reason that lies in the item itself, and not in its membership of a group."""
 Ineligibility = Settled | Member
+
+
+class Fate(Enum):
+    """Why a Runtime Pod cannot claim a Run. The value follows the Pod's name in a message."""
+
+    GONE = "disappeared"
+    ENDED = "ended"
+    TERMINATING = "began to terminate"
+    NOT_READY = "became unready"
+    SILENT = "stopped its heartbeats"
+    SESSION = "had a conflict between a session and another Run"

@@ -12,13 +12,13 @@ plugin is an extension point, and code that serves only Pods imports `kinds.pod`
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
-from typing import Protocol
+from typing import Final, Protocol
 
 import msgspec
 
 from berth_server.framework.advice import KindAdvice, PlainAdvice
 from berth_server.framework.contracts import Nearest
-from berth_server.framework.eligibility import Ineligibility, Ineligible, Settled
+from berth_server.framework.eligibility import Fate, Ineligibility, Ineligible, Settled
 from berth_server.framework.enabled_plugins import Factory
 from berth_server.framework.metadata import KeptMetadata
 from berth_server.framework.profile import Profile
@@ -28,12 +28,19 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.objects.decode import Remains
 from berth_server.objects.followed import Followed
 from berth_server.objects.frozen import Frozen
-from berth_server.objects.item import Item, Stage
+from berth_server.objects.item import Item, Requests, Stage
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Resource
 from berth_server.objects.writes import EvictionWrites, StatusPatch, Write
+from berth_server.state.cluster import ClusterState
 from berth_server.state.indexes import Indexes
 from berth_server.state.view import Rows, View
+
+# The reasons with which an item is unassigned.
+CANDIDATE_GONE: Final = "CandidateGone"
+CANDIDATE_UNAVAILABLE: Final = "CandidateUnavailable"
+GROUP_BELOW_MIN_COUNT: Final = "GroupBelowMinCount"
+PREEMPTED: Final = "Preempted"
 
 Seen = Item | Candidate | Related | None
 """The translation of a Kubernetes object, or None if the kind ignores the object."""
@@ -162,6 +169,18 @@ class KindEligibility(Protocol):
         """Whether the item is assigned, but its candidate has not started it."""
         ...
 
+    def assigned_at(self, item: Item) -> int | None:
+        """Return when an item that its candidate has to claim was assigned, in wall microseconds, if that is known."""
+        return None
+
+    def fate_on(self, candidate: Candidate, state: ClusterState) -> Fate | None:
+        """Return what may keep a live candidate from claiming its items. SESSION only means that it has a session."""
+        return None
+
+    def needs_on(self, item: Item, candidate: Candidate) -> Requests:
+        """Return what must be free on a candidate for the item to go there."""
+        return item.requests
+
     def can_evict(self, item: Item) -> bool:
         """Whether an assigned item can be a victim."""
         return False
@@ -189,7 +208,7 @@ class KindWrites(Protocol):
     keeps_place_after_refusal: bool = True
     """Whether an item keeps its place for a few retries after the API server has refused its assignment."""
 
-    def assignment(self, candidate: Candidate) -> Write:
+    def assignment(self, item: Item, candidate: Candidate) -> Write:
         """Return the write that assigns an item."""
         ...
 
@@ -220,7 +239,7 @@ class KindWrites(Protocol):
             mark: If the victim's whole group is evicted, the time and a digest of the members, which the watch later
                 shows as `Item.eviction_mark`. It is "" if the victim is evicted alone.
         """
-        write = self.unassigned("Preempted", f"preempted to accommodate a higher priority {preemptor}")
+        write = self.unassigned(PREEMPTED, f"preempted to accommodate a higher priority {preemptor}")
         return EvictionWrites(announce=None, remove=write, withdraw=None)
 
     def invalidate(self, sent: int, message: str = "", cause: str = "") -> StatusPatch:
@@ -269,6 +288,8 @@ class Messages(Frozen):
 
     A result of None leaves the wording to the filter.
     """
+    dead_end: Callable[[Item, View], str] = lambda *_: ""
+    """Returns a clause for the status message if no candidate can ever take the item, whichever filter comes first."""
 
     # Events and metrics.
     scheduled: str = "assigned to {candidate}"
@@ -327,6 +348,21 @@ class KindSimulation(Protocol):
         """Return a copy of the candidate that accepts no new items."""
         ...
 
+    def casualties(
+        self, candidate: Candidate, items: Iterable[Item], related: Iterable[Related]
+    ) -> "Iterable[Casualty]":
+        """Return what a drain interrupts or destroys, of the candidate's `items` and of the cluster's `related`."""
+        return ()
+
     def units(self, resource: str, quantity: str) -> int | None:
         """Parse a quantity into units (the inverse of `berth.amounts.of_item`). Return None if it is invalid."""
         ...
+
+
+class Casualty(Frozen):
+    """Work that ends with a drained candidate: for good, unless it `is_retried`."""
+
+    subject: Item | Related
+    message: str
+    fix: str = ""
+    is_retried: bool = False

@@ -2,7 +2,7 @@
 
 For example, a Pod that needs 8 CPUs has waited long, and is the recipient of a standing reservation on a Node with 5
 free CPUs. A later Pod that needs 1 CPU is rejected there until 9 are free. `View.standings` has the reservations that
-count against an item; see `state.kept_place_table`.
+count against an item; see `state.kept_place_table`. `state.shortfall` decides how much they keep.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -59,13 +59,16 @@ class StandingReservations(Alike):
         """Skip the filter unless a standing reservation applies to the item."""
         if not view.standings:
             return None
-        kept = view.kept()  # [resources, rows]
+        kept = self._kept_from(item, view)  # [resources, rows]
         requests = []
         for resource, amount in item.requests:
             index = view.columns.resources.get(resource)
             if index is not None:
                 requests.append((index, amount, kept[index]))
         return _Kept(item, view.standings, requests)
+
+    def _kept_from(self, item: Item, view: View) -> Int64s:  # noqa: ARG002 - for subclasses
+        return view.kept_free()
 
     @override
     def class_key(self, item: Item) -> Hashable:

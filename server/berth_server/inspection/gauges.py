@@ -6,6 +6,7 @@ They are set from the event loop instead of at scrape time, because scrapes run 
 from typing import Final
 
 from berth_server.objects.clock import SECOND
+from berth_server.objects.item import Stage
 from berth_server.observability.memory import memory_limit
 from berth_server.placement.recovery import rescue
 from berth_server.placement.service import PlacementService
@@ -79,9 +80,17 @@ def _refresh_troubles(service: PlacementService) -> None:
 
     items_on_missing_candidates = list(rescue.find_lost_items(service.reader))
     metrics.scheduled_on_missing_pod.set(len(items_on_missing_candidates))
+    metrics.runs_left_to_kruntimes.set(_count_runs_left_to_kruntimes(service))
 
     for kind, view in service.ingest.views.items():
         metrics.undecodable_objects[kind].set(view.undecodable)
+
+
+def _count_runs_left_to_kruntimes(service: PlacementService) -> int:
+    is_paused = any(kind.eligibility.left_to_other for kind in service.kinds)
+    if not is_paused and not service.reader.replica.displaced_by:
+        return 0
+    return sum(item.kind == "Run" and item.stage is Stage.PENDING for item in service.state.items.values())
 
 
 def _refresh_process(service: PlacementService) -> None:

@@ -154,7 +154,7 @@ class Inspector(Inspection):
         """Return why some items are not placed although they may fit, or "" if nothing is paused."""
         left_to_others = [kind.eligibility.left_to_other for kind in self._service.kinds]
         reasons = [why.detail for why in left_to_others if why is not None]
-        reasons.append(self._service.why_paused())
+        reasons += [self._service.reader.replica.displaced_by, self._service.why_paused()]
         return "; ".join(filter(None, reasons))
 
     @override

@@ -1,4 +1,4 @@
-"""Queries for `berth-server doctor`: this process's rights, Leases and objects.
+"""Queries for `berth-server doctor`: this process's rights, and objects.
 
 The queries change nothing: a SelfSubjectAccessReview uses the verb `create`, but is not stored.
 """
@@ -10,12 +10,9 @@ from kubernetes_asyncio import client as k8s
 
 from berth_server.api.ports import NotFoundError
 from berth_server.kube.client.library import LibraryClient
-from berth_server.kube.election.election import LeaseRecord
-from berth_server.kube.election.lease import LEASES, LeaseClient
 from berth_server.objects.followed import Api
 from berth_server.objects.frozen import Frozen
 
-_LEASE_TIMEOUT_SECONDS: Final = 5.0
 _PAGE: Final = 500
 
 
@@ -55,33 +52,6 @@ class Checkup:
         review = k8s.V1SelfSubjectAccessReview(spec=k8s.V1SelfSubjectAccessReviewSpec(resource_attributes=attributes))
         reviewed = await k8s.AuthorizationV1Api(self._client).create_self_subject_access_review(review)
         return reviewed.status.allowed is True
-
-    async def leases(self, name: str, namespace: str) -> dict[str, LeaseRecord] | None:
-        """Return the Leases with that name, by namespace, or None if this process may not read them.
-
-        It searches all namespaces if it may list Leases, and otherwise only `namespace`. It checks the right first,
-        because denied requests raise alarms in audit logs.
-        """
-        namespaces = await self._namespaces_to_search(name, namespace)
-        if namespaces is None:
-            return None
-
-        records = {}
-        for lease_namespace in namespaces:
-            lease = LeaseClient(self._client.connection, lease_namespace, name)
-            record = await lease.read(_LEASE_TIMEOUT_SECONDS)
-            if record is not None:
-                records[lease_namespace] = record
-        return records
-
-    async def _namespaces_to_search(self, name: str, namespace: str) -> list[str] | None:
-        if await self.may(NeededRight("list", LEASES, name=name)):
-            leases = k8s.CoordinationV1Api(self._client)
-            found = await leases.list_lease_for_all_namespaces(field_selector=f"metadata.name={name}")
-            return [lease.metadata.namespace for lease in found.items]
-        if await self.may(NeededRight("get", LEASES, namespace=namespace, name=name)):
-            return [namespace]
-        return None
 
     async def objects(self, api: Api, **params: str) -> AsyncIterator[dict[str, Any]]:
         """Yield the objects of a resource in all namespaces, or nothing if the resource is not served.

@@ -216,6 +216,11 @@ class Item:
         return getattr(self.spec, "preempts", True)
 
     @property
+    def is_exclusive(self) -> bool:
+        """Whether the item shares its candidate with no other, as a Run that is a session."""
+        return getattr(self.spec, "is_exclusive", False)
+
+    @property
     def claim_names(self) -> Sequence[str]:
         """The `Kind/name` of each claim that the item names."""
         return getattr(self.spec, "claim_names", ())

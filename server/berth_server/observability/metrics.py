@@ -331,7 +331,11 @@ class Metrics:
             "Longest time that a group has been bound below its minimum, in seconds.",
         )
         self.scheduled_on_missing_pod = self._gauge(
-            "berth_scheduled_on_missing_pod", "Runs in phase Scheduled whose Runtime Pod is gone."
+            "berth_scheduled_on_missing_pod", "Runs in phase Scheduled whose Runtime Pod is gone or cannot claim them."
+        )
+        self.runs_left_to_kruntimes = self._gauge(
+            "berth_runs_left_to_kruntimes",
+            "Pending Runs that Berth does not place, because the scheduler of kruntimes holds its Lease.",
         )
 
     def _add_pools(self) -> None:

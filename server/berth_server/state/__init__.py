@@ -24,6 +24,7 @@ What is kept for items that are not assigned yet:
 - `reservation_records`: the record of a reservation, its states and its ends.
 - `assumed`: the volumes and devices that reservations have chosen.
 - `kept_places`: the records of nominations, retries and standing reservations. `kept_place_table` indexes them.
+- `shortfall`: how much of the free capacity a standing reservation has to keep.
 - `wanted`: the capacity that other items should use last, because standing reservations want it.
 - `refusals`: the candidates on which a bind has failed, which similar items avoid.
 

@@ -40,6 +40,7 @@ from berth_server.state.kept_places import KeptRow, Standing, sum_kept_capacity
 from berth_server.state.occupancy import Occupancy, Presence
 from berth_server.state.pool import Columns, Int64s, Pool
 from berth_server.state.row_counts import Having, Selected
+from berth_server.state.shortfall import capacity_to_keep
 from berth_server.state.target_search import FoundTargets, PlacedEffects, TargetSearch
 from berth_server.state.targets import Target, Targets
 from berth_server.state.view_sources import Departed, Overlay, SharedState
@@ -63,6 +64,7 @@ class View:
             Filters read `kept_places`, which adds the members of standing reservations.
         nominated: The capacity kept for the nominees, or None if there is none.
         standings: The standing reservations that block the item.
+        is_forecast: Whether `used` is predicted, and so lacks items that the view otherwise shows.
         is_recipient: Whether a standing reservation blocks other items for this one.
         steers: Whether the item may have to use some candidates last. See `framework.steering`.
     """
@@ -77,6 +79,7 @@ class View:
         "_uid",
         "columns",
         "generation",
+        "is_forecast",
         "is_recipient",
         "nominated",
         "nominees",
@@ -112,6 +115,7 @@ class View:
         self._own_targets = _NOWHERE
         """The item's own entries in `_targets`, by candidate UID. Queries subtract them."""
         self.used: Int64s = columns.used
+        self.is_forecast = False
         own_presences = state.occupancy.where(item.uid)
         is_placed = bool(own_presences)  # assigned or reserved
         if is_placed:
@@ -160,12 +164,28 @@ class View:
         return [*self.nominees, *members]
 
     def kept(self) -> Int64s:
-        """Return the capacity that `standings` keep from the item, as int64[R, N]. The pool caches it."""
+        """Return all that the recipients of `standings` need, as int64[R, N]. The pool caches it."""
         recipient_uids = [standing.uid for standing in self.standings]
         key = " ".join(["kept", *recipient_uids])
         if key not in self.pool.derived:
             self.pool.derived[key] = sum_kept_capacity(self.columns, self.standings)
         kept: Int64s = self.pool.derived[key]
+        return kept
+
+    def kept_free(self) -> Int64s:
+        """Return the part of `kept()` that must stay free now. The items in the way will free the rest."""
+        if self.is_forecast:
+            return self.kept()
+        occupancy = self._state.occupancy
+        kept = capacity_to_keep(self.pool, occupancy.ledger, self.standings)
+        if self._overlay is None or not self._overlay.evicted:
+            return kept
+
+        # What a removed item frees is free in this view already, and must not count twice.
+        left_uids = {candidate for uid in self._overlay.evicted for candidate in occupancy.where(uid)}
+        rows = [self.columns.row_of_uid[uid] for uid in left_uids if uid in self.columns.row_of_uid]
+        kept = kept.copy()
+        kept[:, rows] = self.kept()[:, rows]
         return kept
 
     def wanted_by_others(self, item: Item, profile: str, find_new_rows: FindNewRows) -> Wanted | None:

@@ -1,5 +1,6 @@
 # Runs of kruntimes, as far as placement is concerned: the fields that Berth reads or writes, with the rules that
 # kruntimes has for them. tests/cluster/test_kruntimes_crds.py compares the verdicts with those of the real CRD.
+# It has the fields of both generations. `crds_of` in ../kruntimes.py gives each generation by itself.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -47,8 +48,14 @@ spec:
                   properties:
                     task: &unread {type: object, x-kubernetes-preserve-unknown-fields: true}
                     function: *unread
+                    session: *unread
                 source: *unread
                 cancelRequested: {type: boolean}
+                termination:
+                  type: object
+                  required: [mode]
+                  properties:
+                    mode: {type: string, enum: [Immediate, Drain]}
                 timeout: {type: string}
                 resources:
                   type: object
@@ -117,7 +124,8 @@ spec:
                 phase:
                   type: string
                   default: Pending
-                  enum: [Pending, Scheduled, Running, Ready, Succeeded, Failed, Timeout, Cancelled]
+                  enum: [Pending, Scheduled, Running, Ready, Finalizing, Succeeded, Failed, Timeout, Cancelled]
+                mode: {type: string, enum: [task, session, function]}
                 assignedPod: {type: string}
                 assignedPodUID: {type: string}
                 attempt: {type: integer}

@@ -4,7 +4,8 @@ import pytest
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.explanation import ExplainRequest
-from berth_server.app.kruntimes_scheduler import KruntimesSchedulerWatch
+from berth_server.app.other_schedulers import FoundLeases, KruntimesSchedulerWatch
+from berth_server.inspection import gauges
 from berth_server.kube.client.errors import UnavailableError
 from berth_server.kube.election.election import LeaseRecord
 from testkit.builders import ago, run, runtime_pod
@@ -12,7 +13,8 @@ from testkit.groups.group_objects import pod_group, stage
 from testkit.pods import node_json, node_of, pod_json
 
 DOWN = UnavailableError("down")
-FORBIDDEN = None
+FORBIDDEN = FoundLeases({}, frozenset())
+USUAL = "kruntimes-system"
 MEMBER = {"berth.dev/pod-group-name": "g"}
 
 
@@ -27,7 +29,7 @@ def watch_of(harness, *readings):
         reading = next(remaining)
         if reading is DOWN:
             raise DOWN
-        return reading
+        return reading if isinstance(reading, FoundLeases) else FoundLeases(reading)
 
     return KruntimesSchedulerWatch(harness.service, read, ignored_namespace="own")
 
@@ -46,7 +48,10 @@ def watch_of(harness, *readings):
         pytest.param([held(namespace="own") | held()], [1], 0, id="shared in the wrong namespace"),
         pytest.param([held(), DOWN, DOWN, DOWN], [1, 1, 1, 1], 0, id="an outage"),
         pytest.param([DOWN, DOWN], [0, 0], 1, id="never an answer"),
-        pytest.param([held(), FORBIDDEN, FORBIDDEN], [1, 0, 0], 1, id="no right"),
+        pytest.param([held(), FORBIDDEN, FORBIDDEN], [1, 1, 0], 1, id="no right"),
+        pytest.param([FoundLeases({}, {"own"})] * 2, [0, 0], 1, id="a right only in its own namespace"),
+        pytest.param([FoundLeases({}, {"own", USUAL})], [0], 1, id="not in the usual namespace"),
+        pytest.param([FoundLeases(held(namespace=USUAL), {USUAL})], [1], 0, id="in the usual namespace"),
     ],
 )
 async def test_when_runs_are_left(readings, want_paused, want_warnings):
@@ -99,6 +104,8 @@ async def test_no_run_is_written_until_the_lease_is_free_and_pods_go_on():
         await harness.advance(61.0)
     assert {name: harness.status(name) for name in before} == before
     assert node_of(harness, "web")
+    gauges.refresh(harness.service)
+    assert harness.metric("berth_runs_left_to_kruntimes") == 6
     for name in ("a", "large", "m1"):
         answer = await harness.inspector.explain(ExplainRequest(harness.run(name)))
         assert "holds the Lease kr/" in answer.message
@@ -106,3 +113,5 @@ async def test_no_run_is_written_until_the_lease_is_free_and_pods_go_on():
     await watch.check()
     await harness.drive()
     assert {"ns/a", "ns/reserved", "ns/m1", "ns/m2"} <= set(harness.placements())
+    gauges.refresh(harness.service)
+    assert harness.metric("berth_runs_left_to_kruntimes") == 0

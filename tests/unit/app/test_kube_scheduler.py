@@ -5,12 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from berth_server.app.kube_scheduler import (
-    CHECK_SECONDS,
+from berth_server.app.components import preemption_warnings
+from berth_server.app.other_schedulers import (
+    KUBE_CHECK_SECONDS,
     RACE,
+    FoundLeases,
     KubeSchedulerLease,
     find_kube_scheduler_lease,
-    preemption_warnings,
     watch_kube_scheduler,
 )
 from berth_server.config.settings import Settings
@@ -56,19 +57,22 @@ def test_which_lease_is_watched(settings, config, want):
         pytest.param(["1", "1", "2"], [RACE], id="started-again"),
         pytest.param([None, None, "1"], [RACE], id="started-for-the-first-time"),
         pytest.param(["fails", "fails", "1"], [UNKNOWN], id="unreadable"),
+        pytest.param(["denied"] * 3, [UNKNOWN], id="forbidden"),
     ],
 )
 async def test_a_renewal_is_logged(readings, want):
     clock, log, remaining = FakeClock(), NullLog(), iter(readings)
 
-    async def read(_seconds):
+    async def read():
         renewed = next(remaining)
         if renewed == "fails":
             raise UnavailableError("down")
-        return renewed and LeaseRecord("cp1", renewed=renewed)
+        if renewed == "denied":
+            return FoundLeases({}, frozenset())
+        return FoundLeases({LEASE.namespace: LeaseRecord("cp1", renewed=renewed)} if renewed else {})
 
     watching = asyncio.create_task(watch_kube_scheduler(read, LEASE, clock, log))
-    await clock.run_for(2.5 * CHECK_SECONDS)
+    await clock.run_for(2.5 * KUBE_CHECK_SECONDS)
     watching.cancel()
     assert [event for event, _ in log.lines] == want
 

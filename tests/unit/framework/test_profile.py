@@ -26,6 +26,7 @@ def test_every_plugin_as_it_comes() -> None:
         "WorkspacePlacement",
         "RunAffinity",
         "ExistingRunAntiAffinity",
+        "SessionIsolation",
         "RuntimePodStandingReservations",
     ]
     assert [(plugin.NAME, weight) for plugin, weight in profile.scores] == [
@@ -33,7 +34,7 @@ def test_every_plugin_as_it_comes() -> None:
         ("LeastLoaded", 1),
     ]
     assert [score.NAME if score else None for score in profile.argmax_scores] == [None, "LeastLoaded"]
-    assert profile.arguments["WorkspacePlacement"] == {"unbound": "ignore"}
+    assert profile.arguments["WorkspacePlacement"] == {"unbound": "auto"}
 
 
 def test_reasons_stand_in_filter_chain_order() -> None:
@@ -55,6 +56,8 @@ def test_reasons_stand_in_filter_chain_order() -> None:
         "UnsatisfiedRunAffinity",
         "UnsatisfiedRunAntiAffinity",
         "ExistingRunAntiAffinity",
+        "HeldBySession",
+        "SessionNeedsEmptyPod",
         "ReservedForWaiting",
     ]
     assert set(profile.hints) == {reason for _, reason in profile.reasons}
@@ -77,6 +80,7 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
         "RuntimePodAvailability",
         "WorkspacePlacement",
         "RunAffinity",
+        "SessionIsolation",
         "RuntimePodStandingReservations",
     ]
     assert [(plugin.NAME, weight) for plugin, weight in profile.scores] == [("LeastLoaded", 7)]
@@ -91,7 +95,8 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
         pytest.param(
             choice("LeastLoded"),
             f"{PATH}: unknown plugin 'LeastLoded'; known plugins: RuntimePodAvailability, WorkspacePlacement, "
-            "RunAffinity, ExistingRunAntiAffinity, RuntimePodStandingReservations, PreferredRunAffinity, LeastLoaded",
+            "RunAffinity, ExistingRunAntiAffinity, SessionIsolation, "
+            "RuntimePodStandingReservations, PreferredRunAffinity, LeastLoaded",
             id="unknown plugin",
         ),
         pytest.param(
@@ -106,22 +111,22 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
         ),
         pytest.param(
             choice("WorkspacePlacement", arguments={"unbound": "sometimes"}),
-            f"{PATH}.arguments.unbound: must be one of ignore, wait, not 'sometimes'",
+            f"{PATH}.arguments.unbound: must be one of auto, ignore, wait, not 'sometimes'",
             id="a word that is not accepted",
         ),
         pytest.param(
             choice("WorkspacePlacement", arguments={"unbound": None}),
-            f"{PATH}.arguments.unbound: must be one of ignore, wait, not None",
+            f"{PATH}.arguments.unbound: must be one of auto, ignore, wait, not None",
             id="null",
         ),
         pytest.param(
             choice("WorkspacePlacement", arguments={"unbound": ["wait"]}),
-            f"{PATH}.arguments.unbound: must be one of ignore, wait, not ['wait']",
+            f"{PATH}.arguments.unbound: must be one of auto, ignore, wait, not ['wait']",
             id="a list",
         ),
         pytest.param(
             choice("WorkspacePlacement", enabled=False, arguments={"unbound": "sometimes"}),
-            f"{PATH}.arguments.unbound: must be one of ignore, wait, not 'sometimes'",
+            f"{PATH}.arguments.unbound: must be one of auto, ignore, wait, not 'sometimes'",
             id="also where it is switched off",
         ),
         pytest.param(

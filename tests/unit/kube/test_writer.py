@@ -12,7 +12,7 @@ from berth_server.kinds.run.writes import RunWrites
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.writes import StatusPatch
-from testkit.builders import SCHEME, candidate, run
+from testkit.builders import SCHEME, candidate, item, run
 from testkit.fakes.gated_store import GatedStore
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
@@ -21,7 +21,7 @@ FOREIGN = {"type": "Foreign", "status": "True", "theirs": [1, {"deep": None}]}
 REF = ObjectRef("Run", "ns", "a", "ns/a")
 FOREVER = 2**63
 MAX_MESSAGE_BYTES = 1024
-ASSIGNMENT = RunWrites().assignment(candidate("p1", uid="uid-p1"))
+ASSIGNMENT = RunWrites().assignment(item(), candidate("p1", uid="uid-p1"))
 
 
 class Desk:

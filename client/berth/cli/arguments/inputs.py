@@ -174,6 +174,8 @@ def _doubts_in(data: Any, title: str) -> Iterator[str]:
     match data:
         case {"forecast": "depends", "fits": bool()}:
             yield f"{title} may get stuck"
+        case {"reason": "WorkLost", "forecast": dict()}:
+            yield f"{title} would be lost"
         case {"caveats": [caveat, *_]}:
             yield f"{title}: not evaluated: {caveat.removeprefix('not_judged: ')}"
         case {"invalidFields": [invalid, *_]}:

@@ -45,6 +45,12 @@ _TROUBLE_COUNTS: Final = (
         remedy=SHARED_NODES_REMEDY,
     ),
     _TroubleCount(
+        name="unreadable_leases",
+        check="neighbours",
+        description="Leases of the scheduler of kruntimes that Berth cannot read, so that both may place Runs",
+        remedy=SERVER_DOCTOR_REMEDY,
+    ),
+    _TroubleCount(
         name="partly_bound_groups",
         check="groups",
         description="groups bound below their minimum",

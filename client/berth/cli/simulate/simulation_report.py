@@ -18,6 +18,7 @@ The text has these parts:
 The text for `--count max` ends after the third part.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import islice
@@ -30,7 +31,7 @@ from berth.cli.output.printing import to_json_dict
 from berth.cli.output.table import Table, abridged_list, printable
 from berth.cli.simulate import simulation_text
 from berth.cli.simulate.simulation_sums import caveats_of, failing_pod_sets, is_runs, sum_of_workload
-from berth.cli.simulate.simulation_text import LIMIT_REACHED, is_stuck, may_get_stuck
+from berth.cli.simulate.simulation_text import LIMIT_REACHED, WORK_LOST, is_stuck, may_get_stuck
 from berth.cli.wording import advice_text
 from berth.cli.wording.group_text import counted
 from berth.cli.wording.verdicts import is_negative, verdict_of
@@ -110,6 +111,8 @@ class SimulationReport:
         for result in self.results():
             if simulation_text.is_stuck(result):
                 failures.append(f"{result.title} gets stuck")
+            elif result.reason == WORK_LOST:
+                failures.append(f"{result.title} is lost")
             elif not result.fits and result.title not in self.unawaited:
                 failures.append(f"{result.title} does not fit")
         return replace(
@@ -325,7 +328,8 @@ def _is_uneventful(result: pb.SimulationResult) -> bool:
     """Whether a rollout or a drain completes without an obstacle, a preemption or a caveat."""
     completes = result.forecast.outcome == pb.FORECAST_OUTCOME_COMPLETES or not result.items_requested
     has_obstacle = not result.fits or simulation_text.is_stuck(result) or result.preemption.victim_count
-    return completes and not has_obstacle and not caveats_of(result)
+    is_interrupted = result.forecast.verdict.reason == "Retried"
+    return completes and not has_obstacle and not is_interrupted and not caveats_of(result)
 
 
 def _drain_surely_completes(evicted: Sequence[pb.SimulationResult]) -> bool:
@@ -405,7 +409,7 @@ def format_placed_items(results: Sequence[pb.SimulationResult]) -> str:
     placed = sum(result.items_placed for result in results)
     requested = sum(result.items_requested for result in results)
 
-    kinds = {"Run" if is_runs(result) else "Pod" for result in results}
+    kinds = {"Run" if is_runs(result) else "Pod" for result in results if result.kind != "PersistentWorkspace"}
     nouns = sorted(kinds) or ["Pod"]
     if requested != 1:
         nouns = [f"{noun}s" for noun in nouns]
@@ -426,6 +430,10 @@ def format_stuck_changes(rollouts: Sequence[pb.SimulationResult], drained: Seque
         clauses.append("the drain would get stuck")
     elif any(may_get_stuck(result) for result in drained):
         clauses.append("the drain may get stuck")
+
+    losses = Counter(result.kind for result in drained if result.reason == WORK_LOST)
+    if losses:
+        clauses.append("the drain would lose " + " and ".join(counted(count, kind) for kind, count in losses.items()))
     return clauses
 
 

@@ -17,6 +17,8 @@ _MAX_LISTED_CANDIDATES: Final = 8
 """How many candidates the line of placements names without `-o wide`."""
 LIMIT_REACHED: Final = "LimitReached"
 """The `reason` of a result at which the simulation stopped because of a limit, so that more copies may fit."""
+WORK_LOST: Final = "WorkLost"
+"""The `reason` of a Run or a workspace that ends with a drained Runtime Pod."""
 
 
 def lines(result: pb.SimulationResult, *, wide: bool, remedies: bool = False, change: str = "rollout") -> Iterator[str]:
@@ -25,6 +27,10 @@ def lines(result: pb.SimulationResult, *, wide: bool, remedies: bool = False, ch
     `wide` disables truncation, and `remedies` adds the list "It would fit with". `change` is the word for what the
     forecast is about: "rollout" or "drain".
     """
+    if result.reason == WORK_LOST:
+        yield f"{result.title}: {result.message}"
+        yield from indented([Line(f"Fix: {result.forecast.fix}", "remedy")])
+        return
     yield from _headline(result)
 
     if result.placements:

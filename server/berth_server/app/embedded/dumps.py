@@ -29,7 +29,7 @@ from berth_server.app.embedded.hosting import read_config
 from berth_server.app.errors import StartError
 from berth_server.app.wiring import Parts
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import Config, PreemptionConfig, ProfileConfig
+from berth_server.config.file import Config, PluginConfig, PreemptionConfig, ProfileConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.contracts import CustomPluginError, PluginError
 from berth_server.framework.kinds import Kinds
@@ -196,6 +196,21 @@ def _failing_with_start_error(source: str) -> Iterator[None]:
         raise StartError(f"{name}: the dump is inconsistent ({error!r}); was it edited?") from error
 
 
+def _dumped_config(header: Header) -> Config:
+    """Return the dump's configuration, with the defaults that the dumped server had."""
+    config = header.config
+    if header.detects_workspace_binding or config.run_mode == "off":
+        return config
+    return replace(config, profiles=tuple(map(_ignoring_unbound_workspaces, config.profiles)))
+
+
+def _ignoring_unbound_workspaces(profile: ProfileConfig) -> ProfileConfig:
+    plugins = {plugin.name: plugin for plugin in profile.plugins}
+    given = plugins.get("WorkspacePlacement", PluginConfig("WorkspacePlacement"))
+    plugins[given.name] = replace(given, arguments={"unbound": "ignore", **given.arguments})
+    return replace(profile, plugins=tuple(plugins.values()))
+
+
 def _with_user_settings(dumped_config: Config, user_config: Config | None) -> Config:
     """Return the dump's configuration with the user's profiles and, if the user has set any, preemption settings."""
     if user_config is None:
@@ -208,7 +223,7 @@ def _with_user_settings(dumped_config: Config, user_config: Config | None) -> Co
 def _build_empty_parts(header: Header, user_config: Config | None, clock: StoppedClock, log: Log) -> Parts:
     """Build a service into which a dump can be loaded. It never evicts."""
     settings = Settings(cluster="-")  # the defaults for a cluster from files; standard input is not read
-    config = _with_user_settings(header.config, user_config)
+    config = _with_user_settings(_dumped_config(header), user_config)
     kinds = Kinds(build_kinds(settings, config), groups_of(settings, config))
     engines = engines_of(config, kinds)
     store = EmbeddedStore(Scheme(kinds.followed, kinds.decoder))

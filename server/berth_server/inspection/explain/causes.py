@@ -29,7 +29,7 @@ from berth_server.api.verdict import FITS, Verdict
 from berth_server.framework.advice import Shortage
 from berth_server.framework.contracts import FEASIBLE, Codes, CustomPluginError
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid
+from berth_server.framework.eligibility import AlreadyAssigned, Fate, Ineligible, IneligibleReason, Invalid
 from berth_server.framework.kind import Kind
 from berth_server.inspection.advice import stalls, unready
 from berth_server.inspection.explain.kube_scheduler import (
@@ -61,6 +61,7 @@ from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, is_left_to_caller
 from berth_server.placement.groups.planner import left_out
 from berth_server.placement.groups.trees import Trees
+from berth_server.placement.recovery.rescue import fate_of
 from berth_server.placement.service import PlacementService
 from berth_server.queue.wait import FAILED, REJECTED
 from berth_server.state.reservations import Reservations
@@ -256,6 +257,8 @@ def _describe_own_state(evaluation: Evaluation) -> WaitCause:
     match evaluation.kind.eligibility.settled(evaluation.item):
         case AlreadyAssigned() if trouble := trouble_with_runtime_pod(evaluation):
             return WaitCause((FitReason.ASSIGNED.value,), f"already assigned, but {trouble}")
+        case AlreadyAssigned() if evaluation.item.phase == "Scheduled":
+            return WaitCause((FitReason.ASSIGNED.value,), "already assigned, but runtimed has not claimed it")
         case AlreadyAssigned():
             wait = WaitCause((FitReason.ASSIGNED.value,), "already assigned; waiting for images, volumes or start-up")
             return _with_stall_of_pod(wait, evaluation)
@@ -282,6 +285,8 @@ def trouble_with_runtime_pod(evaluation: Evaluation) -> str:
         return "its Runtime Pod is gone"
     if candidate.final_phase:
         return f"its Runtime Pod has ended with the phase {candidate.final_phase}"
+    if fate_of(evaluation.reader, item) is Fate.SESSION:
+        return "its Runtime Pod has started another Run, and a session shares no Pod"
 
     columns = evaluation.cycle.view.columns
     row = columns.row_of_uid.get(candidate.uid)

@@ -52,6 +52,7 @@ from berth_server.objects.item import Item, Stage
 from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.workload import controller_name, revision_name
+from berth_server.placement.recovery.rescue import PATIENCE_SECONDS, fate_of
 from berth_server.placement.service import PlacementService
 
 _RECENT_RESTART: Final = 3600 * SECOND
@@ -100,7 +101,7 @@ class PendingExplainer:
         selected = await self._select_items(request.namespace, request.selector, is_of_workload)
 
         advisor = self._new_advisor(request, self._work_for_remedies(request))
-        pending = await self._find_causes(selected, _is_pending, lambda item: advisor.root_cause(item, _ref_of(item)))
+        pending = await self._find_causes(selected, self._waits, lambda item: advisor.root_cause(item, _ref_of(item)))
         not_ready = await self._find_causes(selected, _is_unready, advisor.causes.shared_cause)
         has_restarted = partial(_has_restarted_since, self._earliest_shown_restart(request))
         restarted = await self._find_causes(selected, has_restarted, advisor.causes.shared_cause)
@@ -120,6 +121,14 @@ class PendingExplainer:
             restarted_causes=await self._describe_causes(restarted, request, advisor),
             restarted=len(restarted),
         )
+
+    def _waits(self, item: Item) -> bool:
+        """Whether the item is Pending, or is a Run that its Runtime Pod cannot claim or has long left unclaimed."""
+        if item.phase != "Scheduled":
+            return _is_pending(item)
+        assigned_at = self._reader.kind(item).eligibility.assigned_at(item)
+        is_overdue = assigned_at is not None and self._explainer.now() - assigned_at >= PATIENCE_SECONDS * SECOND
+        return is_overdue or fate_of(self._reader, item) is not None
 
     def _work_for_remedies(self, request: ExplainPendingRequest) -> int:
         """Return the limit on the search for remedies. An overview, which names no workload, gets less."""

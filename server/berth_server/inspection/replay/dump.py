@@ -72,6 +72,8 @@ class Header(Frozen):
     """The frozen time of a cluster loaded from files."""
     redacted: bool
     config: Config
+    detects_workspace_binding: bool = False
+    """False for the versions in which the default of the argument `unbound` was `ignore`."""
 
 
 class Dump(Frozen):
@@ -124,6 +126,7 @@ async def take(service: PlacementService, config: Config, as_of: int | None, *, 
         redacted=redact,
         # The defaults for flags, and the users of client certificates, are left out of a dump.
         config=replace(config, settings={}, certificates={}),
+        detects_workspace_binding=True,
     )
     dump = Dump(
         header,

@@ -13,6 +13,7 @@ How much can be repeated depends on the decision:
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from enum import Enum
 from typing import Final, NamedTuple
 
@@ -161,6 +162,10 @@ def _compare(decision: Decision, result: Result | None) -> Replayed:
 
 
 def _is_recorded_result(result: Result, decision: Decision) -> bool:
+    recorded = decision.result.diagnosis
+    if recorded is not None and result.diagnosis is not None:
+        # The message only words the reasons, and another version may word them differently.
+        result = replace(result, diagnosis=replace(result.diagnosis, message=recorded.message))
     return msgspec.json.encode(result) == msgspec.json.encode(decision.result)
 
 

@@ -9,6 +9,7 @@ In reading order:
 - `limits`: how much one simulation may place and create, and for how long it may run.
 - `overlay`: applies the request's claims, classes and quotas to the fork.
 - `changes`: adds, resizes, cordons, drains and removes candidates.
+- `lost_work`: the Runs and workspaces that end with a drained Runtime Pod.
 - `runner`: runs the steps in the right order, and collects their results.
 - `creator`: turns manifests into items, as controllers and the API server would.
 - `existing`: finds the Pods that a simulated workload has already.

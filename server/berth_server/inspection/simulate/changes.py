@@ -48,6 +48,7 @@ class Editor:
         """The items that are to leave the drained candidates. They are still in the fork."""
         self.drained_names: set[str] = set()
         """The names of the drained candidates."""
+        self.drained_uids: list[str] = []
         self.remove_after_drain: list[str] = []
         """The UIDs of the candidates to delete once they are drained."""
         self.daemons_to_place: list[tuple[Item, list[str]]] = []
@@ -162,6 +163,7 @@ class Editor:
     def _drain(self, candidate: Candidate) -> None:
         self._cordon(candidate)
         self.drained_names.add(candidate.name)
+        self.drained_uids.append(candidate.uid)
         self.items_to_evict += [item for item in self._items_on(candidate) if not item.is_daemon]
 
     def _items_on(self, candidate: Candidate) -> list[Item]:

@@ -3,7 +3,7 @@
 A step is one item or group to place, and its subject is the object that it names. `inspector` calls `simulate`. The
 search for remedies calls `prepared`, so that it can change the fork further before anything is placed.
 
-No other module of this package reads the live state. A simulation must not update a metric, record a decision, or touch
+Only this module and `lost_work` read the live state. A simulation must not update a metric, record a decision, or touch
 the queue.
 """
 
@@ -30,6 +30,7 @@ from berth_server.groups.model.objects import follows
 from berth_server.inspection.simulate.changes import Editor
 from berth_server.inspection.simulate.forecast.survey import Survey
 from berth_server.inspection.simulate.limits import SimulationLimits
+from berth_server.inspection.simulate.lost_work import LostWork
 from berth_server.inspection.simulate.runner import Runner, Subject
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.followed import Role
@@ -59,6 +60,7 @@ class Simulation(Frozen):
     _request: SimulateRequest
     _runner: Runner
     _editor: Editor
+    _lost_work: LostWork
 
     @property
     def survey(self) -> Survey:
@@ -67,7 +69,10 @@ class Simulation(Frozen):
 
     async def run(self, steps: Sequence[tuple[Step, Subject]]) -> SimulateResult:
         """Place the DaemonSets of added candidates, the evicted items, and `steps`. Call it once."""
-        return replace(await self._runner.run(self._request, steps, self._editor), added=self._editor.added)
+        result = await self._runner.run(self._request, steps, self._editor)
+        evicted = self._lost_work.added_to(result.evicted)
+        fits = result.fits and all(each.passes for each in evicted)
+        return replace(result, fits=fits, evicted=evicted, added=self._editor.added)
 
 
 class Simulator:
@@ -119,7 +124,9 @@ class Simulator:
                 editor = Editor(reader.kinds, fork, pause, pools, request.changes)
                 for change, to_remove in zip(request.changes, removals, strict=True):
                     await editor.apply(change, to_remove)
-                yield Simulation(fork, reader, steps, request, runner, editor)
+                lost_work = LostWork(reader.kinds, self._reader.state, fork)
+                await lost_work.find([*editor.drained_uids, *(item.uid for item in editor.items_to_evict)], pause)
+                yield Simulation(fork, reader, steps, request, runner, editor, lost_work)
 
     async def _copy_state(
         self, fork: Fork, named: Sequence[Subject | CandidateKey], only: Sequence[str] | None, pause: ShortSteps

@@ -40,7 +40,7 @@ class PodWrites(KindWrites):
     """The writes for Pods. A binding is never taken back: if a Node is removed, Kubernetes itself deletes its Pods."""
 
     @override
-    def assignment(self, candidate: Candidate) -> Binding:
+    def assignment(self, item: Item, candidate: Candidate) -> Binding:
         return Binding(candidate.ref)
 
     @override

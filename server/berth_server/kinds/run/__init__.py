@@ -6,6 +6,7 @@
 - `item`, `candidate`, `workspace`: translate a Run, a Runtime Pod and a workspace to the scheduler's own types.
 - `eligibility`: decides whether a Run may be scheduled now.
 - `plugins`: the filters and scores.
+- `casualties`: what ends with a drained Runtime Pod.
 - `writes`: builds the patches of a Run's status, such as its assignment.
 - `messages`: the reasons, remedies and nouns that users read.
 """

@@ -11,6 +11,7 @@ from typing_extensions import override
 
 from berth_server.framework.eligibility import (
     AlreadyAssigned,
+    Fate,
     Ineligibility,
     Ineligible,
     IneligibleReason,
@@ -20,15 +21,30 @@ from berth_server.framework.eligibility import (
     Violation,
 )
 from berth_server.framework.kind import KindEligibility
-from berth_server.kinds.run.item import retry_of
-from berth_server.kinds.run.spec import ParsedSpec, parsed
-from berth_server.objects.candidate import CandidateRef
+from berth_server.kinds.run.item import assigned_at, retry_of
+from berth_server.kinds.run.messages import Availability
+from berth_server.kinds.run.objects import RUN, RUNS
+from berth_server.kinds.run.spec import SESSION, ParsedSpec, parsed
+from berth_server.objects.candidate import Candidate, CandidateRef
 from berth_server.objects.clock import SECOND
 from berth_server.objects.faults import InvalidSpec, UnsupportedField, shown
-from berth_server.objects.item import Item, Stage
+from berth_server.objects.item import Item, Requests, Stage
 from berth_server.objects.timestamps import instant
+from berth_server.state.cluster import ClusterState
 
 MAX_RETRY_DELAY_SECONDS: Final = 60.0
+RESET_DELAY_SECONDS: Final = 10.0
+"""How long a Run stays Pending after Berth has taken it back from a Runtime Pod that still exists.
+
+That Pod's runtimed retries a claim every second without checking the assignment, and stops only once it sees the Run
+Pending. If the Run were Scheduled elsewhere by then, that runtimed could start it on the wrong Pod.
+"""
+# A Pod with a skewed clock or an invalid capacity gets no new Runs, but its runtimed still claims.
+_FATE_OF_AVAILABILITY: Final[dict[int, Fate]] = {
+    Availability.TERMINATING: Fate.TERMINATING,
+    Availability.NOT_READY: Fate.NOT_READY,
+    Availability.STALE_HEARTBEAT: Fate.SILENT,
+}
 
 
 class RunEligibility(KindEligibility):
@@ -54,7 +70,7 @@ class RunEligibility(KindEligibility):
         if item.terminating:
             return Ineligible(IneligibleReason.TERMINATING, detail="it has a deletionTimestamp")
         if item.cancelled:
-            return Ineligible(IneligibleReason.CANCELLED, detail="spec.cancelRequested is true")
+            return Ineligible(IneligibleReason.CANCELLED, detail="spec.cancelRequested or spec.termination cancels it")
         return _problem_with_fields(item)
 
     @override
@@ -66,6 +82,8 @@ class RunEligibility(KindEligibility):
         seconds_left = delay_end - monotonic
         until = instant(wall + round(seconds_left * SECOND))
         detail = f"attempt {item.attempt} is in its retry delay"
+        if _was_reset(item):
+            detail = "it was unassigned, and waits until its last Runtime Pod no longer tries to claim it"
         return Ineligible(IneligibleReason.RETRY_DELAY, until=until, detail=detail, retry_at=delay_end)
 
     @override
@@ -90,15 +108,35 @@ class RunEligibility(KindEligibility):
         """False if the Run has required affinity or anti-affinity, because a later Run can invalidate its place.
 
         A required affinity term may be waived only while no other Run matches it, and a later Run can match an
-        anti-affinity term.
+        anti-affinity term. A session counts as having anti-affinity to every Run.
         """
         spec = parsed(item)
-        return not (spec.required_affinity or spec.required_anti)
+        return not (spec.required_affinity or item.effects)
 
     @override
     def is_unstarted(self, item: Item) -> bool:
         """Whether the Run is assigned, but runtimed, the agent in its Runtime Pod, has not started it yet."""
         return item.phase == "Scheduled"
+
+    @override
+    def assigned_at(self, item: Item) -> int | None:
+        return assigned_at(item)
+
+    @override
+    def fate_on(self, candidate: Candidate, state: ClusterState) -> Fate | None:
+        if fate := _FATE_OF_AVAILABILITY.get(state.availability(candidate)):
+            return fate
+        targets = state.occupancy.targets.get((RUN, candidate.namespace))
+        return Fate.SESSION if targets is not None and candidate.uid in targets.having(SESSION) else None
+
+    @override
+    def needs_on(self, item: Item, candidate: Candidate) -> Requests:
+        """A session needs all slots of its Runtime Pod."""
+        if not item.is_exclusive or candidate.capacity is None:
+            return item.requests
+        needs = dict(item.requests)
+        needs[RUNS] = max(needs[RUNS], candidate.capacity[RUNS])
+        return tuple(needs.items())
 
     @override
     def can_evict(self, item: Item) -> bool:
@@ -126,15 +164,23 @@ def _problem_with_fields(item: Item) -> Ineligible | Invalid | None:
 def retry_ends(item: Item, *, wall: int, monotonic: float) -> float | None:
     """Return the monotonic time at which the item's retry delay ends, or None if the item is not being retried.
 
-    The delay starts when the condition Running became False, or when this server first saw the retry, whichever is
+    The delay starts when its condition became False, or when this server first saw the retry, whichever is
     earlier. So a timestamp from a clock that runs ahead cannot prolong the delay.
     """
     retry = retry_of(item)
     if retry is None:
         return None
+    # A slow write or a clock that lags must not shorten the delay after a reset. In a dump, `seen` may lie ahead.
+    if retry.is_reset and retry.was_seen_assigned and retry.seen <= monotonic:
+        return retry.seen + RESET_DELAY_SECONDS
     seconds_since_condition = (wall - retry.since) / SECOND
     delay_start = min(monotonic - seconds_since_condition, retry.seen)
-    return delay_start + _retry_delay_seconds(item)
+    return delay_start + (RESET_DELAY_SECONDS if retry.is_reset else _retry_delay_seconds(item))
+
+
+def _was_reset(item: Item) -> bool:
+    retry = retry_of(item)
+    return retry is not None and retry.is_reset
 
 
 def _retry_delay_seconds(item: Item) -> float:

@@ -5,8 +5,8 @@ from typing import Final
 
 import msgspec
 
-from berth_server.kinds.run.messages import WAITING_SUFFIX
 from berth_server.kinds.run.objects import GROUP_ANNOTATION, PRIORITY_LABEL, RUN, Run, RunSpec, RunStatus
+from berth_server.kinds.run.messages import RESETS_FROM_LIVE_POD, WAITING_SUFFIX
 from berth_server.kinds.run.spec import ParsedSpec, parse_spec, parsed
 from berth_server.objects.candidate import shared_pool
 from berth_server.objects.frozen import read_only
@@ -24,6 +24,7 @@ _STAGE_OF_PHASE: Final = {
     "Scheduled": Stage.ACTIVE,
     "Running": Stage.ACTIVE,
     "Ready": Stage.ACTIVE,
+    "Finalizing": Stage.ACTIVE,
     "Succeeded": Stage.TERMINAL,
     "Failed": Stage.TERMINAL,
     "Timeout": Stage.TERMINAL,
@@ -34,12 +35,16 @@ _CONDITIONS_DECODER: Final = msgspec.json.Decoder(list[Condition])
 
 @read_only
 class Retry:
-    """The state of a Run that is waiting to be retried."""
+    """The state of a Run that is waiting to be retried, after a failed attempt or after a reset."""
 
     since: int
-    """When the condition Running became False, in wall-clock microseconds."""
+    """When the condition Running, or Scheduled for a reset, became False, in wall-clock microseconds."""
     seen: float = field(default=0.0, compare=False)
     """When this process first saw that transition, in monotonic seconds. It is used in case the clocks are skewed."""
+    is_reset: bool = False
+    """Whether Berth has taken the Run back from a Runtime Pod whose runtimed may still try to claim it."""
+    was_seen_assigned: bool = field(default=False, compare=False)
+    """Whether this process saw the Run assigned just before, so that `seen` is the time of the transition."""
 
 
 def retry_of(item: Item) -> Retry | None:
@@ -72,12 +77,12 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None, share_by:
     message = (status.message or "").removesuffix(WAITING_SUFFIX)
 
     retry = None
-    if stage is Stage.PENDING and attempt > 1:
+    if stage is Stage.PENDING and conditions:
         retry = _retry_state(conditions, attempt, monotonic, before)
 
     # Only a Run with a timeout needs its start. Until the Run is running, startTime is that of an earlier attempt.
     started = None
-    if spec.timeout_seconds and phase in ("Running", "Ready"):
+    if spec.timeout_seconds and phase in ("Running", "Ready", "Finalizing"):
         started = micros(status.start_time)
 
     return Item(
@@ -100,7 +105,7 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None, share_by:
         assigned_name=status.assigned_pod or "",
         assigned_uid=status.assigned_pod_uid or "",
         group=annotations.get(GROUP_ANNOTATION),
-        effects=spec.required_anti,  # the rules through which a placed Run affects other Runs
+        effects=spec.effects,
         message=message,
         conditions=conditions,
         generation=metadata.generation,
@@ -114,37 +119,50 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None, share_by:
 def _spec_of(run: Run, before: Item | None) -> ParsedSpec:
     # Most updates change only the status. Reuse the parsed spec unless metadata.generation changed.
     generation = run.metadata.generation
-    if before is not None and generation is not None and generation == before.generation:
-        return parsed(before)
-    return parse_spec(run.spec or RunSpec())
+    spec = run.spec or RunSpec()
+    if before is None or generation is None or generation != before.generation:
+        return parse_spec(spec)
+    # For some seconds after an upgrade of the CRD, an open watch still prunes the new fields.
+    known = parsed(before)
+    may_have_been_pruned = spec.termination or (spec.mode and not known.mode)
+    return parse_spec(spec) if may_have_been_pruned else known
 
 
 def _retry_state(raw_conditions: bytes, attempt: int, monotonic: float, before: Item | None) -> Retry | None:
-    """Return when the Run began to wait for a retry, or None unless its condition Running is False."""
-    running = _running_condition(raw_conditions)
-    if running is None or running.status != "False":
+    """Return when the Run began to wait for a retry, or None if it has neither failed nor been reset."""
+    scheduled = _last_condition(raw_conditions, "Scheduled")
+    running = _last_condition(raw_conditions, "Running")
+    # Each assignment makes the condition Scheduled true, so a reset is later than any failed attempt.
+    is_reset = scheduled.status == "False" and scheduled.reason in RESETS_FROM_LIVE_POD
+    has_failed = running.status == "False" and attempt > 1
+    if not is_reset and not has_failed:
         return None
 
-    since = micros(running.last_transition_time)
+    since = micros(scheduled.last_transition_time if is_reset else running.last_transition_time)
     if since is None:
         since = NEVER  # the delay then counts only from when this process first saw the condition
+    was_seen_assigned = before is not None and before.assigned
+    retry = Retry(since=since, seen=monotonic, is_reset=is_reset, was_seen_assigned=was_seen_assigned)
 
     # If this transition is already known, keep the time when it was first seen. Otherwise each update of the Run would
     # restart the delay.
-    if before is not None and before.attempt == attempt:
-        known_retry = retry_of(before)
-        if known_retry is not None and known_retry.since == since:
-            return known_retry
-    return Retry(since=since, seen=monotonic)
+    if before is not None and before.attempt == attempt and retry_of(before) == retry:
+        return retry_of(before)
+    return retry
 
 
-def _running_condition(raw_conditions: bytes) -> Condition | None:
-    """Return the last condition of the type Running, or None if there is none or the JSON is malformed."""
+def assigned_at(item: Item) -> int | None:
+    """Return when an assigned Run got its Runtime Pod, in wall microseconds, or None if its status does not say."""
+    return micros(_last_condition(item.conditions, "Scheduled").last_transition_time)
+
+
+def _last_condition(raw_conditions: bytes, condition_type: str) -> Condition:
+    """Return the last condition of a type, or an empty one if there is none or the JSON is malformed."""
     try:
         conditions = _CONDITIONS_DECODER.decode(raw_conditions or b"[]")
     except msgspec.DecodeError:
-        return None
+        return Condition()
     for condition in reversed(conditions):
-        if condition.type == "Running":
+        if condition.type == condition_type:
             return condition
-    return None
+    return Condition()

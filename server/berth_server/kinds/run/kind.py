@@ -4,7 +4,7 @@ Two small parts of that `Kind` are defined here: the translation of watched obje
 about Runs and Runtime Pods.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -12,13 +12,15 @@ import msgspec
 from typing_extensions import override
 
 from berth_server.framework.advice import PlainAdvice
-from berth_server.framework.kind import Kind, KindDecoding, KindSimulation, Seen
+from berth_server.framework.kind import Casualty, Kind, KindDecoding, KindSimulation, Seen
 from berth_server.kinds.run.candidate import candidate_of
+from berth_server.kinds.run.casualties import casualties_of
 from berth_server.kinds.run.eligibility import RunEligibility
 from berth_server.kinds.run.item import item_of
 from berth_server.kinds.run.messages import MESSAGES
 from berth_server.kinds.run.objects import FOLLOWS, RUN, RUNS, TOPOLOGY_KEY, PersistentWorkspace, Run, RunStatus
 from berth_server.kinds.run.plugins import PLUGINS
+from berth_server.kinds.run.plugins.workspace_placement import describe_lost_workspace
 from berth_server.kinds.run.workspace import workspace_of
 from berth_server.kinds.run.writes import RunWrites
 from berth_server.objects.admission import Admitted, TooCostlyError
@@ -43,7 +45,7 @@ def run_kind(*, required: bool = False, share_by: str = "") -> Kind:
         decoding=_RunDecoding(required=required, share_by=share_by),
         eligibility=RunEligibility(),
         writes=RunWrites(),
-        messages=MESSAGES,
+        messages=replace(MESSAGES, dead_end=describe_lost_workspace),
         simulation=_RunSimulation(),
         advice=PlainAdvice(MESSAGES.unavailable),
     )
@@ -116,6 +118,10 @@ class _RunSimulation(KindSimulation):
     def cordoned(self, candidate: Candidate) -> Candidate:
         """A Runtime Pod is cordoned by setting its `runs` capacity to 0."""
         return replace(candidate, capacity={**(candidate.capacity or {}), RUNS: 0})
+
+    @override
+    def casualties(self, candidate: Candidate, items: Iterable[Item], related: Iterable[Related]) -> Iterable[Casualty]:
+        return casualties_of(candidate, items, related)
 
     @override
     def units(self, resource: str, quantity: str) -> int | None:

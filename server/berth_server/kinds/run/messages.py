@@ -7,11 +7,13 @@ from enum import IntEnum
 from typing import Final
 
 from berth_server.framework import standing
-from berth_server.framework.kind import Messages
+from berth_server.framework.kind import CANDIDATE_UNAVAILABLE, GROUP_BELOW_MIN_COUNT, PREEMPTED, Messages
 from berth_server.objects.changes import ChangeKind
 
 INVALID_RESOURCES: Final = "InvalidResources"
 INVALID_WORKSPACE_REFERENCE: Final = "InvalidWorkspaceReference"
+RESETS_FROM_LIVE_POD: Final = (CANDIDATE_UNAVAILABLE, GROUP_BELOW_MIN_COUNT, PREEMPTED)
+"""The reasons with which Berth unassigns a Run from a Runtime Pod whose runtimed may be alive."""
 WAITING_SUFFIX: Final = "; waiting for available runtime pods"
 """Follows a diagnosis in a Run's status, because the tests of kruntimes wait for these words."""
 
@@ -49,6 +51,8 @@ REMEDIES: Final = {
     "WorkspacePinned": "the Runtime Pod of its workspace able to accept it",
     "WorkspaceNotFound": "its workspace created",
     "WorkspacePending": "its workspace bound to a Runtime Pod",
+    "HeldBySession": "a Runtime Pod without a session",
+    "SessionNeedsEmptyPod": "a Runtime Pod without any Run",
     "UnsatisfiedRunAffinity": "a Run that matches its affinity, on a Runtime Pod where it fits",
     "UnsatisfiedRunAntiAffinity": "a Runtime Pod without the Runs that match its anti-affinity",
     "ExistingRunAntiAffinity": "a Runtime Pod without the Runs whose anti-affinity excludes it",

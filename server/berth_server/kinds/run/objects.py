@@ -35,7 +35,9 @@ class RunSpec(msgspec.Struct, frozen=True, rename="camel"):
     resources: Any = None
     affinity: Any = None
     workspace: Any = None
+    mode: Any = None
     cancel_requested: Any = None
+    termination: Any = None
     timeout: Any = None
     retry_policy: Any = None
 
@@ -108,16 +110,12 @@ def heartbeat_of(pod: BasePod) -> str | None:
     return None
 
 
+WORKSPACES: Final = Api(PersistentWorkspace.kind, "kruntimes.io", "v1alpha1", "persistentworkspaces")
 FOLLOWS: Final = (
     Followed(PRIORITY_CLASSES, BasePriorityClass, Role.RELATED, limitation=f"the label {PRIORITY_LABEL} has no effect"),
     Followed(Api("Node", plural="nodes", namespaced=False), BaseNode, Role.RELATED, metadata_only=True),
     Followed(Api("Pod", plural="pods"), BasePod, Role.CANDIDATE, selector=RUNTIME_LABEL, heartbeat=heartbeat_of),
-    Followed(
-        Api("PersistentWorkspace", "kruntimes.io", "v1alpha1", "persistentworkspaces"),
-        PersistentWorkspace,
-        Role.RELATED,
-        addon=True,
-    ),
+    Followed(WORKSPACES, PersistentWorkspace, Role.RELATED, addon=True),
     Followed(Api(RUN, "kruntimes.io", "v1alpha1", "runs"), Run, Role.ITEM, addon=True),
 )
 """The resources that Berth lists and watches to schedule Runs. An `addon` is an API that the cluster may lack."""

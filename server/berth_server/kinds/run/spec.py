@@ -8,7 +8,7 @@ The parser does not raise, but collects the problems in `faults`. `eligibility` 
 """
 
 import dataclasses
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from fractions import Fraction
 from functools import lru_cache
 from typing import Final, NamedTuple, TypeVar
@@ -17,7 +17,7 @@ from berth.durations import parse_duration
 from berth_server.kinds.run.messages import INVALID_RESOURCES, INVALID_WORKSPACE_REFERENCE
 from berth_server.kinds.run.objects import RUNS, TOPOLOGY_KEY, RunSpec
 from berth_server.objects.faults import INVALID_AFFINITY, Fault, Faults, shown
-from berth_server.objects.frozen import read_only
+from berth_server.objects.frozen import Frozen, read_only
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_REQUEST, parse_quantity
 from berth_server.objects.selectors import Selector, compile_selector
@@ -26,9 +26,19 @@ from berth_server.objects.sensitive import PSEUDONYM
 DEFAULT_BACKOFF_SECONDS: Final = 1.0
 
 _SUPPORTED_WORKSPACE_TYPE: Final = {"kind": "PersistentWorkspace", "apiGroup": "kruntimes.io/v1alpha1"}
+_MODES: Final = ("session", "function", "task")
+_REASONS_OF_LOST_POD: Final = ("PodGone", "PodTerminating")
+"""The reaper of kruntimes gives either, depending on when it looks at a deleted Runtime Pod."""
 
 T = TypeVar("T")
 WeightedSelector = tuple[int, Selector]
+
+
+class Session(Frozen):
+    """Marks a placed session in `Item.effects`."""
+
+
+SESSION: Final = Session()
 
 
 @read_only
@@ -52,6 +62,7 @@ class ParsedSpec:
     """The number of required anti-affinity terms that do not compile and therefore repel no Run."""
     workspace_name: str | None
     cancel_requested: bool
+    """By `cancelRequested`, or by `termination`, which has replaced that field in kruntimes 0.0.5."""
     timeout_seconds: float | None
     """None if the Run has no timeout."""
     retry_backoff_seconds: float
@@ -59,6 +70,21 @@ class ParsedSpec:
     """The error that prevents the Run from being placed, if any."""
     metadata: tuple[str | int | None, ...] = dataclasses.field(default=(), metadata=PSEUDONYM)
     """The values of the Run's metadata that custom plugins read. `framework.metadata` adds them after parsing."""
+    mode: str = ""
+    """One of `task`, `session` and `function`, or empty if the Run has none of these."""
+    max_attempts: int = 1
+    retries_lost_pod: bool = True
+    """Whether the retry policy covers the deletion of the Run's Runtime Pod."""
+
+    @property
+    def is_exclusive(self) -> bool:
+        """Whether the Run needs a Runtime Pod to itself."""
+        return self.mode == "session"
+
+    @property
+    def effects(self) -> tuple[Hashable, ...]:
+        """The rules through which a placed Run affects other Runs."""
+        return (*self.required_anti, SESSION) if self.is_exclusive else self.required_anti
 
 
 def parsed(item: Item) -> ParsedSpec:
@@ -79,8 +105,11 @@ def parse_spec(spec: RunSpec) -> ParsedSpec:
 
     workspace_name = _parse_workspace_name(spec.workspace, faults)
     cancel_requested = typed_field(bool, spec.cancel_requested, "spec.cancelRequested", faults) or False
+    is_terminated = _is_terminated_at_once(spec.termination, faults)
+    mode = _parse_mode(spec.mode, faults)
     timeout_seconds = duration_field(spec.timeout, "spec.timeout", faults) or None
-    backoff_seconds = _parse_retry_backoff(spec.retry_policy, faults)
+    retry_policy = typed_field(dict, spec.retry_policy, "spec.retryPolicy", faults) or {}
+    backoff_seconds = _parse_retry_backoff(retry_policy, faults)
 
     parsed_spec = ParsedSpec(
         runtime=runtime,
@@ -91,10 +120,13 @@ def parse_spec(spec: RunSpec) -> ParsedSpec:
         preferred_anti=anti_affinity.preferred,
         uncompiled_anti=anti_affinity.malformed_required_count,
         workspace_name=workspace_name,
-        cancel_requested=cancel_requested,
+        cancel_requested=cancel_requested or is_terminated,
         timeout_seconds=timeout_seconds,
         retry_backoff_seconds=backoff_seconds,
         fault=faults.first(),
+        mode=mode,
+        max_attempts=_max_attempts(retry_policy),
+        retries_lost_pod=_retries_lost_pod(retry_policy),
     )
     return _intern(parsed_spec)
 
@@ -117,8 +149,37 @@ def _parse_workspace_name(raw: object, faults: Faults) -> str | None:
     return name
 
 
-def _parse_retry_backoff(raw: object, faults: Faults) -> float:
-    retry_policy = typed_field(dict, raw, "spec.retryPolicy", faults) or {}
+def _is_terminated_at_once(raw: object, faults: Faults) -> bool:
+    """`Drain` is no cancellation: it lets a session finish, which needs a Runtime Pod."""
+    termination = typed_field(dict, raw, "spec.termination", faults) or {}
+    mode = termination.get("mode")
+    if mode not in (None, "", "Immediate", "Drain"):
+        faults.unsupported("spec.termination.mode", mode)
+    return mode == "Immediate"
+
+
+def _parse_mode(raw: object, faults: Faults) -> str:
+    modes = typed_field(dict, raw, "spec.mode", faults) or {}
+    for mode in _MODES:
+        if modes.get(mode) is not None:
+            return mode
+    return ""
+
+
+def _max_attempts(retry_policy: dict[str, object]) -> int:
+    """Only a simulated drain reads this, so a malformed value is no fault."""
+    attempts = retry_policy.get("maxAttempts")
+    return int(attempts) if isinstance(attempts, int | float) and 1 < attempts <= MAX_REQUEST else 1
+
+
+def _retries_lost_pod(retry_policy: dict[str, object]) -> bool:
+    reasons = retry_policy.get("retryableReasons")
+    if not reasons or not isinstance(reasons, list):
+        return True  # without a list, every reason is retried
+    return all(reason in reasons for reason in _REASONS_OF_LOST_POD)
+
+
+def _parse_retry_backoff(retry_policy: dict[str, object], faults: Faults) -> float:
     seconds = duration_field(retry_policy.get("backoff"), "spec.retryPolicy.backoff", faults)
     # kruntimes is written in Go, and writes "0s" for a backoff that is not set.
     return seconds or DEFAULT_BACKOFF_SECONDS

@@ -3,10 +3,17 @@
 A workspace is storage on one Runtime Pod. While the workspace is bound, the Runs that use it must go to that Pod.
 """
 
+from typing import ClassVar, Final
+
 from berth_server.kinds.run.objects import RUN, PersistentWorkspace, WorkspaceStatus
-from berth_server.objects.candidate import PoolKey
+from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.related import Related
+
+BINDS_WORKSPACES: Final = Related(
+    PoolKey(RUN, namespace="", name=""), "WorkspaceBinding", namespace="", name="", uid="", version=0, value=True
+)
+"""A marker, which the state has once kruntimes is known to bind workspaces."""
 
 
 class Workspace(Frozen):
@@ -17,6 +24,15 @@ class Workspace(Frozen):
     phase: str
     bound_pod: str
     bound_pod_uid: str
+
+    @property
+    def is_bound(self) -> bool:
+        """Whether the workspace names its Runtime Pod. That Pod may be gone."""
+        return self.phase == "Bound" and bool(self.bound_pod)
+
+    def is_on(self, pod: Candidate) -> bool:
+        """Whether the workspace is bound to this Pod of its namespace, and not to an earlier Pod of that name."""
+        return self.is_bound and self.bound_pod == pod.name and self.bound_pod_uid in ("", pod.uid)
 
 
 def workspace_of(workspace: PersistentWorkspace) -> Related:
@@ -34,3 +50,20 @@ def workspace_of(workspace: PersistentWorkspace) -> Related:
     # A change may affect the Runs of every runtime in the namespace, so the pool has no name.
     affected = PoolKey(RUN, metadata.namespace, name="")
     return Related(affected, workspace.kind, metadata.namespace, metadata.name, metadata.uid, metadata.version, value)
+
+
+class BoundWorkspaces:
+    """A `RelatedIndex` that counts the workspaces which are or were bound. Each proves that kruntimes binds them."""
+
+    KINDS: ClassVar[frozenset[str]] = frozenset({PersistentWorkspace.kind})
+
+    def __init__(self) -> None:
+        self.count = 0
+
+    def apply(self, before: Related | None, after: Related | None) -> None:
+        """Count the change of one workspace."""
+        self.count += _was_ever_bound(after) - _was_ever_bound(before)
+
+
+def _was_ever_bound(workspace: Related | None) -> bool:
+    return workspace is not None and workspace.value.phase in ("Bound", "Lost")

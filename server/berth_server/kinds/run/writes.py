@@ -10,8 +10,10 @@ from typing_extensions import override
 
 from berth_server.framework.kind import KindWrites
 from berth_server.kinds.run.messages import MESSAGES, WAITING_SUFFIX
+from berth_server.kinds.run.spec import parsed
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.conditions import NO_CALLER, OwnCondition, says_no_caller
+from berth_server.objects.item import Item
 from berth_server.objects.writes import NOW, StatusPatch
 
 _MAX_MESSAGE_BYTES: Final = 1024
@@ -26,8 +28,10 @@ class RunWrites(KindWrites):
     keeps_place_after_refusal = False  # the retries take longer than most Runs do
 
     @override
-    def assignment(self, candidate: Candidate) -> StatusPatch:
+    def assignment(self, item: Item, candidate: Candidate) -> StatusPatch:
         status = {"phase": "Scheduled", "assignedPod": candidate.name, "assignedPodUID": candidate.uid, "message": ""}
+        if mode := parsed(item).mode:
+            status["mode"] = mode  # the API server drops it if the CRD has no such field
         return StatusPatch(status, [OwnCondition("Scheduled", "True", "Assigned", f"assigned to {candidate.name}")])
 
     @override

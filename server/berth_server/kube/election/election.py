@@ -51,6 +51,8 @@ class LeaseRecord(Frozen):
     """The URL of the holder's HTTP extender, if it has one."""
     tls_name: str = ""
     """A name in the holder's certificate, if it has one."""
+    is_of_other_program: bool = False
+    """Whether the holder is no Berth, but a scheduler that shares the Lease."""
 
 
 class LeaderState(Enum):

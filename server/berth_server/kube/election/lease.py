@@ -5,13 +5,11 @@ Berth's role grants `patch` but not `update`, updates are merge patches instead.
 others have set.
 """
 
-from collections.abc import Iterable
-from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
 
-from berth_server.api.ports import NotFoundError, RefusedError
+from berth_server.api.ports import NotFoundError
 from berth_server.kube.client.connection import JSON_TYPE, MERGE_PATCH, Connection
 from berth_server.kube.client.errors import UnavailableError, read_failure, write_failure
 from berth_server.kube.client.exchange import Response
@@ -29,10 +27,16 @@ _SUCCESS: Final = frozenset({200, 201})
 _FORBIDDEN: Final = 403
 
 
+class _ManagedFields(msgspec.Struct, rename="camel"):
+    manager: str = ""
+    fields_v1: dict[str, dict[str, Any]] | None = None
+
+
 class _Metadata(msgspec.Struct, rename="camel"):
     namespace: str = ""
     resource_version: str = ""
     annotations: dict[str, str] | None = None
+    managed_fields: list[_ManagedFields] | None = None
 
 
 class _Spec(msgspec.Struct, rename="camel"):
@@ -130,26 +134,12 @@ class LeaseClient:
         return record
 
 
-async def find_leases(
-    connection: Connection, name: str, likely_namespaces: Iterable[str], seconds: float
-) -> dict[str, LeaseRecord] | None:
-    """Return the Leases with this name by namespace, or None if this process may read none. Raises a KubeError.
-
-    Without the right to list them in all namespaces, it reads those of `likely_namespaces`.
-    """
+async def list_leases(connection: Connection, name: str, seconds: float) -> dict[str, LeaseRecord]:
+    """Return the Leases with this name in all namespaces, by namespace. Raises a KubeError."""
     params = {"fieldSelector": f"metadata.name={name}"}
     answer = await connection.request("GET", LEASES.path(), params=params, seconds=seconds)
-    if answer.code != _FORBIDDEN:
-        leases = [_decode(bytes(listed)) for listed in page_of(answer).items or ()]
-        return {lease.metadata.namespace: _record_of(lease) for lease in leases}
-
-    readable = {}
-    for namespace in likely_namespaces:
-        with suppress(RefusedError):
-            readable[namespace] = await LeaseClient(connection, namespace, name).read(seconds)
-    if not readable:
-        return None
-    return {namespace: record for namespace, record in readable.items() if record is not None}
+    leases = [_decode(bytes(listed)) for listed in page_of(answer).items or ()]
+    return {lease.metadata.namespace: _record_of(lease) for lease in leases}
 
 
 def _decode(body: bytes) -> _Lease:
@@ -174,7 +164,16 @@ def _record_of(lease: _Lease) -> LeaseRecord:
         version=lease.metadata.resource_version,
         extender=annotations.get(EXTENDER_ANNOTATION, ""),
         tls_name=annotations.get(TLS_NAME_ANNOTATION, ""),
+        is_of_other_program=_is_held_by_other_program(lease.metadata),
     )
+
+
+def _is_held_by_other_program(metadata: _Metadata) -> bool:
+    """Go by who wrote the holder. Identities look alike, and client-go keeps the annotations of a crashed Berth."""
+    for managed in metadata.managed_fields or ():
+        if "f:holderIdentity" in (managed.fields_v1 or {}).get("f:spec", ()):
+            return managed.manager != "berth-server"  # the API server takes the name from the User-Agent
+    return ADDRESS_ANNOTATION not in (metadata.annotations or {})
 
 
 def _json_of_record(record: LeaseRecord) -> dict[str, Any]:

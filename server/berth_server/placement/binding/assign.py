@@ -43,7 +43,7 @@ async def assign(
     Raises OutcomeUnknownError if the write may have been applied. Any other KubeError means that the item was
     definitely not assigned to the candidate.
     """
-    write = kind.writes.assignment(reservation.candidate)
+    write = kind.writes.assignment(item, reservation.candidate)
     resends_left = _MOST_RESENDS if reservation.is_callers else 0
     item_to_send = item
     while True:

@@ -30,6 +30,10 @@ class Replica:
         """The URL of that leader's HTTP extender, if it has one."""
         self.tls_name = ""
         """A name in that leader's certificate, if it has one."""
+        self.shared_lease_notice = ""
+        """What to tell users whenever another scheduler holds the Lease. Empty unless the Lease is shared."""
+        self.displaced_by = ""
+        """That notice while another scheduler does hold the Lease, and otherwise empty."""
 
     @property
     def leader(self) -> bool:
@@ -51,6 +55,8 @@ class Replica:
             return PlacementError(
                 Reason.NO_LEADER, "there is no leader at the moment: try again shortly. Filter and Score still work."
             )
+        if self.displaced_by:
+            return PlacementError(Reason.NOT_LEADER, f"{self.displaced_by}.")
         leader = f"the leader at {self.address}" if self.address else "the leader"
         known = {"leader_address": self.address, "leader_tls_name": self.tls_name}
         return PlacementError(

@@ -59,7 +59,7 @@ def summarize(cycle: Cycle, counts: Sequence[int], kind: Kind) -> Diagnosis:
         return Diagnosis(considered, feasible, reasons, message="")
 
     message = _status_message(considered, reasons, kind)
-    mistake = _first_mistake_in_request(cycle, reasons, kind)
+    mistake = _first_mistake_in_request(cycle, reasons, kind) or kind.messages.dead_end(cycle.item, cycle.view)
     if mistake:
         message += f"; {mistake[:_MAX_MISTAKE_LENGTH]}"
     return Diagnosis(considered, feasible, reasons, message)

@@ -168,7 +168,7 @@ class BindCheck:
         candidate = self._reader.state.candidates.get(member.candidate)
         if candidate is None:
             return ""
-        assignment = self._reader.kind(member.item).writes.assignment(candidate)
+        assignment = self._reader.kind(member.item).writes.assignment(member.item, candidate)
         return candidate.name if isinstance(assignment, Binding) else ""
 
 

@@ -14,6 +14,7 @@ from math import inf
 from typing import Final
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
+from berth_server.framework.kind import GROUP_BELOW_MIN_COUNT
 from berth_server.groups.model.assembly import members_below
 from berth_server.groups.model.headcount import rank_of
 from berth_server.objects.group import Group
@@ -27,7 +28,6 @@ from berth_server.queue.entry import Rank
 
 PAUSE_SECONDS: Final = 10.0
 """After one group is unassigned, the other partly bound groups get this long to use the freed capacity."""
-REASON: Final = "GroupBelowMinCount"
 
 
 class PartialGroups:
@@ -132,7 +132,9 @@ class PartialGroups:
         return unassigned
 
     def _report_unassigned(self, group: Group, count: int) -> None:
-        self._telemetry.recorder.record(ref_of(group), REASON, f"unassigned {count} members that had not started")
+        self._telemetry.recorder.record(
+            ref_of(group), GROUP_BELOW_MIN_COUNT, f"unassigned {count} members that had not started"
+        )
         self._telemetry.log.warning("a group was partly bound for too long", group=group.title, members=count)
 
     def _unstarted_members(self, group: Group) -> list[Item]:
@@ -150,7 +152,7 @@ class PartialGroups:
 
     async def _unassign(self, item: Item, message: str) -> bool:
         """Unassign one item, and return whether that succeeded. The write fails if the item has started meanwhile."""
-        write = self._reader.kind(item).writes.unassigned(REASON, message)
+        write = self._reader.kind(item).writes.unassigned(GROUP_BELOW_MIN_COUNT, message)
         try:
             await self._dispatcher.send(change_item(item, write), Lane.EVICT)
         except (ConflictError, NotFoundError):

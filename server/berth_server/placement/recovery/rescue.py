@@ -1,66 +1,34 @@
-"""Unassigns items that have lost their candidate, because it disappeared or ended before they started.
+"""Unassigns the Runs that their Runtime Pod cannot claim.
 
-For example, a Run is assigned to a Runtime Pod, and that Pod is deleted or evicted before it has claimed the Run.
-Without this module, the Run would stay assigned forever.
+For example, a Run is assigned to a Pod whose runtimed has just died. The reaper of kruntimes looks only at Runs that
+have started, so without this module the Run would stay assigned forever.
 
-The unassignment is conditional on the observed resourceVersion, so it and a late start cannot both succeed. Items that
-have started are left to their own controllers.
+The unassignment is conditional on the observed resourceVersion, so it and a late claim cannot both succeed. A runtimed
+that lives may retry its claim, so `kinds.run.eligibility` keeps the Run Pending for a while if the Pod still exists.
 """
 
 from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
+from berth_server.framework.eligibility import Fate
+from berth_server.framework.kind import CANDIDATE_GONE, CANDIDATE_UNAVAILABLE
 from berth_server.objects.item import Item
 from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import WriteRequest, change_item
+from berth_server.state.events import AVAILABLE
 
 PATIENCE_SECONDS: Final = 60.0
-"""How long a candidate must be missing before its items are unassigned.
+"""How long a Pod must be unable to claim a Run before the Run is unassigned.
 
-The watch of candidates may lag behind the watch of items, or an operator may be about to fix the problem.
+The watch of Pods may lag behind the watch of Runs, or the Pod may be about to recover.
 """
-REASON: Final = "CandidateGone"
-
-
-def find_lost_items(reader: Reader) -> Iterator[Item]:
-    """Yield the items that are assigned to a missing or ended candidate and have not started.
-
-    The cost grows with the number of candidates, not of items.
-    """
-    yield from _lost_in_ledger(reader)
-    yield from _lost_on_unknown_names(reader)
-
-
-def _lost_in_ledger(reader: Reader) -> Iterator[Item]:
-    """Look in the ledger, which keeps the use of a candidate that is gone."""
-    state = reader.state
-    for candidate_uid in state.occupancy.ledger.candidates():
-        candidate = state.candidates.get(candidate_uid)
-        if candidate is not None and not candidate.final_phase:
-            continue
-        for uid in state.occupancy.ledger.items_on(candidate_uid):
-            item = state.items.get(uid)
-            if item is None or state.occupancy.assigned_to(item) != candidate_uid:
-                continue
-            if _can_be_rescued(reader, item):
-                yield item
-
-
-def _lost_on_unknown_names(reader: Reader) -> Iterator[Item]:
-    """Look at the items that name an unknown candidate without a UID, because those are not in the ledger."""
-    for uid in reader.state.occupancy.unresolved():
-        item = reader.state.items[uid]
-        if item.assigned_name and _can_be_rescued(reader, item):
-            yield item
-
-
-def _can_be_rescued(reader: Reader, item: Item) -> bool:
-    kind = reader.kind(item)
-    return kind.writes.can_unassign and kind.eligibility.is_unstarted(item) and kind.eligibility.is_ours(item)
+_MAX_VIEW_AGE_SECONDS: Final = 40.0
+"""An older view means an outage, because even an idle watch is renewed within 35 s."""
+_FINAL_FATES: Final = (Fate.GONE, Fate.ENDED)
 
 
 class Rescuer:
@@ -70,36 +38,105 @@ class Rescuer:
         self._reader = reader
         self._reconciler = reconciler
         self._telemetry = telemetry
-        self._lost_since: dict[str, float] = {}
-        """When each item was first seen to be lost, in monotonic seconds, by UID."""
+        self._lost_since: dict[tuple[str, str], float] = {}
+        """When each assignment was first seen to be lost, in monotonic seconds."""
 
     def check(self) -> None:
         """Unassign the items that have been lost for at least PATIENCE_SECONDS."""
         now = self._reader.clock.monotonic()
-        lost_items = list(find_lost_items(self._reader))
-        self._lost_since = {item.uid: self._lost_since.get(item.uid, now) for item in lost_items}
+        lost_items = list(self._items_to_rescue())
+        self._lost_since = {key: self._lost_since.get(key, now) for key in map(_assignment_of, lost_items)}
         if not self._reader.replica.leader:
             return
-        watches_current_at = now - self._reader.view_age()
-        for item in lost_items:
-            since = self._lost_since[item.uid]
-            # The watches must also have been up to date at some time since the item was found. During an API server
-            # outage, a candidate may seem missing only because it is new.
-            if now >= since + PATIENCE_SECONDS and watches_current_at >= since:
-                self._reconciler.reconcile(("an unassignment", item.uid), partial(self._desired, item), Lane.URGENT)
+        for item in filter(self._is_overdue, lost_items):
+            self._reconciler.reconcile(("an unassignment", item.uid), partial(self._desired, item), Lane.URGENT)
+
+    def _items_to_rescue(self) -> Iterator[Item]:
+        """Leave out the Pods that an outage may only make look dead. Their patience starts anew after the outage."""
+        is_view_current = self._reader.view_age() <= _MAX_VIEW_AGE_SECONDS
+        are_all_silent = _are_all_pods_silent(self._reader)
+        for item in find_lost_items(self._reader):
+            fate = fate_of(self._reader, item)
+            may_be_outage = not is_view_current or (fate is Fate.SILENT and are_all_silent and not item.cancelled)
+            # A deleted Run may have a finalizer that only the runtimed of its Pod removes.
+            if fate in _FINAL_FATES or not (may_be_outage or item.terminating):
+                yield item
+
+    def _is_overdue(self, item: Item) -> bool:
+        now = self._reader.clock.monotonic()
+        since = self._lost_since.get(_assignment_of(item), now)
+        # The watches must also have been up to date at some time since the item was found. During an API server
+        # outage, a candidate may seem missing only because it is new.
+        return now >= since + PATIENCE_SECONDS and now - self._reader.view_age() >= since
 
     def _desired(self, item: Item) -> WriteRequest[int] | None:
         """Return the write that unassigns a lost item, or None if it is not needed now. The reconciler calls this."""
         # If the item has changed and is still lost, the next check finds it again.
-        if self._reader.state.items.get(item.uid) is not item or item.uid not in self._lost_since:
+        if self._reader.state.items.get(item.uid) is not item or not self._is_overdue(item):
             return None
-        state = self._reader.state
-        fate = "ended" if state.occupancy.assigned_to(item) in state.candidates else "disappeared"
-        message = f"{item.assigned_name} {fate} before the {item.kind} started"
-        write = self._reader.kind(item).writes.unassigned(REASON, message)
-        return change_item(item, write).then(lambda _: self._log_rescue(item))
+        fate = fate_of(self._reader, item)
+        if fate is None:
+            return None
+        reason = CANDIDATE_GONE if fate in _FINAL_FATES else CANDIDATE_UNAVAILABLE
+        message = f"{item.assigned_name} {fate.value} before the {item.kind} started"
+        write = self._reader.kind(item).writes.unassigned(reason, message)
+        return change_item(item, write).then(lambda _: self._log_rescue(item, message))
 
-    def _log_rescue(self, item: Item) -> None:
+    def _log_rescue(self, item: Item, message: str) -> None:
         self._telemetry.log.warning(
-            "unassigned an item from a missing candidate", item=item.title, run_uid=item.uid, namespace=item.namespace
+            "unassigned an unclaimed item", item=item.title, run_uid=item.uid, namespace=item.namespace, reason=message
         )
+
+
+def _assignment_of(item: Item) -> tuple[str, str]:
+    return item.uid, item.assigned_uid or item.assigned_name
+
+
+def _are_all_pods_silent(reader: Reader) -> bool:
+    """Whether several Pods are silent and none is available, as when the API server serves watches but no writes."""
+    state = reader.state
+    pods = [candidate for candidate in state.candidates.values() if candidate.silent is not None]
+    if any(state.availability(pod) == AVAILABLE for pod in pods):
+        return False
+    return sum(_fate_of_candidate(reader, pod.uid) is Fate.SILENT for pod in pods) > 1
+
+
+def find_lost_items(reader: Reader) -> Iterator[Item]:
+    """Yield Berth's items that have a fate. The cost grows with the number of candidates, not of items."""
+    state = reader.state
+    # An item that names an unknown candidate without a UID is not in the ledger.
+    uids = list(state.occupancy.unresolved())
+    for candidate_uid in state.occupancy.ledger.candidates():
+        if _fate_of_candidate(reader, candidate_uid) is not None:
+            uids += state.occupancy.ledger.items_on(candidate_uid)
+
+    for uid in dict.fromkeys(uids):
+        item = state.items.get(uid)
+        if item is not None and fate_of(reader, item) is not None and reader.kind(item).eligibility.is_ours(item):
+            yield item
+
+
+def fate_of(reader: Reader, item: Item) -> Fate | None:
+    """Return why an assigned item cannot be claimed, or None if it can, or has started."""
+    kind = reader.kind(item)
+    if not (kind.writes.can_unassign and item.assigned and kind.eligibility.is_unstarted(item)):
+        return None
+    state = reader.state
+    candidate_uid = state.occupancy.assigned_to(item) or ""
+    fate = _fate_of_candidate(reader, candidate_uid)
+    if fate is not Fate.SESSION:
+        return fate
+
+    # Another scheduler may have assigned both. The Run that has started keeps the Pod.
+    neighbours = [state.items[uid] for uid in state.occupancy.ledger.items_on(candidate_uid) if uid in state.items]
+    started = [other for other in neighbours if other.uses_capacity and not kind.eligibility.is_unstarted(other)]
+    return fate if any(item.is_exclusive or other.is_exclusive for other in started) else None
+
+
+def _fate_of_candidate(reader: Reader, uid: str) -> Fate | None:
+    candidate = reader.state.candidates.get(uid)
+    if candidate is None:
+        return Fate.GONE
+    if candidate.final_phase:
+        return Fate.ENDED
+    return reader.kinds[candidate.pool.kind].eligibility.fate_on(candidate, reader.state)

@@ -227,6 +227,7 @@ class _PredictedTrial(Trial):
                 raise OutdatedError
             placed_or_removed_in_trial = view.used - columns.used
             view.used = predicted_use + placed_or_removed_in_trial
+            view.is_forecast = True
         return view
 
 

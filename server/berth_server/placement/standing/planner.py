@@ -21,6 +21,7 @@ from dataclasses import replace
 from math import inf
 from typing import Final, NamedTuple
 
+import msgspec
 import numpy as np
 from typing_extensions import override
 
@@ -49,6 +50,7 @@ from berth_server.placement.standing.forecast import (
 )
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.state.cluster import ClusterState
+from berth_server.state.shortfall import shortfall_of
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View
 
@@ -71,19 +73,13 @@ class StandingPlan(Frozen):
     """
     is_blocker: IsBlocker | None = None
     """Returns whether a placed item is a blocker. It is None if the recipient waits only for capacity."""
+    kept: Mapping[str, Requests] = msgspec.field(default_factory=dict)
+    """What the members need on each candidate, by the candidate's UID."""
 
     @property
     def members(self) -> list[Placed]:
         """Each member with its candidate."""
         return [member for _region, member in self.placed]
-
-    def requests_by_candidate(self) -> dict[str, Requests]:
-        """Return the summed requests of the members on each candidate, by the candidate's UID."""
-        sums: dict[str, Counter[str]] = {}
-        for member in self.members:
-            sum_on_candidate = sums.setdefault(member.candidate, Counter())
-            sum_on_candidate.update(dict(member.item.requests))
-        return {uid: tuple(sorted(amounts.items())) for uid, amounts in sums.items()}
 
     def has_all_candidates(self, state: ClusterState) -> bool:
         """Whether all candidates of the plan still exist."""
@@ -144,7 +140,7 @@ class StandingPlanner:
         search = _PlanSearch(self._reader, self.pause, forecast, recipient, closed, blockers={})
         placements = await search.earliest_placements()
         if placements:
-            return StandingPlan(placements)
+            return self._plan_of(placements)
 
         # If not, does it fit once the blockers are gone, too?
         blockers = await forecast.blockers(is_blocker, self.pause)
@@ -152,7 +148,18 @@ class StandingPlanner:
             return None
         search = _PlanSearch(self._reader, self.pause, forecast, recipient, closed, blockers)
         placements = await search.earliest_placements()
-        return StandingPlan(placements, is_blocker) if placements else None
+        return self._plan_of(placements, is_blocker) if placements else None
+
+    def _plan_of(self, placements: _Placements, is_blocker: IsBlocker | None = None) -> StandingPlan:
+        """Return the plan, with the sum of what the members need on each candidate."""
+        sums: dict[str, Counter[str]] = {}
+        for _region, member in placements:
+            item = member.item
+            candidate = self._state.candidates.get(member.candidate)  # it may have gone during a pause
+            needs = self._reader.kind(item).eligibility.needs_on(item, candidate) if candidate else item.requests
+            sums.setdefault(member.candidate, Counter()).update(dict(needs))
+        kept = {uid: tuple(sorted(amounts.items())) for uid, amounts in sums.items()}
+        return StandingPlan(placements, is_blocker, kept)
 
     def _forecast_for(self, *, is_soft: bool) -> Forecast:
         return self._forecast if is_soft else self._forecast.with_lasting_services()
@@ -168,7 +175,7 @@ class StandingPlanner:
             await self.pause()
             item = equal_members[0]
             examples.append(self._reader.profile_of(item).with_defaults(item, self._state.view(item)))
-        return lambda placed: any(may_block(placed, member) for member in examples)
+        return lambda placed: placed.is_exclusive or any(may_block(placed, member) for member in examples)
 
     # --- judging a plan ---------------------------------------------------------------------------------------------
 
@@ -184,10 +191,10 @@ class StandingPlanner:
         forecast = self._forecast_for(is_soft=is_soft)
         try:
             if await self._fits_in_the_end(plan, forecast, blockers={}):
-                return StandingPlan(plan.placed)
+                return self._plan_of(plan.placed)
             blockers = await forecast.blockers(is_blocker, self.pause)
             if await self._fits_in_the_end(plan, forecast, blockers):
-                return StandingPlan(plan.placed, is_blocker)
+                return self._plan_of(plan.placed, is_blocker)
         except PluginError:
             return None
         return None
@@ -206,8 +213,7 @@ class StandingPlanner:
         """Return how near the start of a plan is. Raises OutdatedError."""
         if not plan.placed:
             return NO_OUTLOOK
-        kept = plan.requests_by_candidate()
-        return await estimate_outlook(self._state, kept, self._reader.clock.wall(), plan.is_blocker, self.pause)
+        return await estimate_outlook(self._state, plan.kept, self._reader.clock.wall(), plan.is_blocker, self.pause)
 
     async def is_better(self, new_plan: StandingPlan, old_plan: StandingPlan) -> bool:
         """Whether the new plan starts earlier or, if the old one has no expected start, has less capacity in use."""
@@ -301,7 +307,7 @@ class Outlook(NamedTuple):
     wait: float
     """The seconds until the kept capacity is free by declared run times, or infinity if they do not free it."""
     share_in_use: float
-    """The part of the kept capacity that is still in use, for the resource of which that part is largest."""
+    """The part of the kept capacity that is still in use, for the bottleneck of which that part is largest."""
 
 
 NO_OUTLOOK: Final = Outlook(inf, inf)
@@ -325,9 +331,13 @@ async def estimate_outlook(
             raise OutdatedError
 
         lack = _lack_on(state, uid, requests)
+        # Other items may take more of the other resources, which is no step back.
+        capacity = state.candidates[uid].capacity or {}
+        bottlenecks = shortfall_of(requests, capacity, state.occupancy.ledger.charges(uid)).bottlenecks
         for resource, amount in requests:
             needed[resource] += amount
-            in_use[resource] += min(max(lack[resource], 0), amount)
+            if resource in bottlenecks:
+                in_use[resource] += min(lack[resource], amount)
 
         placed = items_placed_on(state, uid)
         if is_blocker is not None:

@@ -174,7 +174,7 @@ def build_standing(
         order=recipient.entry.order,
         pools=tuple(sorted({item.pool for item in recipient.members})),
         members=frozenset(item.uid for item in recipient.members),
-        kept=plan.requests_by_candidate(),
+        kept=plan.kept,
         created_at=created_at,
         assignments=_uid_pairs(plan.members),
         is_soft=is_soft,

@@ -106,6 +106,8 @@ def test_a_full_spec() -> None:
         timeout_seconds=5400.0,
         retry_backoff_seconds=0.25,
         fault=None,
+        max_attempts=3,
+        retries_lost_pod=False,
     )
 
 

@@ -1,12 +1,16 @@
-"""Runs whose Runtime Pod disappeared before they started are unassigned after a minute and placed again."""
+"""Runs that their Runtime Pod cannot claim are unassigned after a minute and placed again."""
 
 from typing import Any
 
 import pytest
 
 from berth_server.api.ports import RefusedError
+from berth_server.config.file import PreemptionConfig
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS
-from testkit.builders import run, runtime_pod
+from testkit.builders import ago, run, runtime_pod
+from testkit.cli import Cluster
+from testkit.fakes.runtimed import RetryingRuntimed
+from testkit.groups.group_objects import member_run, pod_group, stage
 from testkit.harness import Harness
 
 GONE = runtime_pod("gone")
@@ -143,7 +147,7 @@ async def test_assigned_by_name_alone(name, want_phase):
         pytest.param("Succeeded", {"phase": "Scheduled"}, ("Scheduled", "p1"), id="exited"),
         pytest.param("Failed", {"phase": "Scheduled", "cancelRequested": True}, ("Cancelled", None), id="cancelled"),
         pytest.param("Failed", {"phase": "Running"}, ("Running", "old"), id="claimed"),
-        pytest.param("Running", {"phase": "Scheduled"}, ("Scheduled", "old"), id="only unready"),
+        pytest.param("Running", {"phase": "Scheduled"}, ("Pending", None), id="only unready"),
     ],
 )
 async def test_a_pod_that_has_ended_counts_as_gone(uid, pod_phase, fields, want):
@@ -153,3 +157,121 @@ async def test_a_pod_that_has_ended_counts_as_gone(uid, pod_phase, fields, want)
     await harness.drive()
     status = harness.status("a")
     assert (status["phase"], status.get("assignedPod")) == want
+
+
+OLD = runtime_pod("old")
+SILENT = runtime_pod("old", stamp=ago(20))
+UNCLAIMED = {"on": OLD, "phase": "Scheduled"}
+cannot_claim = pytest.mark.parametrize(
+    "things",
+    [
+        pytest.param([runtime_pod("old", ready="False")], id="unready"),
+        pytest.param([runtime_pod("old", runtimed="False")], id="runtimed is unready"),
+        pytest.param([SILENT], id="silent"),
+        pytest.param([runtime_pod("old", terminating=True)], id="terminating"),
+        pytest.param([OLD, run("session", on=OLD, mode={"session": {}})], id="held by a session"),
+    ],
+)
+
+
+async def kept_up(harness, seconds):
+    """Run the checks and the driver every few seconds, between two retries of a runtimed."""
+    await harness.advance(0.5)
+    for _ in range(seconds // 5):
+        harness.service.recovery.rescuer.check()
+        harness.service.recovery.partial_groups.check()
+        await harness.rest()
+        await harness.drive()
+        await harness.advance(5.0)
+
+
+@cannot_claim
+@pytest.mark.parametrize(
+    ("fields", "want"),
+    [
+        pytest.param({}, ("Scheduled", "p1"), id="moves"),
+        pytest.param({"termination": {"mode": "Immediate"}}, ("Cancelled", None), id="cancelled"),
+        pytest.param({"terminating": True}, ("Scheduled", "old"), id="deleted"),
+    ],
+)
+async def test_a_run_leaves_a_pod_that_cannot_claim_it(things, fields, want):
+    harness = await stage(runtime_pod("p1"), *things, run(**UNCLAIMED, **fields))
+    runtimed = RetryingRuntimed(harness.clock, lambda: harness.status("a"))
+    await kept_up(harness, 55)
+    assert not harness.store.written
+    await kept_up(harness, 25)
+    assert (harness.status("a")["phase"], harness.status("a").get("assignedPod")) == want
+    assert not runtimed.has_claimed_foreign_run
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"stamp": ago(-60)}, {"capacity": {"runs": "x"}}, {"capacity": {"runs": 0}}],
+    ids=["skewed", "invalid", "drained"],
+)
+async def test_a_pod_that_only_gets_no_new_runs_keeps_its_own(fields):
+    harness = await stage(runtime_pod("p1"), runtime_pod("old", **fields), run(**UNCLAIMED))
+    await looked(harness)
+    assert not harness.store.written
+
+
+@pytest.mark.parametrize("fails_over", [False, True], ids=["one leader", "a new leader"])
+@pytest.mark.parametrize(
+    "things",
+    [
+        pytest.param(
+            [run(**UNCLAIMED), pod_group("g", 1, priority=9), member_run("m", "g", requests={"runs": 2})],
+            id="preempted",
+        ),
+        pytest.param(
+            [pod_group("g", 2), member_run("a", "g", **UNCLAIMED), member_run("m", "g", requests={"runs": 3})],
+            id="partly bound",
+        ),
+    ],
+)
+async def test_no_reset_lets_the_old_runtimed_claim_the_run_elsewhere(things, fails_over):
+    harness = await stage(OLD, *things, preemption=PreemptionConfig(enabled=True, runs=True))
+    runtimed = RetryingRuntimed(harness.clock, lambda: harness.status("a"))
+    for seconds in (0.5, 600.0):
+        if harness.status("a")["phase"] == "Scheduled":
+            await harness.advance(seconds)
+            harness.service.recovery.partial_groups.check()
+            await harness.rest()
+            await harness.drive()
+    harness.put(runtime_pod("roomy", capacity={"runs": 99}))
+    if fails_over:
+        harness.kill()
+        harness = await stage(clock=harness.clock, store=harness.store)
+    await harness.drive()
+    assert harness.status("a")["phase"] == "Pending"
+    await kept_up(harness, 40)
+    assert harness.status("a")["assignedPod"] == "roomy"
+    assert not runtimed.has_claimed_foreign_run
+
+
+@pytest.mark.parametrize("are_watches_up", [False, True], ids=["unreachable", "takes no writes"])
+async def test_the_patience_starts_after_an_outage(are_watches_up):
+    others = [runtime_pod("p1", stamp=ago(20))] if are_watches_up else []
+    harness = await stage(SILENT, *others, run(**UNCLAIMED))
+    for age in range(15, 200, 5):
+        harness.store.seconds_old = 0.0 if are_watches_up else age
+        await looked(harness, 5.0)
+    harness.store.seconds_old = 0.0
+    harness.put(runtime_pod("heard"))
+    harness.pump()
+    await looked(harness, 59.0)
+    assert not harness.store.written
+    await looked(harness, 1.0)
+    assert harness.status("a")["phase"] == "Pending"
+
+
+@cannot_claim
+def test_why_lists_the_runs_that_are_stuck(tmp_path, things):
+    def on_healthy_pod(name, seconds):
+        condition = {"type": "Scheduled", "status": "True", "lastTransitionTime": ago(seconds)}
+        return run(name, on=runtime_pod("p1"), phase="Scheduled", status={"conditions": [condition]})
+
+    runs = run("stuck", **UNCLAIMED), on_healthy_pod("overdue", 90), on_healthy_pod("fresh", 5)
+    said = Cluster(tmp_path, runtime_pod("p1"), *things, *runs).ask("why").output
+    assert [f"run/{name}" in said for name in ("stuck", "overdue", "fresh")] == [True, True, False]
+    assert "already assigned, but its Runtime Pod" in said

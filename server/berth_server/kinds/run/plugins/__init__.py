@@ -7,6 +7,7 @@ those Pods. The filters:
 - `workspace_placement`: the Pod is the one to which the Run's workspace is bound.
 - `run_affinity`: the Run's own required affinity and anti-affinity hold.
 - `existing_run_anti_affinity`: the required anti-affinity of the Runs on the Pod holds.
+- `session_isolation`: a session has its Pod to itself.
 - `standing`: the Run leaves alone the capacity that is kept for items that have waited long.
 
 The scores:
@@ -28,6 +29,7 @@ from berth_server.kinds.run.plugins.least_loaded import LeastLoaded
 from berth_server.kinds.run.plugins.preferred_run_affinity import PreferredRunAffinity
 from berth_server.kinds.run.plugins.run_affinity import RunAffinity
 from berth_server.kinds.run.plugins.runtime_pod_availability import RuntimePodAvailability
+from berth_server.kinds.run.plugins.session_isolation import SessionIsolation
 from berth_server.kinds.run.plugins.standing import RuntimePodStandingReservations
 from berth_server.kinds.run.plugins.workspace_placement import WorkspacePlacement
 
@@ -36,6 +38,7 @@ PLUGINS: tuple[Factory, ...] = (
     WorkspacePlacement,
     RunAffinity,
     ExistingRunAntiAffinity,
+    SessionIsolation,
     RuntimePodStandingReservations,
     PreferredRunAffinity,
     LeastLoaded,

@@ -12,6 +12,7 @@ from typing_extensions import override
 
 from berth_server.framework.contracts import Codes, Nearest
 from berth_server.framework.fast_paths import Alike
+from berth_server.kinds.run.spec import SESSION
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
@@ -39,7 +40,7 @@ class ExistingRunAntiAffinity(Alike):
         has_placed_anti_affinity = view.has_effects
         if not has_placed_anti_affinity:
             return None
-        repelling_rows = view.with_effect(lambda selector: selector.matches(item.labels)).rows
+        repelling_rows = view.with_effect(lambda effect: effect != SESSION and effect.matches(item.labels)).rows
         return repelling_rows if len(repelling_rows) else None
 
     @override

@@ -9,7 +9,7 @@ from typing_extensions import override
 from berth_server.framework.contracts import FEASIBLE, NO_ROW, Codes, Filter, Nearest
 from berth_server.kinds.run.objects import PersistentWorkspace
 from berth_server.kinds.run.spec import parsed
-from berth_server.kinds.run.workspace import Workspace
+from berth_server.kinds.run.workspace import BINDS_WORKSPACES, BoundWorkspaces, Workspace
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
@@ -46,11 +46,11 @@ class WorkspacePlacement(Filter):
     """Filter: accepts only the Pod to which the Run's workspace is bound.
 
     The argument `unbound` applies to a workspace that is missing or not bound yet. With `ignore` the Run can go to any
-    Pod. That is the default, because kruntimes does not bind workspaces at present. With `wait` the Run waits.
+    Pod, and with `wait` the Run waits. With `auto` it waits if kruntimes binds workspaces, as it does from 0.0.5 on.
     """
 
     NAME: ClassVar[str] = "WorkspacePlacement"
-    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"unbound": ("ignore", "wait")}
+    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"unbound": ("auto", "ignore", "wait")}
     ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = (
         "WorkspaceMismatch",
@@ -62,31 +62,20 @@ class WorkspacePlacement(Filter):
 
     HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, _WORKSPACE_OR_POD_CHANGED)
 
-    def __init__(self, unbound: str = "ignore") -> None:
-        self._waits_if_unbound = unbound == "wait"
+    def __init__(self, unbound: str = "auto") -> None:
+        self._unbound = unbound
 
     @override
     def prepare(self, item: Item, view: View) -> _Filtered | None:
         """Look up the workspace, and compute the result for all rows. Return None if no workspace restricts the Run."""
-        spec = parsed(item)
-        name = spec.workspace_name
-        if name is None:
-            return None
+        filtered = _filter_by_workspace(item, view)
+        is_unbound = filtered is not None and filtered.code in (_NOT_FOUND, _PENDING)
+        return None if is_unbound and not self._waits_if_unbound(view) else filtered
 
-        workspace: Workspace | None = view.related(PersistentWorkspace.kind, item.namespace, name)
-        if workspace is None:
-            return self._wait_or_ignore(_NOT_FOUND, f"workspace {name} does not exist")
-        if workspace.runtime != spec.runtime:
-            return _Filtered(_MISMATCH, f"workspace {name} belongs to runtime {workspace.runtime or '(none)'}")
-        if workspace.phase in _LOST_PHASES:
-            return _Filtered(_LOST, f"workspace {name} is {workspace.phase}")
-        if workspace.phase != "Bound" or not workspace.bound_pod:
-            return self._wait_or_ignore(_PENDING, f"workspace {name} is not bound yet")
-        return _allow_only_bound_pod(workspace, view)
-
-    def _wait_or_ignore(self, code: int, detail: str) -> _Filtered | None:
-        """Apply the argument `unbound`: either reject every Pod, or do not restrict the Run."""
-        return _Filtered(code, detail) if self._waits_if_unbound else None
+    def _waits_if_unbound(self, view: View) -> bool:
+        if self._unbound != "auto":
+            return self._unbound == "wait"
+        return bool(view.related(BINDS_WORKSPACES.kind, "", "") or view.index(BoundWorkspaces).count)
 
     @override
     def class_key(self, item: Item) -> Hashable:
@@ -106,8 +95,32 @@ class WorkspacePlacement(Filter):
 
     @override
     def nearest(self, prepared: _Filtered, view: View, rows: Rows, code: int) -> Nearest | None:
-        """Return None: no Pod is closer to fitting than another."""
+        """Say how a workspace was lost. The result names no row, because no Pod is closer to fitting than another."""
+        return Nearest(NO_ROW, prepared.detail) if code == _LOST else None
+
+
+def describe_lost_workspace(item: Item, view: View) -> str:
+    """Return the words that the tests of kruntimes wait for if the Run's workspace is lost, and otherwise ""."""
+    filtered = _filter_by_workspace(item, view)
+    return "its workspace was lost" if filtered is not None and filtered.code == _LOST else ""
+
+
+def _filter_by_workspace(item: Item, view: View) -> _Filtered | None:
+    spec = parsed(item)
+    name = spec.workspace_name
+    if name is None:
         return None
+
+    workspace: Workspace | None = view.related(PersistentWorkspace.kind, item.namespace, name)
+    if workspace is None:
+        return _Filtered(_NOT_FOUND, f"workspace {name} does not exist")
+    if workspace.runtime != spec.runtime:
+        return _Filtered(_MISMATCH, f"workspace {name} belongs to runtime {workspace.runtime or '(none)'}")
+    if workspace.phase in _LOST_PHASES:
+        return _Filtered(_LOST, f"workspace {name} was {workspace.phase.lower()}")
+    if not workspace.is_bound:
+        return _Filtered(_PENDING, f"workspace {name} is not bound yet")
+    return _allow_only_bound_pod(workspace, view)
 
 
 def _allow_only_bound_pod(workspace: Workspace, view: View) -> _Filtered:
@@ -116,7 +129,7 @@ def _allow_only_bound_pod(workspace: Workspace, view: View) -> _Filtered:
     pod = view.candidate_named(workspace.bound_pod)
     if pod is None:
         return _Filtered(_LOST, f"{is_bound_to} {workspace.bound_pod}, which is gone")
-    if workspace.bound_pod_uid and workspace.bound_pod_uid != pod.uid:
+    if not workspace.is_on(pod):
         return _Filtered(_LOST, f"{is_bound_to} a previous Pod named {workspace.bound_pod}")
 
     row = view.columns.row_of_uid.get(pod.uid, NO_ROW)  # the Pod may belong to another runtime

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 
 from berth_server.config.file import PluginConfig
+from berth_server.framework.contracts import NO_ROW, Nearest
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
@@ -82,7 +83,7 @@ def test_without_a_workspace_it_is_silent() -> None:
         pytest.param(None, "workspace w does not exist", id="absent"),
         pytest.param(workspace(runtime="js"), "workspace w belongs to runtime js", id="of another runtime"),
         pytest.param(workspace(runtime=""), "workspace w belongs to runtime (none)", id="of no runtime"),
-        pytest.param(workspace("Lost"), "workspace w is Lost", id="lost"),
+        pytest.param(workspace("Lost"), "workspace w was lost", id="lost"),
         pytest.param(workspace("Pending"), "workspace w is not bound yet", id="not bound"),
         pytest.param(workspace(pod="p3"), "workspace w is bound to p3, which is gone", id="gone"),
         pytest.param(workspace(uid="old"), "workspace w is bound to a previous Pod named p1", id="recreated"),
@@ -94,4 +95,5 @@ def test_details(found: Related | None, want: str) -> None:
     cycle = cycle_with(found, "wait")
     code = int(cycle.filter()[1])
     assert cycle.detail(1, code) == want
-    assert cycle.nearest(np.arange(2), code) is None
+    is_lost = reasons_in(cycle)["p2"] == "WorkspaceLost"
+    assert cycle.nearest(np.arange(2), code) == (Nearest(NO_ROW, want) if is_lost else None)

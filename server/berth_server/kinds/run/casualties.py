@@ -1,0 +1,52 @@
+"""Says what ends with a Runtime Pod, for a simulated drain.
+
+kruntimes moves nothing. Its reaper fails a Run that has started, unless the Run has an attempt left, and then the Run
+starts from the beginning. A workspace is lost with its Pod for good.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from berth_server.framework.kind import Casualty
+from berth_server.kinds.run.objects import PersistentWorkspace
+from berth_server.kinds.run.spec import parsed
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import Item
+from berth_server.objects.related import Related
+
+_WAIT_FOR_END: Final = 'annotate the Runtime Pod with kruntimes.io/capacity.runs="0", and wait for the end of the Run'
+_WAIT_FOR_USERS: Final = "wait until no Run needs the workspace, and delete the workspace"
+
+
+def casualties_of(pod: Candidate, runs: Iterable[Item], related: Iterable[Related]) -> Iterator[Casualty]:
+    """Yield the Runs that fail or start over, and then the workspaces that are lost."""
+    workspaces = (each for each in related if each.kind == PersistentWorkspace.kind and each.namespace == pod.namespace)
+    lost_workspaces = {workspace.name: workspace for workspace in workspaces if workspace.value.is_on(pod)}
+
+    for run in sorted(runs, key=lambda run: run.name):
+        spec = parsed(run)
+        has_started = run.phase != "Scheduled"
+        if has_started and (why := _why_not_retried(run)):
+            yield Casualty(run, f"it fails with Runtime Pod {pod.name}, because {why}", _WAIT_FOR_END)
+        elif spec.workspace_name in lost_workspaces:
+            message = f"it can run nowhere else, because its workspace {spec.workspace_name} is lost with {pod.name}"
+            yield Casualty(run, message, _WAIT_FOR_END)
+        elif has_started:
+            attempt = f"attempt {max(run.attempt, 1) + 1} of {spec.max_attempts}"
+            yield Casualty(run, f"it is interrupted on {pod.name}, and retried as {attempt}", is_retried=True)
+
+    for name in sorted(lost_workspaces):
+        message = f"its files are lost with Runtime Pod {pod.name}, and no Run that uses it can start again"
+        yield Casualty(lost_workspaces[name], message, _WAIT_FOR_USERS)
+
+
+def _why_not_retried(run: Item) -> str:
+    """Return why the reaper fails a started Run whose Pod goes, or "" if the Run gets another attempt."""
+    spec = parsed(run)
+    if run.is_exclusive and run.phase != "Running":
+        return "a session that was ready is never retried"
+    if max(run.attempt, 1) >= spec.max_attempts:
+        return "it has no attempt left"
+    if not spec.retries_lost_pod:
+        return "its retryableReasons lack PodGone or PodTerminating"
+    return ""

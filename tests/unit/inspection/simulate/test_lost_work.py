@@ -1,0 +1,50 @@
+"""A simulated drain names the Runs and workspaces that would end with a Runtime Pod."""
+
+import pytest
+
+from testkit.builders import run, runtime_pod, workspace
+from testkit.cli import Cluster
+from testkit.pods import node_json
+
+RETRY = {"retryPolicy": {"maxAttempts": 2}}
+
+
+def replica(name, node):
+    pod = runtime_pod(name, node=node)
+    pod["spec"]["containers"] = [{"name": "runtimed", "image": "runtimed"}]
+    pod["metadata"]["ownerReferences"] = [{"kind": "ReplicaSet", "name": "py", "uid": "py", "controller": True}]
+    return pod
+
+
+P1, P2 = replica("p1", "n1"), replica("p2", "n2")
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("drained", ["candidate/p1", "node/n1"])
+@pytest.mark.parametrize(
+    ("things", "want_text", "want_loss"),
+    [
+        pytest.param([run(on=P1)], "no attempt left", True, id="one attempt"),
+        pytest.param([run(on=P1, status={"attempt": 2}, **RETRY)], "no attempt left", True, id="the last attempt"),
+        pytest.param([run(on=P1, **RETRY)], "retried as attempt 2 of 2", False, id="an attempt left"),
+        pytest.param([run(on=P1, phase="Ready", mode={"function": {}})], "no attempt left", True, id="a function"),
+        pytest.param([run(on=P1, phase="Ready", mode={"session": {}}, **RETRY)], "never retried", True, id="a session"),
+        pytest.param(
+            [run(on=P1, retryPolicy={"maxAttempts": 2, "retryableReasons": ["Timeout"]})],
+            "retryableReasons",
+            True,
+            id="retried for other reasons",
+        ),
+        pytest.param([workspace()], "would lose 1 PersistentWorkspace", True, id="an idle workspace"),
+        pytest.param([workspace(), run(on=P1, workspace="w", **RETRY)], "nowhere else", True, id="its workspace"),
+        pytest.param([run(on=P1, phase="Scheduled")], "The drain completes", False, id="not started"),
+        pytest.param([run(on=P1, cancelRequested=True)], "fit", False, id="cancelled"),
+        pytest.param([run(on=P2), workspace(bound_uid="old")], "fit", False, id="on other Pods"),
+    ],
+)
+def test_what_a_drain_ends(tmp_path, drained, things, want_text, want_loss):
+    cluster = Cluster(tmp_path, node_json("n1"), node_json("n2"), P1, P2, *things)
+    result = cluster.ask("simulate", "--drain", drained, "--strict")
+    said = " ".join(result.output.split())
+    assert want_text in said
+    assert (result.exit_code != 0, "would lose" in said) == (want_loss, want_loss), result.output

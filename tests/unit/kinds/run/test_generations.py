@@ -1,0 +1,109 @@
+"""What kruntimes 0.0.5 adds: sessions, `spec.termination`, bound workspaces and `status.mode`."""
+
+import pytest
+
+from berth_server.app.dump_records import RECORDS
+from berth_server.config.file import Config, PreemptionConfig, QueueConfig
+from berth_server.inspection.replay import dump
+from berth_server.inspection.replay.restore import load_dump
+from testkit.builders import cycle_of, reasons_in, run, runtime_pod, workspace
+from testkit.groups.group_objects import member_run, pod_group, stage
+
+P1, P2 = runtime_pod("p1"), runtime_pod("p2")
+SESSION, TASK = {"session": {}}, {"task": {}}
+
+
+async def driven(*things, **more):
+    harness = await stage(*things, **more)
+    await harness.drive()
+    return harness
+
+
+@pytest.mark.parametrize(
+    ("spec", "want"),
+    [
+        pytest.param({"termination": {"mode": "Immediate"}}, ("Cancelled", None), id="terminated"),
+        pytest.param({"termination": {"mode": "Immediate"}, "runtime": "js"}, ("Cancelled", None), id="without a Pod"),
+        pytest.param({"termination": {"mode": "Drain"}, "mode": SESSION}, ("Scheduled", "session"), id="draining"),
+        pytest.param({"termination": {"mode": "Later"}}, ("Pending", None), id="an unknown termination"),
+        pytest.param({"mode": TASK | {"session": None}}, ("Scheduled", "task"), id="a task"),
+        pytest.param({"mode": {"function": {}}}, ("Scheduled", "function"), id="a function"),
+        pytest.param({"mode": {"newer": {}}}, ("Scheduled", None), id="an unknown mode"),
+    ],
+)
+async def test_the_phase_and_the_mode(spec, want):
+    status = (await driven(P1, run(**spec))).status("a")
+    assert (status["phase"], status.get("mode")) == want
+
+
+@pytest.mark.parametrize(
+    ("others", "want_phase"),
+    [
+        pytest.param([], "Scheduled", id="none was ever bound"),
+        pytest.param([workspace("old", namespace="other")], "Pending", id="one is bound in another namespace"),
+        pytest.param([workspace("old", phase="Lost")], "Pending", id="one was lost"),
+    ],
+)
+@pytest.mark.parametrize("own", [[], [workspace(phase="Pending")]], ids=["missing", "unbound"])
+async def test_a_run_waits_for_its_workspace_where_kruntimes_binds_them(own, others, want_phase):
+    harness = await driven(P1, *own, *others, run(workspace="w"))
+    assert harness.status("a")["phase"] == want_phase
+
+
+@pytest.mark.parametrize("pods", [[P2], [runtime_pod("p2", ready="False")], []], ids=["idle", "unready", "none"])
+@pytest.mark.parametrize("phase", ["Lost", "Bound"])
+async def test_the_message_says_that_the_workspace_was_lost(pods, phase):
+    harness = await driven(*pods, workspace(phase=phase), run(workspace="w"))
+    assert "was lost" in harness.status("a")["message"]
+
+
+@pytest.mark.parametrize(
+    ("modes", "want_placed"),
+    [
+        pytest.param([SESSION, SESSION], 2, id="two sessions"),
+        pytest.param([SESSION] * 3, 0, id="three sessions"),
+        pytest.param([TASK, TASK, SESSION], 3, id="two tasks share a Pod"),
+        pytest.param([SESSION, TASK, TASK, TASK], 0, id="three tasks"),
+    ],
+)
+async def test_a_session_in_a_gang_has_its_own_pod(modes, want_placed):
+    members = [member_run(f"m{number}", "g", mode=mode) for number, mode in enumerate(modes)]
+    placements = (await driven(P1, P2, pod_group("g", len(modes)), *members)).placements()
+    pods = [placements[uid] for uid in sorted(placements)]
+    assert len(pods) == want_placed
+    assert all(pods.count(pod) == 1 for pod, mode in zip(pods, modes, strict=False) if mode == SESSION)
+
+
+@pytest.mark.parametrize("limit", [None, "30s"], ids=["no timeouts", "timeouts"])
+@pytest.mark.parametrize("first_mode", [TASK, SESSION], ids=["after a task", "after a session"])
+async def test_a_session_starts_behind_a_stream_of_overlapping_runs(first_mode, limit):
+    pod = runtime_pod(capacity={"runs": 4})
+    harness = await driven(pod, run("r0", on=pod, mode=first_mode, timeout=limit), run("session", mode=SESSION))
+    await harness.service.standing.check(QueueConfig(reserve_after=30.0))
+    harness.put(run("r1", timeout=limit))
+    await harness.drive()
+    await harness.set_status("Run", "r0", phase="Succeeded")
+    await harness.advance(10.0)
+    await harness.drive()
+    assert list(harness.placements()) == ["ns/session"]
+
+
+@pytest.mark.parametrize(("mode", "victim_mode"), [(SESSION, TASK), (TASK, SESSION)], ids=["for", "against"])
+async def test_a_preemption_clears_the_pod(mode, victim_mode):
+    victim = run("victim", on=P1, phase="Scheduled", mode=victim_mode)
+    urgent = pod_group("g", 1, priority=9), member_run("m", "g", mode=mode)
+    harness = await driven(P1, victim, *urgent, preemption=PreemptionConfig(enabled=True, runs=True))
+    for _ in range(3):
+        await harness.advance(5.0)
+        await harness.drive()
+    assert harness.placements() == {"ns/m": "ns/p1"}
+
+
+@pytest.mark.parametrize("redact", [False, True])
+async def test_a_dump_has_the_sessions(redact):
+    harness = await stage(P1, run("session", on=P1, phase="Finalizing", mode=SESSION), run())
+    taken = await dump.take(harness.service, Config(), None, redact=redact)
+    text = "".join([chunk async for chunk in dump.write(taken, RECORDS)])
+    other = await stage()
+    load_dump(other.service, dump.read(text.encode(), RECORDS))
+    assert reasons_in(cycle_of(other.service.state, other.item("a"))) == {"p1": "HeldBySession"}
