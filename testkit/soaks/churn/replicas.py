@@ -22,8 +22,8 @@ CONFIG: Final = {
     "kinds": {"run": {"mode": "off"}, "pod": {"mode": "schedule", "allocateDevices": True}},
     "groups": {"podGroup": "v1beta1"},
     "preemption": {"enabled": True},
-    # The checker cannot see a standing reservation, and would take the kept capacity for free.
-    "queue": {"reserveAfter": "0"},
+    # The checker takes kept capacity for free, so a standing reservation must be given up within its patience.
+    "queue": {"reserveAfter": "3s", "giveUpAfter": "10s"},
 }
 
 
