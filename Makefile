@@ -411,7 +411,7 @@ agree.realistic = $(WITH_APISERVER) $(NEW_SEED) BERTH_REALISTIC_WORLDS=300 $(BIN
 # SEED draws other upgrades, and OTHER is a second berth to ask.
 agree.gate = $(WITH_APISERVER) $(BIN)/python -m testkit.chart.binaries \
   && $(BIN)/python -c 'from testkit.neighbours.binaries import TOOLS; TOOLS.build()' \
-  && unshare --map-root-user --net sh -ec 'ip link set lo up; $(BIN)/python -m testkit.cluster.forecasts $(or $(SEED),88417) 100 build/forecasts helm $(OTHER)'
+  && unshare --map-root-user --net sh -ec 'ip link set lo up; $(BIN)/python -m testkit.cluster.forecasts $(or $(SEED),50917) 100 build/forecasts helm $(OTHER)'
 
 .PHONY: agree
 agree: venv ## Compare random cases with the real program: NAME=groups or realistic (kube-scheduler), or gate (Helm)

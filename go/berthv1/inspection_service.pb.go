@@ -2179,7 +2179,7 @@ type ExplainResponse struct {
 	Now *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=now,proto3" json:"now,omitempty"`
 	// Unset if the item is not in the queue, or if this replica is not the leader.
 	Queue *QueuePlace `protobuf:"bytes,7,opt,name=queue,proto3" json:"queue,omitempty"`
-	// Up to 3 human-readable remedies, each of which would help by itself. For a Pod, these are `remedies` as text.
+	// Up to 3 human-readable remedies, each of which would help by itself. These are `remedies` as text.
 	WouldFitIf []string `protobuf:"bytes,8,rep,name=would_fit_if,json=wouldFitIf,proto3" json:"would_fit_if,omitempty"`
 	// Set only if `matrix_rows` is positive and the candidates were evaluated.
 	Matrix *Matrix `protobuf:"bytes,9,opt,name=matrix,proto3" json:"matrix,omitempty"`
@@ -2194,7 +2194,8 @@ type ExplainResponse struct {
 	// Why a Pod waits or is not ready. Unset for a Run, and for a Pod without trouble.
 	Cause *Cause `protobuf:"bytes,30,opt,name=cause,proto3" json:"cause,omitempty"`
 	// Up to 3 changes, the least harmful first. With each one, the Pod fits together with the other Pending Pods of its
-	// controller, or its group fits. Empty for callers who may not list Nodes.
+	// controller, or its group fits; a Run starts in spite of the Runs ahead of it. Empty for callers who may not list
+	// candidates.
 	Remedies []*Remedy `protobuf:"bytes,31,rep,name=remedies,proto3" json:"remedies,omitempty"`
 	// True if the search for remedies reached its limit, so that others may exist.
 	RemediesIncomplete bool `protobuf:"varint,32,opt,name=remedies_incomplete,json=remediesIncomplete,proto3" json:"remedies_incomplete,omitempty"`

@@ -1869,6 +1869,8 @@ func (x *ClaimFix) GetStorageClass() string {
 }
 
 // A change that the server has simulated, and with which the whole request fits. Only the fields of its kind are set.
+// For a Run, Nodes are Runtime Pods and Pods are Runs. ADD then has the new Pods' capacity in `requests`, and CLAIM
+// binds the Run's workspace to the Pod in `nodes`.
 type Remedy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  RemedyKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=berth.v1.RemedyKind" json:"kind,omitempty"`

@@ -111,7 +111,8 @@ def test_the_port_of_the_metrics_may_be_taken(taken_port: int) -> None:
     """The server refuses to start rather than run without metrics."""
     where = f"127.0.0.1:{taken_port}"
     with process(*flags(metrics_listen=where)) as server:
-        assert refusal(server) == f"cannot serve metrics on {where}: address already in use"
+        fix = "choose another address with --metrics-listen, or give --metrics-listen off"
+        assert refusal(server) == f"cannot serve metrics on {where}: address already in use; {fix}"
 
 
 @pytest.mark.costly

@@ -1226,7 +1226,7 @@ class ExplainResponse(_message.Message):
 
     @_builtins.property
     def would_fit_if(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Up to 3 human-readable remedies, each of which would help by itself. For a Pod, these are `remedies` as text."""
+        """Up to 3 human-readable remedies, each of which would help by itself. These are `remedies` as text."""
 
     @_builtins.property
     def matrix(self) -> Global___Matrix:
@@ -1255,7 +1255,8 @@ class ExplainResponse(_message.Message):
     @_builtins.property
     def remedies(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.Remedy]:
         """Up to 3 changes, the least harmful first. With each one, the Pod fits together with the other Pending Pods of its
-        controller, or its group fits. Empty for callers who may not list Nodes.
+        controller, or its group fits; a Run starts in spite of the Runs ahead of it. Empty for callers who may not list
+        candidates.
         """
 
     @_builtins.property

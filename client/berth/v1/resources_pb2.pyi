@@ -945,7 +945,10 @@ Global___ClaimFix: _TypeAlias = ClaimFix  # noqa: Y015
 
 @_typing.final
 class Remedy(_message.Message):
-    """A change that the server has simulated, and with which the whole request fits. Only the fields of its kind are set."""
+    """A change that the server has simulated, and with which the whole request fits. Only the fields of its kind are set.
+    For a Run, Nodes are Runtime Pods and Pods are Runs. ADD then has the new Pods' capacity in `requests`, and CLAIM
+    binds the Run's workspace to the Pod in `nodes`.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -73,7 +73,7 @@ class KindAdvice(Protocol):
     proposes: bool = False
     """Whether the kind implements `ladders`.
 
-    If not, the API's answers leave the field `cause` empty, and their field `would_fit_if` has only unproven hints.
+    If not, the API's answers leave the field `cause` empty. Runs get their remedies from `inspection.remedies.runs`.
     """
 
     def obstacle(self, cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:

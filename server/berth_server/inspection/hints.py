@@ -1,6 +1,6 @@
 """Suggests, without simulating them, changes that would let one more item fit.
 
-Explain uses these hints for a Run, which gets no proven remedies, and Simulate for the first copy that does not fit.
+Simulate gives these hints for the first copy that does not fit.
 They are worded to follow "It would fit with", as in "2 more cpu free on n1". They never name other items, which may
 belong to another tenant.
 

@@ -121,7 +121,7 @@ class Remedy(Frozen):
     tolerations: Sequence[NewToleration] = ()
     selector: SelectorFix | None = None
     requests: Mapping[str, int] = msgspec.field(default_factory=dict)
-    """For REQUESTS: the largest total requests of one Pod that fit, by resource."""
+    """For REQUESTS: the largest total requests of one Pod that fit, by resource. For ADD: a Runtime Pod's capacity."""
     nodes: Sequence[str] = ()
     """For UNCORDON and REPAIR: the Nodes to uncordon or to make healthy."""
     like: str = ""

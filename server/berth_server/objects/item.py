@@ -124,6 +124,8 @@ class Item:
     """The class that a Run names in its label. `placement.context.priorities` looks it up, and sets `priority`."""
     share: str | None = field(default=None, metadata=PSEUDONYM)
     """A Run's value of the label `kinds.run.shareBy`, or "" if it has none. None if the pool is not shared out."""
+    workflow: str = ""
+    """The `Kind/name` of a Run's WorkflowRun. Only explanations read it, whereas `owners` also affect placement."""
     draft_group: Group | None = field(default=None, metadata=OMITTED)
     """For a member that a request gives as a manifest: its PodGroup, if that has claims. The state may lack it."""
     admitted: Admitted | None = field(default=None, compare=False, metadata=OMITTED)

@@ -195,8 +195,8 @@ def test_a_bound_pod_shows_what_it_waits_for(tmp_path, pod, want):
             id="daemons",
         ),
         pytest.param(controller("ReplicaSet", {"replicas": 2}, {"replicas": 2}), "", id="complete"),
-        pytest.param(controller("Job", {}, {"startTime": "t", "succeeded": 1}), "", id="succeeded"),
-        pytest.param(controller("Job", {}, {"startTime": "t", "failed": 1}), "", id="backing-off"),
+        pytest.param(controller("Job", {}, {"startTime": "2026-01-01T00:00:00Z", "succeeded": 1}), "", id="succeeded"),
+        pytest.param(controller("Job", {}, {"startTime": "2026-01-01T00:00:00Z", "failed": 1}), "", id="backing-off"),
     ],
 )
 def test_missing_replicas_are_no_all_clear(tmp_path, workload, want):

@@ -20,10 +20,9 @@ TOO_SMALL = [
     "No rack fits: 2 considered",
     "  rack r7 lacks 2 members: needs 16 gpu, has 14 free",
     "  rack r1 lacks 8 members: needs 16 gpu, has 8 free",
-    "It would fit with:",
-    "  - capacity for 2 more members in rack r7",
     NEEDS,
 ]
+REMEDY = f"  - 1 more Runtime Pod like py-r7, on Nodes with {RACK}=r7 (spec.replicas of Runtime py)"
 
 
 def racks(**gpus: int) -> list[Json]:
@@ -36,7 +35,7 @@ def racks(**gpus: int) -> list[Json]:
 def test_why_a_gang_with_one_rack_too_small(tmp_path: Path, what: str) -> None:
     """The answer is the same for the group and for each member, although every member would fit alone."""
     result = Cluster(tmp_path, *GANG, *racks(r1=8, r7=14)).ask("why", what, "--exit-code")
-    assert (result.stdout.splitlines(), result.exit_code) == ([*TOO_SMALL, STATUS], 3)
+    assert (result.stdout.splitlines(), result.exit_code) == ([*TOO_SMALL, "It would fit with:", REMEDY, STATUS], 3)
 
 
 def test_a_gang_that_is_not_submitted_yet(tmp_path: Path) -> None:

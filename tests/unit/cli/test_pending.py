@@ -243,5 +243,5 @@ def test_runs_do_not_bury_pods(tmp_path, pods, flags, want_kinds, want_remedy):
     text = Cluster(tmp_path, node_json(), run("a"), run("b"), *pods).ask("why", *flags).stdout
     assert re.findall(r"^\d (Pod|Runs)[,:]", text, re.MULTILINE) == want_kinds
     assert "run/a, run/b" in text
-    assert ("- a Runtime Pod of runtime" in text) == want_remedy
+    assert ("- 1 more Runtime Pod" in text) == want_remedy
     assert ("For the remedies of Runs" in text) != want_remedy

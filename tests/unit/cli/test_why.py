@@ -25,6 +25,8 @@ TRAIN = run("train", requests={"gpu": 2})
 FULL = runtime_pod("p1", capacity=ROOM)
 BUSY = run("busy", on=FULL, requests={"gpu": 3})
 FREE = runtime_pod("p2", capacity=ROOM)
+ANOTHER = "  - 1 more Runtime Pod like p1 (spec.replicas of Runtime py)"
+LARGER = "  - 1 more Runtime Pod of capacity gpu={}, runs=4 (spec.replicas and spec.capacity.resources of Runtime py)"
 INVALID = (
     'InvalidResources: Run ns/train can\'t be placed: spec.resources.requests.gpu: "1.5" is not a whole number; '
     "Run resources are counted in whole units."
@@ -47,8 +49,8 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
                 "No runtime pod fits: 1 considered",
                 "  1  InsufficientCapacity  gpu: needs 2, 1 free (p1)",
                 "It would fit with any one of:",
-                "  - 1 more gpu free on p1 (one Run there uses that much)",
-                "  - another Runtime Pod like p1",
+                ANOTHER,
+                "  - the end of 1 Run on p1 (run/busy)",
                 waiting(),
             ],
             id="capacity",
@@ -59,8 +61,9 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [
                 "No runtime pod fits: 1 considered",
                 "  1  InsufficientCapacity  gpu: needs 9, 4 free (p2)",
-                "It would fit with:",
-                "  - another Runtime Pod of runtime py with gpu=9",
+                "It would fit with any one of:",
+                "  - a request for gpu=4 in place of gpu=9, in a new Run",
+                LARGER.format(9),
                 waiting(),
             ],
             id="more-than-any-has",
@@ -71,8 +74,6 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [
                 "No runtime pod fits: 2 considered",
                 "  2  UnsatisfiedRunAffinity  target app=loader is on none of the runtime pods",
-                "It would fit with:",
-                "  - a Run that matches its affinity, on a Runtime Pod where it fits",
                 waiting(),
             ],
             id="affinity",
@@ -90,9 +91,8 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
                 "No runtime pod fits: 2 considered",
                 "  1  InsufficientCapacity    gpu: needs 2, 1 free (p1)",
                 "  1  UnsatisfiedRunAffinity  target app=loader is on p1 only",
-                "It would fit with any one of:",
-                "  - 1 more gpu free on p1 (one Run there uses that much)",
-                "  - a Run that matches its affinity, on a Runtime Pod where it fits",
+                "It would fit with:",
+                "  - the end of 1 Run on p1 (run/busy)",
                 waiting(),
             ],
             id="affinity-to-a-full-pod",
@@ -123,9 +123,9 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [
                 "No runtime pod fits: 2 considered",
                 "  2  InsufficientCapacity  gpu: needs 2, 1 free on 2 runtime pods (p1)",
-                "It would fit with any one of:",
-                "  - 1 more gpu free on p1 (one Run there uses that much)",
-                "  - another Runtime Pod like p1",
+                "It would fit with:",
+                "  - 2 more Runtime Pods like p1 (spec.replicas of Runtime py)",
+                "2 more Runtime Pods would start all 2 waiting Runs.",
                 (
                     "Expected start: in 10m to 1h10m, if every Run runs once, for its declared maximum time,"
                     " and nothing else changes."
@@ -140,8 +140,9 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [
                 "No runtime pod fits: 1 considered",
                 "  1  StaleHeartbeat  oldest 59 s (p1)",
-                "It would fit with:",
-                "  - a fresh heartbeat from a stale Runtime Pod (check its runtimed)",
+                "It would fit with any one of:",
+                "  - a fresh heartbeat from p1 (check the runtimed)",
+                ANOTHER,
                 waiting(),
             ],
             id="stale-heartbeat",
@@ -152,7 +153,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [
                 "NoRuntimePods: Run ns/train needs a Runtime Pod of runtime rust, and there is none.",
                 "It would fit with:",
-                "  - a Runtime Pod of runtime rust",
+                "  - 1 more Runtime Pod of capacity runs=2 (spec.replicas of Runtime rust)",
                 waiting(),
             ],
             id="no-runtime-pod",
@@ -257,8 +258,9 @@ def test_a_manifest_that_does_not_exist(tmp_path: Path) -> None:
     assert result.stdout.splitlines() == [
         "No runtime pod fits: 1 considered",
         "  1  InsufficientCapacity  gpu: needs 8, 4 free (p2)",
-        "It would fit with:",
-        "  - another Runtime Pod of runtime py with gpu=8",
+        "It would fit with any one of:",
+        "  - a request for gpu=4 in place of gpu=8, in a new Run",
+        LARGER.format(8),
     ]
     assert result.exit_code == 3
     assert cluster.ask("why", "-f", "-", text=text).exit_code == 0
@@ -271,7 +273,7 @@ def test_as_data(tmp_path: Path) -> None:
     assert told["reason"] == "InsufficientCapacity"
     assert told["message"] == "Run ns/train fits on 0 of 1 runtime pods: 1 InsufficientCapacity."
     assert (told["queue"]["item"]["position"], told["queue"]["of"], told["queue"]["poolOf"]) == (1, 1, 1)
-    assert told["wouldFitIf"][0] == "1 more gpu free on p1 (one Run there uses that much)"
+    assert told["wouldFitIf"][0] == "1 more Runtime Pod like p1 (spec.replicas of Runtime py)"
 
 
 @pytest.mark.parametrize(

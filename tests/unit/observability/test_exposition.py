@@ -15,6 +15,8 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from berth_server.observability.exposition import MAX_CONNECTIONS, ExpositionError, Pair, serve_metrics
 
+FIX = "choose another address with --metrics-listen, or give --metrics-listen off"
+
 
 def test_serves_the_registry_and_gives_the_port_back() -> None:
     """A scrape returns the value that was set, and `close` frees the port."""
@@ -72,14 +74,14 @@ def test_a_port_in_use_is_one_sentence() -> None:
             serve_metrics(CollectorRegistry(), "127.0.0.1", first.port)
     finally:
         first.close()
-    assert str(caught.value) == f"cannot serve metrics on 127.0.0.1:{first.port}: address already in use"
+    assert str(caught.value) == f"cannot serve metrics on 127.0.0.1:{first.port}: address already in use; {FIX}"
 
 
 def test_an_address_of_another_machine_is_one_sentence() -> None:
     """The operating system's error is reported together with the address."""
     with pytest.raises(ExpositionError) as caught:
         serve_metrics(CollectorRegistry(), "192.0.2.1", 0)
-    assert str(caught.value) == "cannot serve metrics on 192.0.2.1:0: cannot assign requested address"
+    assert str(caught.value) == f"cannot serve metrics on 192.0.2.1:0: cannot assign requested address; {FIX}"
 
 
 @pytest.mark.parametrize(

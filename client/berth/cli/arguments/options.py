@@ -148,7 +148,7 @@ def _with_session(command: F, *, is_read: bool) -> F:
         "-s",
         "--server",
         metavar="HOST:PORT",
-        help="Server address, unix:///PATH, or in-cluster://NAMESPACE.  [default: 127.0.0.1:50051]",
+        help="Or unix:///PATH, or in-cluster://NS.  [default: 127.0.0.1:50051]",
     )
     @click.option("--context", metavar="NAME", help=_CONTEXT_HELP_OF_READS if is_read else _CONTEXT_HELP)
     @click.option("--timeout", type=seconds, default="10s", hidden=True)

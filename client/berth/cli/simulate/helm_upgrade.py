@@ -131,12 +131,13 @@ def read(session: Session, files: Sequence[str], kinds_file: str, *, force: bool
         dropped=helm.dropped_obstacles(tried),
         cluster_name=cluster_name,
         stalled={resource.title: resource.stall for resource in tried if resource.stall},
-        unawaited={
-            (resource.body["kind"], resource.namespace or release.namespace, text(resource.body, "metadata", "name"))
-            for resource in tried
-            if not awaits_pods(resource, tried, release.namespace)
-        },
+        unawaited=_unawaited_workloads(tried, release.namespace),
     )
+
+
+def _unawaited_workloads(tried: Sequence[TriedObject], namespace: str) -> set[tuple[str, str, str]]:
+    workloads = [resource for resource in tried if not awaits_pods(resource, tried, namespace)]
+    return {(each.body["kind"], each.namespace or namespace, text(each.body, "metadata", "name")) for each in workloads}
 
 
 def _dry_run_objects(

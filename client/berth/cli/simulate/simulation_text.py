@@ -46,7 +46,8 @@ def lines(result: pb.SimulationResult, *, wide: bool, remedies: bool = False, ch
     # What the forecast depends on is also among the caveats, but was shown above.
     yield from indented(caveat(text) for text in result.caveats if text != result.forecast.depends_on)
     # Results about Pods have a `cause`. Their remedies are shown once, after the last result.
-    if remedies and result.would_fit_if and not result.HasField("cause"):
+    # The hints for a Run are not simulated. `why` has proven remedies for one Run or group at a time.
+    if remedies and result.would_fit_if and not result.HasField("cause") and result.kind != "Run":
         yield from indented([Line("It would fit with:", "remedy"), *bullets(result.would_fit_if)])
 
 

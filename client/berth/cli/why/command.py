@@ -29,6 +29,7 @@ Examples:
   berth why -A                               all that is Pending or not ready, by cause
   berth why train-7 -n team-a                a Run, Pod, group or workload with this name
   berth why deployment/web                   a workload, and its Pods that are not ready
+  berth why workflowrun/release              the Runs of a Workflow
   berth why pod web-1 web-2                  several Pods, as in kubectl
   berth why pod/web-1 --cluster kubernetes   without a server
   berth why group/training                   a PodGroup or a CompositePodGroup
@@ -148,7 +149,7 @@ class ObjectExplainer:
         if kind == options.ANY_KIND:
             return ()
         if subjects.is_workload(argument):
-            return ("Pod",)
+            return ("Run",) if kind == "WorkflowRun" else ("Pod",)
         if options.is_group(argument):
             return topics_needed_for(argument)  # the list of groups, and what it takes to place their members
         return topics_needed_for(self.session.item_ref(kind, name))  # "Pod" or "Run"
@@ -215,7 +216,7 @@ def _names_to_read(arguments: Sequence[Argument]) -> Sequence[Argument]:
 def _needs_whole_cluster(argument: Argument) -> bool:
     """Whether the argument is a Run or a group. Only for Pods and workloads can a part of the cluster be enough."""
     kind, _name = argument
-    return kind == "Run" or options.is_group(argument)
+    return kind in ("Run", "WorkflowRun") or options.is_group(argument)
 
 
 def _join_explanations(explanations: "Sequence[Explanation]") -> "Explanation":

@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from berth.cli.output.lines import Line, as_line, indented, join_paragraphs
 from berth.cli.output.table import abridged_list, printable
 from berth.cli.output.terminal import ColouredText, coloured
-from berth.cli.wording import advice_text, report_text
+from berth.cli.wording import advice_text, item_text, report_text
 from berth.cli.wording.group_text import counted
-from berth.cli.wording.item_text import caveat, caveats_of_scheduler, nearest, paragraph, remedies, remedy_verb
+from berth.cli.wording.item_text import caveat, caveats_of_scheduler, nearest, paragraph, remedy_verb
 from berth.durations import span
 
 if TYPE_CHECKING:
@@ -139,7 +139,7 @@ def of_workload(
     has_pods = answer.selected > 0
     has_counts = has_pods or answer.workload.summary or answer.workload.facts
     if has_counts or not answer.stalled:
-        yield Line(f"{title.lower()}: {_workload_counts(answer)}")
+        yield Line(f"{title.lower()}: {_workload_counts(answer, _kind_of_items(title))}")
     yield from indented(answer.workload.facts)
     yield from stalled(answer, namespaces=all_namespaces)
 
@@ -148,13 +148,19 @@ def of_workload(
         yield ""
         if all_namespaces:
             yield f"In namespace {example.namespace}:"
+        if cause.kind == "Run":  # the cause of a Pod has its name
+            yield Line(f"run/{example.name}:")
         yield from map(as_line, paragraph(cause.example, preemption, example.name, example.namespace))
         if cause.count > 1:
             yield f"{counted(cause.count, cause.kind)} have this cause."
     yield from _footnotes(answer)
 
 
-def _workload_counts(answer: "pb.ExplainPendingResponse") -> str:
+def _kind_of_items(workload: str) -> str:
+    return "Run" if workload.startswith("WorkflowRun/") else "Pod"
+
+
+def _workload_counts(answer: "pb.ExplainPendingResponse", kind: str) -> str:
     """Format the workload's own summary, and how many of its Pods are Pending, unready or restarted."""
     counts = []
     if answer.HasField("workload") and not answer.workload.exists:
@@ -164,7 +170,7 @@ def _workload_counts(answer: "pb.ExplainPendingResponse") -> str:
 
     if answer.pending or not answer.workload.summary:
         pod_count = answer.selected
-        counts.append(f"{answer.pending} of {counted(pod_count, 'Pod')} Pending" if pod_count else "no Pods")
+        counts.append(f"{answer.pending} of {counted(pod_count, kind)} Pending" if pod_count else f"no {kind}s")
     if answer.unready:  # the workload's own counts do not show a surge Pod that crashes
         counts.append(f"{counted(answer.unready, 'Pod')} not ready")
     if answer.restarted:
@@ -183,7 +189,7 @@ def not_found(answer: "pb.ExplainPendingResponse", title: str, namespace: str) -
     if answer.HasField("workload"):
         return " ".join([f"there is no {title.replace('/', ' ')}{where}.", *notes])
     hint = f"If it exists, `kubectl describe {title.lower()}` shows why."
-    return " ".join([f"there are no Pods of {title}{where}.", *notes, hint])
+    return " ".join([f"there are no {_kind_of_items(title)}s of {title}{where}.", *notes, hint])
 
 
 # --- what both outputs share ------------------------------------------------------------------------------------------
@@ -360,5 +366,7 @@ def _advice_from_rejections(cause: "pb.PendingCause") -> Iterator[str]:
     group = example.plan.unschedulable.group
     if group:
         yield f"It is placed with its group: see `berth why group/{group} -n {cause.items[0].namespace}`."
+    elif example.remedies_incomplete and not example.remedies:
+        yield f"For remedies, see `berth why run/{cause.items[0].name} -n {cause.items[0].namespace}`."
     else:
-        yield from remedies(example.would_fit_if)
+        yield from item_text.advice(example, namespace="")

@@ -36,6 +36,7 @@ _WORKLOADS: Final = (
     _WorkloadKind("PyTorchJob"),
     _WorkloadKind("TFJob"),
     _WorkloadKind("MPIJob"),
+    _WorkloadKind("WorkflowRun"),
     _WorkloadKind("RayJob", is_tentative=True),
     _WorkloadKind("RayService", is_tentative=True),
     _WorkloadKind("TrainJob", is_tentative=True),

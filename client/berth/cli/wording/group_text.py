@@ -15,7 +15,7 @@ from typing import Final
 
 from berth.cli.output.lines import indented
 from berth.cli.output.table import Table
-from berth.cli.wording.item_text import caveat, remedies
+from berth.cli.wording.item_text import caveat
 from berth.v1 import group_service_pb2 as pb
 from berth.v1.resources_pb2 import Diagnosis
 
@@ -43,7 +43,8 @@ def members_of(plan: pb.PlanGroupResponse) -> Iterator[pb.MemberResult]:
 
 def reserved_members(root: pb.GroupResult) -> list[pb.MemberResult]:
     """Return the members of a subtree that count as scheduled, but are not bound yet."""
-    return [member for group in groups_of(root) for member in group.members if member.reserved]
+    members = (member for group in groups_of(root) for member in group.members)
+    return [member for member in members if member.reserved]
 
 
 def awaited_members(root: pb.GroupResult) -> list[pb.MemberResult]:
@@ -145,7 +146,7 @@ def _member_row(group: pb.GroupResult, member: pb.MemberResult) -> list[str]:
 
 
 def _explain_nearest_miss(root: pb.GroupResult, max_domains: int | None) -> Iterator[str]:
-    """Yield what the tree lacks in up to `max_domains` domains (None for all), and any hint about what would help."""
+    """Yield what the tree lacks in up to `max_domains` domains (None for all), and what is at fault."""
     if root.domains:
         yield f"No {_topology_name(root)} fits: {len(root.domains)} considered"
         yield from indented(_misses_by_domain(root, max_domains))
@@ -158,8 +159,6 @@ def _explain_nearest_miss(root: pb.GroupResult, max_domains: int | None) -> Iter
     if obstacle:
         yield from indented([obstacle])
     yield from indented(_claims_at_fault(root))
-    if not obstacle:
-        yield from _capacity_hint(root)
 
 
 def _misses_by_domain(root: pb.GroupResult, max_domains: int | None) -> Iterator[str]:
@@ -213,20 +212,6 @@ def _most_relevant_diagnosis(root: pb.GroupResult) -> Diagnosis | None:
         if rejected:
             return rejected[0].diagnosis
     return None
-
-
-def _capacity_hint(root: pb.GroupResult) -> Iterator[str]:
-    """Yield how much more capacity a PodGroup of Runs needs.
-
-    Pods get simulated remedies instead. A CompositePodGroup gets no hint: if the failing child fitted, the next child
-    might not.
-    """
-    has_runs = any(member.kind == "Run" for member in root.members)
-    if root.kind != "PodGroup" or not has_runs:
-        return
-    miss = root.nearest_miss
-    place = f" in {_format_domain(root, miss.domain)}" if miss.domain else ""
-    yield from remedies([f"capacity for {counted(miss.members, 'more member')}{place}"])
 
 
 def _explain_failure_without_nearest_miss(plan: pb.PlanGroupResponse) -> list[str]:

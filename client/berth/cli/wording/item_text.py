@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
 from berth.cli.output.lines import Count, Line, bullets, indented
-from berth.cli.output.table import printable
+from berth.cli.output.table import abridged_list, printable
 from berth.cli.wording import advice_text, report_text
 from berth.cli.wording.status_text import status_lines
 from berth.durations import span
@@ -33,10 +33,7 @@ def paragraph(
     """
     yield from _why_it_waits(answer, name)
 
-    if answer.HasField("cause"):
-        yield from advice(answer, namespace)
-    else:
-        yield from remedies(answer.would_fit_if)
+    yield from advice(answer, namespace)
     yield from answer.cause.others  # sentences that count the Nodes which are ruled out for other reasons
     yield from preemption
 
@@ -138,13 +135,22 @@ def reports(answer: "inspection_pb.ExplainResponse", name: str) -> Iterator[str]
 
 
 def advice(answer: "inspection_pb.ExplainResponse", namespace: str, subject: str = "") -> Iterator[str]:
-    """Yield the remedies of a Pod, or a note if the search reached its limit before it found any.
+    """Yield the remedies of an item, or a note if the search reached its limit before it found any.
 
     Pods of `namespace` are named without it. `subject`, such as "The group", starts the first sentence.
     """
-    yield from advice_text.remedies(answer.remedies, namespace, subject, verb=remedy_verb(answer))
+    if answer.plan.pool.kind == "Run" or not answer.remedies:  # an older server has only `would_fit_if`
+        yield from remedies(list(map(_phrase_for_run, answer.remedies)) or answer.would_fit_if)
+        yield from (step for remedy in answer.remedies for step in remedy.steps)
+    else:
+        yield from advice_text.remedies(answer.remedies, namespace, subject, verb=remedy_verb(answer))
     if answer.remedies_incomplete and not answer.remedies:
         yield "The search for remedies reached its limit."
+
+
+def _phrase_for_run(remedy: "pb.Remedy") -> str:
+    names = [f"run/{key.name}" for key in remedy.awaited]
+    return f"{remedy.message} ({abridged_list(names, 60)})" if names else remedy.message
 
 
 def remedy_verb(answer: "inspection_pb.ExplainResponse") -> str:

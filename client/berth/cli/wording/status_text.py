@@ -92,6 +92,8 @@ def _describe_queue_state(queue: "inspection_pb.QueuePlace", pool: "pb.Pool") ->
     match entry.state:
         case messages.PENDING_STATE_IN_FLIGHT:
             return "being tried now"
+        case messages.PENDING_STATE_RESERVED:
+            return "reserved"
         case messages.PENDING_STATE_BACKOFF:
             return f"in backoff{time_left}"
         case messages.PENDING_STATE_RETRY_DELAY:

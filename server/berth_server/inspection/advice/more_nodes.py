@@ -38,8 +38,8 @@ from berth_server.state.domains import Domains, domains_by
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
-_MAX_ADDED: Final = 5000
-"""The most new Nodes that a proposal asks for."""
+MAX_ADDED: Final = 5000
+"""The most new candidates that a proposal asks for."""
 _CODE_OF_NO_NODE: Final = -2
 """The values of a label are numbered from 0, and a Node without the label has -1. So this code matches no Node."""
 _MAX_MODELS: Final = 4
@@ -65,7 +65,7 @@ def propose_more_nodes(rejections: NodeRejections, shortage: Shortage) -> Iterat
     rows = _sort_best_model_first(rejections, _rows_worth_copying(rejections), shortage.domain)
     traits = _traits_of_nodes(rejections)
     label_keys = _label_keys_to_mention(rejections, shortage.domain)
-    node_counts = range(1, min(shortage.missing, _MAX_ADDED) + 1)
+    node_counts = range(1, min(shortage.missing, MAX_ADDED) + 1)
 
     for _ in range(_MAX_MODELS):
         if not len(rows):

@@ -8,7 +8,7 @@ deeper, with a clause such as "it needs 3 cpu, more than is free". It is returne
 `Advisor` may find a root cause behind it. The `Advisor` then adds the cause and the remedies to the answer.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
@@ -32,7 +32,6 @@ from berth_server.inspection.explain.queue_view import QueueView
 from berth_server.inspection.explain.reason import ItemStatus, ReasonText, reason_of, reason_of_fitting
 from berth_server.inspection.explain.reserved import RESERVED_FOR_ANOTHER
 from berth_server.inspection.explain.wait_cause import WaitCause
-from berth_server.inspection.hints import hints
 from berth_server.inspection.standing import standing_notes, steering_notes
 from berth_server.objects.advice import Cause
 from berth_server.objects.conditions import SCHEDULER_ERROR
@@ -112,9 +111,8 @@ class Explainer:
         )
 
         if isinstance(plan.result, Unschedulable):
-            would_fit_if = self._unproven_hints(cycle)
             nearest = _describe_nearest(evaluation.kind, cycle, wait_cause.nearest_row, now)
-            answer = replace(answer, would_fit_if=would_fit_if, nearest=nearest)
+            answer = replace(answer, nearest=nearest)
         if _waits_only_for_a_candidate(plan, status):
             start = await expected_start(self._reader, cycle, now, queued=is_stored)
             answer = replace(answer, expected_start=start)
@@ -164,7 +162,7 @@ class Explainer:
             if wait_in_queue is not None and is_left_to_caller(wait_in_queue):
                 notes.append(f"{item.title} {wait_in_queue.message}.")
 
-        # The answers for a kind that proposes no remedies show no cause, so a note has to say this.
+        # The answers for a Run show no cause, so a note has to say this.
         is_reserved_for_another = cause is not None and cause.reason == RESERVED_FOR_ANOTHER
         if is_reserved_for_another and not evaluation.kind.advice.proposes:
             notes.append("It would fit but for the reservations of others: see `berth get reservations`.")
@@ -184,15 +182,6 @@ class Explainer:
             yield f"It has priority {priority}, from {origin}."
         if behind := self.queue.what_is_ahead_of(item):
             yield f"It waits behind {behind}."
-
-    def _unproven_hints(self, cycle: Cycle) -> Sequence[str]:
-        """Return hints for an item that gets no proven remedies because its kind proposes none."""
-        kind = self._reader.kind(cycle.item)
-        if kind.advice.proposes:
-            return ()
-        if cycle.item.group:
-            return ()  # capacity for one member does not place its group
-        return hints(self._reader.state, kind, cycle)
 
     def explain_plugin_failure(self, item: Item, error: CustomPluginError) -> ExplainResult:
         """Return the answer for a stored item on which `explain` raised `error`."""

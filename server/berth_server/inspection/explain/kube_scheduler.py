@@ -64,7 +64,7 @@ async def differences_of_group(reader: Reader, member: Item, profile: str, outco
     state = reader.state
     members = _unfinished_members(state, root)
 
-    caveats = list(_caveats_of_members(state, root, members))
+    caveats = [*_caveats_of_members(state, root, members), *_caveats_of_shared_claims(state, root, members)]
     if outcome not in (GroupOutcome.FITS, GroupOutcome.UNSCHEDULABLE):
         return GroupDifferences(None, caveats)  # Berth would not try the tree either, and says why
 
@@ -118,13 +118,17 @@ def _caveats_of_members(state: ClusterState, root: Group, members: Sequence[Item
     if has_topology_key and any(pod.spreads or pod.affinities.required or pod.affinities.repelled for pod in waiting):
         yield "it applies affinity and spread only within the domain that it tries"
 
+
+def _caveats_of_shared_claims(state: ClusterState, root: Group, members: Sequence[Item]) -> Iterator[str]:
+    waiting = [needs_of(member) for member in members if is_waiting(member)]
     for use, users in Counter(use for pod in waiting for use in set(pod.claims)).items():
         claim = claim_of(state.view(members[0]), use) if users > 1 else None
         if claim is not None and not claim.volume:
             yield f"it keeps the members that share the new claim {use.name} on one Node"
             break
 
-    named_claims = Counter(entry.claim for pod in waiting for entry in pod.resource_claims if entry.claim)
+    named_claims = Counter(entry.claim for pod in waiting for entry in pod.resource_claims)
+    del named_claims[""]  # a claim from a template belongs to one Pod
     if any(group.claims for group in groups_below(state, root)) or max(named_claims.values(), default=0) > 1:
         yield "it allocates a shared ResourceClaim for the first member, and tries no other devices"
 

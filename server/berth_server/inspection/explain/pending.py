@@ -143,7 +143,7 @@ class PendingExplainer:
 
     def _new_advisor(self, request: ExplainRequest | ExplainPendingRequest, work: int) -> Advisor:
         begin_reading = partial(self._reports.reading, request)
-        remedies = RemedyFinder(self._reader, self._simulator, request.read, work, begin_reading)
+        remedies = RemedyFinder(self._reader, self._service.queue, self._simulator, request.read, work, begin_reading)
         return Advisor(self._reader, self._new_cause_finder(request.read), remedies)
 
     def _new_cause_finder(self, read: ReadOptions) -> CauseFinder:
@@ -263,7 +263,7 @@ class PendingExplainer:
 
 
 def _is_owned_by_any(workload_titles: frozenset[str], item: Item) -> bool:
-    owner_titles = map(str.lower, item.owners)
+    owner_titles = map(str.lower, (*item.owners, item.workflow))
     return not workload_titles.isdisjoint(owner_titles)
 
 

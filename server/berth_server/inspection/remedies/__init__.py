@@ -10,6 +10,8 @@ In reading order:
 - `pending`: the entry point for Explain, which uses the modules below.
 - `pending_set`: collects the Pending items that a remedy must place together.
 - `proof`: proves a proposal on these items.
+- `backlog`: plays the work that is ahead in the queue, and would get new capacity first.
+- `runs`: proves the proposals for a Run, and finds how many Runtime Pods its pool lacks.
 - `rollouts`: the state of a Deployment or a StatefulSet, and what its controller would do after a change.
 - `rollout_finder`: finds that state for a Pod.
 - `rehearsals`: plays a proposal under that controller, to find the steps that it needs, such as "delete pod/web-0".

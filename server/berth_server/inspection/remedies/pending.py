@@ -28,21 +28,27 @@ from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.inspection.advice import autoscaling
+from berth_server.inspection.advice.more_nodes import MAX_ADDED
 from berth_server.inspection.remedies import search
+from berth_server.inspection.remedies.backlog import Backlogs
 from berth_server.inspection.remedies.pending_set import Goal, PendingSet, PendingSetFinder, as_gang, shared_revision
 from berth_server.inspection.remedies.proof import PendingProver, place_on_trial
 from berth_server.inspection.remedies.rollout_finder import RolloutFinder
 from berth_server.inspection.remedies.rollouts import NO_CHANGE, CurrentRollout, may_create_more_pods
+from berth_server.inspection.remedies.runs import RunRemedyFinder
 from berth_server.inspection.reports.reading import Reading
 from berth_server.inspection.simulate.simulator import Simulator
 from berth_server.kinds.pod.model.neighbours import runs_autoscaler
 from berth_server.kinds.pod.model.objects import NODE
+from berth_server.objects.advice import Remedy, RemedyKind
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
+from berth_server.queue.pending import PendingQueue
 from berth_server.state.trial import Trial
 
 _NOT_REHEARSED: Final = "This is checked only for the Pods that are Pending now, not for the rest of the rollout."
+_AHEAD_NOT_COUNTED: Final = "This leaves out the work that is ahead in the queue, and may take these Nodes first."
 
 _MAX_TEMPLATES: Final = 8
 """At most this many different templates of a group are filtered, to find a member that fits nowhere."""
@@ -54,6 +60,7 @@ class RemedyFinder:
     def __init__(
         self,
         reader: Reader,
+        queue: PendingQueue,
         simulator: Simulator,
         read: ReadOptions,
         work: int,
@@ -64,15 +71,18 @@ class RemedyFinder:
         self._simulator = simulator
         self._read = read
 
-        # There are three separate limits. The search for waiting comes first, because it decides the cause, and
-        # rehearsals need whole forks. Neither must use up the effort for the other remedies.
+        # There are separate limits. The search for waiting comes first, because it decides the cause, and
+        # rehearsals and the backlog need whole forks. None must use up the effort for the other remedies.
         self._effort_for_waiting = search.Effort(work, reader.clock, read)
         self._effort_for_changes = search.Effort(work, reader.clock, read)
         self._effort_for_rehearsals = search.Effort(work, reader.clock, read)
+        self._effort_for_backlog = search.Effort(work, reader.clock, read)
 
         self._pause = ShortSteps(reader.clock)
         self._pending_sets = PendingSetFinder(reader, read, self._pause)
         self._proposer = Proposer(reader, read.profile)
+        self._backlogs = Backlogs(reader, queue, read.profile, self._pause)
+        self.runs = RunRemedyFinder(reader, self._backlogs, read, work)
         self.rollouts = RolloutFinder(reader, self._pause, begin_reading)
 
         self._is_autoscaled: bool | None = None
@@ -160,7 +170,41 @@ class RemedyFinder:
             effort_for_rehearsals=self._effort_for_rehearsals,
             needs_only_changed_candidates=_can_only_go_where_cluster_changes(pending_set, proposed.cycle),
         )
-        return await search.find_remedies(proposed.ladders, prover.prove)
+        found = await search.find_remedies(proposed.ladders, prover.prove)
+        checked = [await self._with_work_ahead(remedy, proposed.ladders, prover) for remedy in found.proven]
+        return replace(found, proven=[remedy for remedy in checked if remedy is not None])
+
+    async def _with_work_ahead(self, remedy: Remedy, ladders: Sequence[Ladder], prover: PendingProver) -> Remedy | None:
+        """Enlarge a remedy that brings Nodes by those that the work ahead would take. None if no size is enough."""
+        if remedy.kind not in (RemedyKind.ADD, RemedyKind.UNCORDON, RemedyKind.REPAIR):
+            return remedy
+        ahead = await self._backlogs.ahead_of(prover.pending_set.members)
+        if not ahead:
+            return remedy
+
+        ladder = next(ladder for ladder in ladders if _has_proposed(ladder, remedy))
+        if remedy.added:
+            most = min(remedy.added + sum(len(work.members) for work in ahead), MAX_ADDED)
+            ladder = replace(ladder, parts=range(remedy.added, most + 1))
+        effort = self._effort_for_backlog
+        prover = replace(
+            prover,
+            effort=effort,
+            effort_for_rehearsals=effort,
+            needs_only_changed_candidates=False,
+            place_work_ahead=partial(self._backlogs.play, backlog=ahead, effort=effort),
+        )
+        found = await search.find_remedies([ladder], prover.prove)
+
+        if found.incomplete:
+            return replace(remedy, steps=[*remedy.steps, _AHEAD_NOT_COUNTED])
+        if not found.proven:
+            return None
+        (enlarged,) = found.proven
+        if enlarged.added > remedy.added:
+            step = f"That includes {enlarged.added - remedy.added} for the work that is ahead in the queue."
+            return replace(enlarged, steps=[*enlarged.steps, step])
+        return enlarged
 
     async def facts_of_controller(self, item: Item) -> list[str]:
         """Return sentences about what the item's controller has to do with its wait."""
@@ -213,6 +257,11 @@ class RemedyFinder:
         without_keys = replace(pending_set, tree=as_gang(members), must_place_all=True)
         candidate_names = await place_on_trial(self._reader, without_keys, NO_CHANGE, self._read.profile, self._pause)
         return candidate_names is not None
+
+
+def _has_proposed(ladder: Ladder, remedy: Remedy) -> bool:
+    first = search.first_remedy(ladder)
+    return first.kind is remedy.kind and first.like == remedy.like
 
 
 def _key_of_waiting(goal: Goal) -> Hashable:

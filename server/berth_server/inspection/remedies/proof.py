@@ -8,7 +8,7 @@
   controller on a fork.
 """
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Self
@@ -19,6 +19,7 @@ from berth_server.api.simulation import SimulateRequest, Step
 from berth_server.framework.advice import Proposal
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.pending_set import PendingSet, PendingSetFinder, as_gang, is_manifest
@@ -53,6 +54,8 @@ class PendingProver(Frozen):
 
     They can then only go where the cluster changes, so a fork needs just the changed candidates.
     """
+    place_work_ahead: Callable[[Reader], Awaitable[list[Placed]]] | None = None
+    """Returns the places that the work ahead in the queue takes on a changed fork."""
 
     async def prove(self, proposal: Proposal) -> Remedy | None:
         """Try one proposal. Return its remedy, with the steps that it needs, or None if the items would not fit."""
@@ -142,6 +145,9 @@ class PendingProver(Frozen):
         async with self.simulator.prepared(request, only=only_uids) as simulation:
             apply_to_fork(proposal, simulation.fork)
             await simulation.run(())  # starts the DaemonSets of the added candidates
+            if self.place_work_ahead is not None:
+                async for placed in self.pause.each(await self.place_work_ahead(simulation.reader)):
+                    simulation.fork.place(placed.item, placed.candidate, placed.assumed)
             yield simulation
 
     def _work_of_fork(self, proposal: Proposal, only_uids: Sequence[str] | None) -> int:

@@ -35,6 +35,8 @@ WORK_PER_COPIED_OBJECT: Final = 50
 """The work to put an item or a candidate into a fork."""
 WORK_PER_CYCLE: Final = 2000
 """The work to create and schedule one Pod in a rehearsal, apart from filtering the candidates."""
+WORK_PER_ENTRY: Final = 20
+"""The work to put one entry of a backlog in order."""
 RELATED_PER_OBJECT: Final = 10
 """This many related objects cost as much as one item, because a fork only indexes them."""
 
@@ -88,7 +90,7 @@ async def find_remedies(ladders: Iterable[Ladder], prove: Proof) -> Remedies:
     proven: dict[RemedyKind, Remedy] = {}
     is_incomplete = False
     for ladder in ladders:
-        if _kind_of_remedy(ladder) in proven:
+        if first_remedy(ladder).kind in proven:
             continue
         try:
             remedy = await _find_smallest_remedy(ladder, prove)
@@ -108,9 +110,9 @@ async def find_remedies(ladders: Iterable[Ladder], prove: Proof) -> Remedies:
     return Remedies(list(proven.values()), is_incomplete)
 
 
-def _kind_of_remedy(ladder: Ladder) -> RemedyKind:
-    first_proposal = ladder.propose(ladder.parts[:1])
-    return first_proposal.remedy.kind
+def first_remedy(ladder: Ladder) -> Remedy:
+    """Return the remedy of a ladder's smallest proposal."""
+    return ladder.propose(ladder.parts[:1]).remedy
 
 
 async def _find_smallest_remedy(ladder: Ladder, prove: Proof) -> Remedy | None:

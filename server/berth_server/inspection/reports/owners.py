@@ -54,6 +54,8 @@ async def owned_by(state: ClusterState, reading: Reading, namespace: str, worklo
     kind, _, name = title.partition("/")
     if not name or not is_custom(kind):
         return Owned(frozenset({title}), [])
+    if kind == "workflowrun":
+        return await _owned_by_workflow(state, reading, namespace, title)
     # As in kubectl, the kind may be a plural.
     spellings = {kind, kind.removesuffix("s"), kind.removesuffix("es")}
     asked_titles = {f"{spelling}/{name}" for spelling in spellings}
@@ -70,6 +72,16 @@ async def owned_by(state: ClusterState, reading: Reading, namespace: str, worklo
     titles = graph.with_descendants([*asked_titles, *guessed])
     left_out = _left_out_worth_a_note(graph, maybe_owned, titles, name)
     return Owned(frozenset(titles), [*_notes(title, guessed, left_out), *reading.notes])
+
+
+async def _owned_by_workflow(state: ClusterState, reading: Reading, namespace: str, title: str) -> Owned:
+    """A Run names its WorkflowRun. A job that calls another Workflow gets a WorkflowRun, which Berth does not read."""
+    similar = set()
+    async for item in reading.pause.each(list(state.items.values())):
+        if namespace in ("", item.namespace) and item.workflow.lower().startswith(f"{title}-"):
+            similar.add(plain_text(item.workflow.lower()))
+    note = f"The Runs of {join_first_few(sorted(similar))} are left out. Ask about a called Workflow by its own name."
+    return Owned(frozenset({title}), [note] if similar else [])
 
 
 class _OwnerGraph:

@@ -109,6 +109,7 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None, share_by:
         message=message,
         conditions=conditions,
         generation=metadata.generation,
+        workflow=metadata.workflow,
         max_run_time=spec.timeout_seconds,
         started=started,
         priority_class=NamedPriority(class_name) if class_name else None,

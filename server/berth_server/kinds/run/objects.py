@@ -13,7 +13,7 @@ from berth_server.objects.conditions import check_conditions
 from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.item import SLOTS
 from berth_server.objects.priority_classes import PRIORITY_CLASSES, BasePriorityClass
-from berth_server.objects.resources import BaseNode, BasePod, Resource
+from berth_server.objects.resources import BaseNode, BasePod, ObjectMeta, Resource
 
 RUN: Final = "Run"
 """The kind of the items."""
@@ -54,10 +54,32 @@ class RunStatus(msgspec.Struct, frozen=True, rename="camel"):
     conditions: msgspec.Raw = msgspec.Raw()
 
 
+class RunOwner(msgspec.Struct, frozen=True, gc=False):
+    """One entry of a Run's `metadata.ownerReferences`."""
+
+    kind: str | None = None
+    name: str | None = None
+
+
+class RunMeta(ObjectMeta, frozen=True, rename="camel"):
+    """The `metadata` of a Run."""
+
+    owner_references: list[RunOwner] | None = None
+
+    @property
+    def workflow(self) -> str:
+        """The `Kind/name` of the WorkflowRun that has created the Run, or ""."""
+        for owner in self.owner_references or ():
+            if owner.kind == "WorkflowRun":
+                return f"{owner.kind}/{owner.name}"
+        return ""
+
+
 class Run(Resource, frozen=True, rename="camel"):
     """One execution (`kruntimes.io/v1alpha1`)."""
 
     kind: ClassVar[str] = RUN
+    metadata: RunMeta
     spec: RunSpec | None = None
     status: RunStatus | None = None
 

@@ -24,7 +24,7 @@ from berth_server.framework.kind import Kind
 from berth_server.kinds.pod.preemption import preemption_caveats
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import SECOND
-from berth_server.placement.cycle.rows import candidate_at, code_of_reason, plugin_and_reason
+from berth_server.placement.cycle.rows import candidate_at, code_of_reason, plugin_and_reason, rejection_at
 from berth_server.state.view import Rows, View
 
 EMPTY_DIAGNOSIS = Diagnosis(considered=0, feasible=0, reasons=(), message="")
@@ -149,7 +149,10 @@ def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int 
     # The kind may know what to blame for this reason. Otherwise the plugin names the row that comes closest.
     nearest = kind.messages.culprit(cycle.item, cycle.view, rows, reason) or cycle.nearest(rows, code)
     if nearest is None:
-        return ReasonCount(plugin, reason, len(rows))
+        # No cause is worded for a Run, so its explanation quotes the filter, as in "workspace w is bound to p1".
+        quotes_filter = now is not None and not kind.advice.proposes and plugin not in cycle.profile.custom
+        detail = rejection_at(cycle, int(rows[0]), code).detail if quotes_filter else ""
+        return ReasonCount(plugin, reason, len(rows), detail)
 
     text = nearest.note or _shortages_text(kind, cycle.view, nearest)
     if now is not None and nearest.lacks:

@@ -8,14 +8,18 @@ from datetime import datetime
 
 from berth_server.api import results
 from berth_server.api.results import PendingState
+from berth_server.groups.model.assembly import members_below
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.plural import counted
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.reader import Reader
 from berth_server.queue.entry import PendingRow, QueueEntry
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import REJECTED, WaitReason
+from berth_server.state.cluster import ClusterState
 
 
 def pending_item_of_row(reader: Reader, row: PendingRow, behind: str = "") -> results.PendingItem:
@@ -33,6 +37,8 @@ def pending_item_of_row(reader: Reader, row: PendingRow, behind: str = "") -> re
 
     # The API shows an entry that the brake has paused as being in backoff.
     state = PendingState.BACKOFF if row.wait_reason is WaitReason.BRAKE else PendingState[row.state.name]
+    if state is not PendingState.IN_FLIGHT and _is_reserved(reader.state, subject):
+        state = PendingState.RESERVED  # the entry stays queued, in case its caller does not bind
     return results.PendingItem(
         kind=subject.kind,
         namespace=subject.namespace,
@@ -70,6 +76,14 @@ def what_is_ahead(queue: PendingQueue, entry: QueueEntry, first_by_pool: Mapping
     if first.level == entry.level and fewest_slots < own_slots:
         return f"a smaller share ({counted(fewest_slots, 'slot')} in use, against {own_slots})"
     return ""
+
+
+def _is_reserved(state: ClusterState, subject: Item | Group) -> bool:
+    """Whether the item, or each waiting member of the tree, has a reservation."""
+    if isinstance(subject, Item):
+        return subject.uid in state.reserved
+    waiting_uids = [uid for uid in members_below(state, subject) if is_waiting(state.items[uid])]
+    return bool(waiting_uids) and all(uid in state.reserved for uid in waiting_uids)
 
 
 def _seconds_until(monotonic_time: float, now: float) -> float:

@@ -25,6 +25,9 @@ OF_LACKS = {
 """Reasons whose remedy is derived from the missing resources."""
 SMALL, LARGE = {"runs": 9, "gpu": 2}, {"runs": 9, "gpu": 8}
 WANTS = run("r", requests={"gpu": 4})
+ANOTHER = "1 more Runtime Pod like p1 (spec.replicas of Runtime py)"
+LARGER = "1 more Runtime Pod of capacity gpu=4, runs={} (spec.replicas and spec.capacity.resources of Runtime py)"
+LESS_OR_LARGER = ["a request for gpu=2 in place of gpu=4, in a new Run", LARGER.format(9)]
 
 
 @pytest.mark.parametrize("kind", [run_kind(), pod_kind(Ownership())], ids=["Run", "Pod"])
@@ -36,10 +39,10 @@ def test_every_reason_has_a_remedy(kind) -> None:
 @pytest.mark.parametrize(
     ("objects", "want"),
     [
-        pytest.param([], ["a Runtime Pod of runtime py"], id="nobody"),
+        pytest.param([], [LARGER.format(2)], id="nobody"),
         pytest.param(
             [runtime_pod("p1", capacity=LARGE), run("a", on=runtime_pod("p1"), requests={"gpu": 5})],
-            ["1 more gpu free on p1 (one Run there uses that much)", "another Runtime Pod like p1"],
+            [ANOTHER, "the end of 1 Run on p1"],
             id="one-that-ends",
         ),
         pytest.param(
@@ -47,22 +50,22 @@ def test_every_reason_has_a_remedy(kind) -> None:
                 runtime_pod("p1", capacity=LARGE),
                 *(run(name, on=runtime_pod("p1"), requests={"gpu": 2}) for name in "abcd"),
             ],
-            ["4 more gpu free on p1", "another Runtime Pod like p1"],
+            [ANOTHER, "the end of 2 Runs on p1"],
             id="several-that-end",
         ),
         pytest.param(
             [runtime_pod("p1", capacity=SMALL)],
-            ["another Runtime Pod of runtime py with gpu=4"],
+            LESS_OR_LARGER,
             id="larger-than-any",
         ),
         pytest.param(
             [runtime_pod("p1", capacity=LARGE, stamp=ago(60)), runtime_pod("p2", capacity=SMALL, stamp=ago(60))],
-            ["a fresh heartbeat from a stale Runtime Pod (check its runtimed)"],
+            ["a fresh heartbeat from p1 (check the runtimed)", ANOTHER],
             id="silent",
         ),
         pytest.param(
             [runtime_pod("p1", capacity=SMALL, stamp=ago(60)), runtime_pod("p2", capacity=SMALL)],
-            ["another Runtime Pod of runtime py with gpu=4"],
+            LESS_OR_LARGER,
             id="silent-and-too-small",
         ),
     ],
@@ -74,14 +77,9 @@ async def test_each_is_enough(objects: list[Any], want: list[str]) -> None:
 
 
 async def test_what_must_go_together() -> None:
-    """If every candidate has several reasons, the remedies for the one with the fewest are combined."""
+    """If every candidate has several reasons, each remedy removes all of them."""
     there = runtime_pod("p1", capacity=SMALL)
     other = run("other", on=there, labels={"app": "loud"}, requests={"gpu": 1})
     asks = run("r", requests={"gpu": 2}, affinity=avoids(term(app="loud")))
     told = await explain(await Harness(asks, there, other).start())
-    assert list(told.would_fit_if) == [
-        (
-            "1 more gpu free on p1 (one Run there uses that much)"
-            " and a Runtime Pod without the Runs that match its anti-affinity"
-        )
-    ]
+    assert list(told.would_fit_if) == [ANOTHER, "the end of 1 Run on p1"]

@@ -185,12 +185,12 @@ def test_a_json_file_with_a_byte_order_mark(load: Load) -> None:
         pytest.param(
             [
                 pod_with_heartbeat("a", heartbeat=None),
-                pod_with_heartbeat("b", heartbeat="soon", created="2026-01-01T01:00:00Z"),
+                pod_with_heartbeat("b", heartbeat="", created="2026-01-01T01:00:00Z"),
             ],
             "",
             LATER,
             "the creation of Pod team/b",
-            id="no-heartbeat-that-can-be-read",
+            id="no-heartbeat",
         ),
         pytest.param(
             [pod_with_heartbeat("a", heartbeat="2026-01-01T01:00:00Z", condition="Ready")],
@@ -283,7 +283,10 @@ def test_a_missing_creation_is_the_moment_it_shows(load: Load) -> None:
         ),
         pytest.param(
             "kind: Run\nmetadata: {name: a, creationTimestamp: yesterday}\n",
-            "c.yaml: document 1: Run default/a: metadata.creationTimestamp 'yesterday' is not an RFC 3339 time",
+            (
+                "c.yaml: document 1: Run default/a: metadata.creationTimestamp 'yesterday' is not an RFC 3339 time;"
+                " write it like 2026-01-01T00:00:00Z"
+            ),
             id="creation",
         ),
         pytest.param(

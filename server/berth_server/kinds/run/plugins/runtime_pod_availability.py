@@ -13,7 +13,7 @@ import numpy as np
 from msgspec import Struct
 from typing_extensions import override
 
-from berth.amounts import shortage
+from berth.amounts import needed, shortage
 from berth_server.framework.contracts import FEASIBLE, CapacityFilter, Codes, Lack, Nearest
 from berth_server.framework.fast_paths import RowFilter
 from berth_server.kinds.run.messages import UNAVAILABLE, Availability
@@ -125,6 +125,8 @@ class RuntimePodAvailability(CapacityFilter, RowFilter):
 
     @override
     def nearest(self, prepared: _RunRequests, view: View, rows: Rows, code: int) -> Nearest | None:
+        if code == _RESOURCE_NOT_ADVERTISED:
+            return _row_with_fewest_missing(prepared, view, rows)
         if code != _INSUFFICIENT_CAPACITY:
             return None
         assert prepared.by_index is not None  # or the code would be _RESOURCE_NOT_ADVERTISED
@@ -154,6 +156,18 @@ def _capacity_codes(requests: list[tuple[int, int]], view: View, rows: Rows | sl
     lacks_a_resource = np.logical_or.reduce(not_advertised_masks)
     codes = np.where(is_short, np.uint8(_INSUFFICIENT_CAPACITY), np.uint8(FEASIBLE))
     return np.where(lacks_a_resource, np.uint8(_RESOURCE_NOT_ADVERTISED), codes)
+
+
+def _row_with_fewest_missing(requests: _RunRequests, view: View, rows: Rows) -> Nearest:
+    """Return the row that advertises the most of the requested resources, and name the others."""
+    indexes = [view.columns.resources[name] for name, _ in requests.by_name if name in view.columns.resources]
+    is_advertised = view.columns.capacity[indexes][:, rows] != NOT_ADVERTISED
+    row = int(rows[is_advertised.sum(axis=0).argmax()])
+    missing = [(name, amount) for name, amount in requests.by_name if not _is_advertised(view, name, row)]
+    notes = [
+        f"{name}: needs {needed(view.pool.key.kind, name, amount)}, not advertised" for name, amount in missing[:3]
+    ]
+    return Nearest(row, note="; ".join(notes))
 
 
 def _row_with_smallest_shortfall(requests: list[tuple[int, int]], view: View, rows: Rows) -> int:

@@ -1,0 +1,205 @@
+"""Plays the work that waits for a pool in the order of the queue, to see who would get new capacity.
+
+A gang that lacks one Node does not start with one more Node if an older gang lacks one too. So the proof of a remedy
+first places what is ahead. The backlog comes from the state, so it includes the Pods of other schedulers.
+"""
+
+from collections.abc import Container, Hashable, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.outcome import Placed
+from berth_server.groups.model.tree import Leaf, Tree, pending_members
+from berth_server.inspection.remedies import search
+from berth_server.inspection.remedies.pending_set import is_manifest
+from berth_server.kinds.pod.eligibility import is_rival
+from berth_server.kinds.run.objects import RUN
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item, is_waiting
+from berth_server.objects.steps import ShortSteps
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.left_to_callers import why_left_to_caller
+from berth_server.placement.groups.trees import Trees
+from berth_server.queue.entry import QueueEntry
+from berth_server.queue.order import EntryHeap, Shares
+from berth_server.queue.pending import PendingQueue
+from berth_server.state.cluster import ClusterState
+from berth_server.state.trial import Trial
+
+
+class WaitingWork(NamedTuple):
+    """An item, or a tree with its pending members, and its entry in the queue."""
+
+    entry: QueueEntry
+    members: Sequence[Item]
+    tree: Tree | None = None
+
+
+class Backlogs:
+    """Finds and plays the backlogs of one call."""
+
+    def __init__(self, reader: Reader, queue: PendingQueue, profile: str, pause: ShortSteps) -> None:
+        self._reader = reader
+        self._queue = queue
+        self._profile = profile
+        self._pause = pause
+        self._trees = Trees(reader)
+        self._waiting_items: list[Item] | None = None
+        self._by_pool: dict[PoolKey, list[WaitingWork]] = {}
+
+    async def of_pool(self, pool: PoolKey) -> list[WaitingWork]:
+        """Return all that a scheduler would place in the pool as soon as it fits, in no particular order."""
+        if self._waiting_items is None:
+            self._waiting_items = await self._pause.filtered(list(self._reader.state.items.values()), is_waiting)
+        if pool not in self._by_pool:
+            items = await self._pause.filtered(self._waiting_items, lambda item: item.pool == pool)
+            self._by_pool[pool] = await self._collect(items)
+        return self._by_pool[pool]
+
+    async def _collect(self, items: Sequence[Item]) -> list[WaitingWork]:
+        by_uid: dict[str, WaitingWork | None] = {}
+        async for item in self._pause.each(items):
+            root = self._trees.root_of_member(item)
+            uid = item.uid if root is None else root.uid
+            if uid not in by_uid and self._competes(item, root):
+                by_uid[uid] = await self.work_of(item)
+        return [work for work in by_uid.values() if work is not None]
+
+    def _competes(self, item: Item, root: Group | None) -> bool:
+        reader = self._reader
+        if item.uid in reader.state.reserved or why_left_to_caller(reader, [item, root] if root else [item]):
+            return False
+        return reader.member_ineligibility(item) is None or is_rival(item, reader.kind(item))
+
+    async def work_of(self, item: Item) -> WaitingWork | None:
+        """Return the item or its tree, or None if that tree cannot be evaluated."""
+        entry = self._reader.queue_entry(item)
+        if not item.group:
+            return WaitingWork(entry.last_of_level() if is_manifest(item) else entry, [item])
+
+        root = self._trees.root_of_member(item)
+        if root is None or is_manifest(item):
+            return None
+        ready = await self._trees.assembled_in_steps(root, self._pause, item.uid)
+        if not isinstance(ready, ReadyTree) or not pending_members(ready.tree):
+            return None
+        priority = self._reader.state.groups.priority_of(item)
+        entry = self._queue.entry(root.uid) or replace(entry, uid=root.uid, priority=priority, arrival=root.arrival)
+        return WaitingWork(entry, pending_members(ready.tree), ready.tree)
+
+    async def ahead_of(self, members: Sequence[Item]) -> list[WaitingWork]:
+        """Return the other work that is tried before the last of these Pods."""
+        own_work = await self.work_of(max(members, key=lambda member: self._reader.queue_entry(member).order))
+        if own_work is None:
+            return []
+        own_order = own_work.entry.order
+        own_uids = {own_work.entry.uid, *(member.uid for member in members)}
+        backlog = await self.of_pool(members[0].pool)
+        return await self._pause.filtered(
+            backlog, lambda work: work.entry.order < own_order and work.entry.uid not in own_uids
+        )
+
+    async def play(
+        self,
+        reader: Reader,
+        backlog: Sequence[WaitingWork],
+        effort: search.Effort,
+        *,
+        ended: Sequence[Item] = (),
+        until: Container[str] = (),
+    ) -> list[Placed]:
+        """Return what would be placed on the state of `reader`, which stays unchanged. Raises OutOfEffortError.
+
+        The `ended` items count as gone. The play stops after the first try of an entry whose UID is in `until`.
+        """
+        trial = Trial(reader.state, [item.uid for item in ended])
+        context = PlacementContext(reader.state, reader.engines_of(self._profile), reader.kinds, trial, self._pause)
+        shares = self._queue.shares.copy()
+        for item in ended:
+            shares.add(item.pool, item.share, -item.slots)
+        return await _Play(reader.state, context, shares, effort).run(backlog, until)
+
+
+class _Play:
+    """One pass through a backlog. Equal items that follow each other are placed together, which is much faster."""
+
+    def __init__(self, state: ClusterState, context: PlacementContext, shares: Shares, effort: search.Effort) -> None:
+        self._state = state
+        self._context = context
+        self._shares = shares
+        self._effort = effort
+        self._heap = EntryHeap(shares)
+        self._work_by_uid: dict[str, WaitingWork] = {}
+        self._rejected_classes: set[Hashable] = set()
+        self._labels_matter = False
+        """Runs often have unique labels, but a filter reads those only if some Run has an anti-affinity."""
+
+    async def run(self, backlog: Sequence[WaitingWork], until: Container[str]) -> list[Placed]:
+        self._effort.spend(search.WORK_PER_ENTRY * len(backlog))
+        example = backlog[0].members[0]
+        self._labels_matter = example.kind != RUN or self._state.view(example).has_effects
+        for work in backlog:
+            self._work_by_uid[work.entry.uid] = work
+            self._heap.push(work.entry)
+            self._labels_matter |= any(item.effects for item in work.members)
+            await self._context.pause()
+
+        placed: list[Placed] = []
+        while self._heap:
+            batch = await self._pop_equal_work(until)
+            placed += await self._place(batch)
+            if batch[-1].entry.uid in until:
+                break
+        return placed
+
+    async def _pop_equal_work(self, until: Container[str]) -> list[WaitingWork]:
+        """Pop as if each entry were placed. If one is not, the equal ones after it are not either."""
+        batch: list[WaitingWork] = []
+        batch_class = self._class_of(self._heap.first())
+        while self._heap and self._class_of(self._heap.first()) == batch_class:
+            entry = self._heap.pop()
+            self._shares.add(entry.pool, entry.share, entry.slots)
+            batch.append(self._work_by_uid[entry.uid])
+            await self._context.pause()
+            if entry.uid in until:
+                break
+        return batch
+
+    def _class_of(self, entry: QueueEntry) -> Hashable:
+        work = self._work_by_uid[entry.uid]
+        if work.tree is not None:
+            return entry.uid
+        (item,) = work.members
+        if item.nominated or not self._context.kinds.of(item).eligibility.is_independent(item):
+            return entry.uid
+        labels = frozenset(item.labels.items()) if self._labels_matter else None
+        return item.namespace, item.spec, item.requests, item.priority, labels
+
+    async def _place(self, batch: list[WaitingWork]) -> Sequence[Placed]:
+        members = tuple(member for work in batch for member in work.members)
+        batch_class = self._class_of(batch[0].entry)
+        placed: Sequence[Placed] = ()
+        if batch_class not in self._rejected_classes:
+            placed = await self._evaluate(batch[0].tree, members)
+        if len(placed) < len(members):
+            self._rejected_classes.add(batch_class)
+
+        for member in placed:
+            self._context.trial.place(member.item, member.candidate, member.assumed)
+            await self._context.pause()
+        placed_uids = {member.item.uid for member in placed}
+        for entry, items, _tree in batch:
+            if placed_uids.isdisjoint(item.uid for item in items):
+                self._shares.add(entry.pool, entry.share, -entry.slots)
+        return placed
+
+    async def _evaluate(self, tree: Tree | None, members: tuple[Item, ...]) -> Sequence[Placed]:
+        self._effort.spend(search.WORK_PER_CYCLE + len(self._state.candidates))
+        one_by_one = Leaf(name="", minimum=1, pending=members)
+        outcome = await evaluate(self._context, tree or one_by_one, search=tree is not None, skip=True)
+        self._effort.spend(search.WORK_PER_COPIED_OBJECT * len(outcome.placed))
+        return outcome.placed
