@@ -30,6 +30,9 @@ async def test_every_view_names_the_member_that_holds_a_reserved_gang_back():
         held = await berth("why", "group/g", "--exit-code")
         assert (held.exit_code, "reserved, with 2 members not bound yet" in held.stdout) == (0, True)
 
+        for what_if in ("simulate group/g", "preempt group/g --dry-run"):
+            assert "already reserved" in (await berth(*what_if.split())).output, what_if
+
         binding = asyncio.create_task(calls.bind(harness))
         await harness.rest()
         for view in VIEWS:

@@ -160,7 +160,9 @@ class GroupDescriber:
 
     def _describe_seated(self, item: Item, candidate_uid: str) -> MemberResult:
         member = _describe_member(item, candidate=self._name_candidate(candidate_uid), scheduled=True)
-        reservation = None if self._reservations is None else self._reservations.of_item(item.uid)
+        if self._reservations is None:
+            return replace(member, reserved=not item.uses_capacity)
+        reservation = self._reservations.of_item(item.uid)
         if reservation is None or reservation.state is State.BOUND:
             return member
         message = f"waits for {reservation.waiting_for}" if reservation.waiting_for else ""

@@ -60,7 +60,7 @@ class GroupPlanner:
     _reader: Reader
     _trees: Trees
     _reservations: Reservations | None = None
-    """None in a what-if, where a reserved member counts as bound."""
+    """None in a what-if, which does not know what a bind waits for."""
 
     async def plan(self, request: PlanGroupRequest) -> PlanGroupResult:
         """Return where each member of a group tree would go, or why it does not fit."""

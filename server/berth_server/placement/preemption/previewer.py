@@ -20,7 +20,7 @@ from berth_server.api.requests import (
 )
 from berth_server.api.verdict import FITS, Verdict, VerdictCode
 from berth_server.groups.algorithm.evaluation import evaluate
-from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree
+from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree, members_below
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import leaves
 from berth_server.objects.item import Item
@@ -116,7 +116,10 @@ class Previewer:
         outcome = await evaluate(self._trees.context(profile, self._steps), ready.tree, skip=True)
         verdict = await group_planner.verdict(ready, outcome, profile, self._steps)
         if verdict.code is VerdictCode.PLACED:
-            return _without_preemption(result, Verdict(VerdictCode.PLACED, ASSIGNED, f"{title} is already scheduled."))
+            state = self._reader.state
+            is_reserved = any(uid in state.reserved for uid in members_below(state, ready.objects[ready.tree.uid]))
+            message = f"{title} is already {'reserved' if is_reserved else 'scheduled'}."
+            return _without_preemption(result, Verdict(VerdictCode.PLACED, ASSIGNED, message))
         if verdict.is_negative and verdict.code is not VerdictCode.UNSCHEDULABLE:
             return _without_preemption(result, verdict)  # more capacity would not help
 

@@ -11,6 +11,7 @@ from testkit.builders import ago, avoids, run, runtime_pod, term
 from testkit.explaining.asking import explain
 from testkit.harness import Harness
 from testkit.kinds import pod_kind
+from testkit.queueing.shares import BY_TEAM, priority_class, team_run
 
 OF_LACKS = {
     "Run": {"InsufficientCapacity"},
@@ -83,3 +84,19 @@ async def test_what_must_go_together() -> None:
     asks = run("r", requests={"gpu": 2}, affinity=avoids(term(app="loud")))
     told = await explain(await Harness(asks, there, other).start())
     assert list(told.would_fit_if) == [ANOTHER, "the end of 1 Run on p1"]
+
+
+@pytest.mark.parametrize(
+    ("team", "priority", "want"),
+    [
+        pytest.param("a", (), 4, id="last-in-line"),
+        pytest.param("b", (), 1, id="smaller-share"),
+        pytest.param("a", ("urgent",), 1, id="higher-priority"),
+    ],
+)
+async def test_the_count_of_pods_follows_the_order_of_the_queue(team, priority, want) -> None:
+    pod = runtime_pod(capacity={"runs": 1})
+    others = [team_run("busy", "a", on=pod), *(team_run(name, "a", age=900) for name in "xyz")]
+    harness = Harness(priority_class("urgent", 9), pod, *others, team_run("r", team, *priority), kinds=BY_TEAM)
+    remedy = (await explain(await harness.start())).remedies[0]
+    assert (remedy.count, remedy.steps) == (want, ["4 more Runtime Pods would start all 4 waiting Runs."])
