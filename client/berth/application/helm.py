@@ -230,6 +230,11 @@ def _others_may_refer_to(body: JSON) -> bool:
     return api_group(body) in BUILT_IN_GROUPS and body["kind"] in (*APPLIED, "HorizontalPodAutoscaler")
 
 
+def is_custom_resource(body: JSON) -> bool:
+    """Whether an object is of no kind that Kubernetes itself has."""
+    return api_group(body) not in BUILT_IN_GROUPS
+
+
 def _has_rollout_model(body: JSON) -> bool:
     """Whether Berth can play the object's last rollout, which may be unfinished. It cannot for a gang."""
     if api_group(body) != "apps":

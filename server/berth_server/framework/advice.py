@@ -25,6 +25,9 @@ from berth_server.objects.related import Related
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import Rows
 
+MAX_ADDED: Final = 5000
+"""The most new candidates that a proposal asks for."""
+
 
 class Proposal(Frozen):
     """A remedy that may or may not help, with what to change in order to simulate it."""
@@ -71,9 +74,9 @@ class KindAdvice(Protocol):
     """Explains waits. Like the rest of a kind, it does no I/O."""
 
     proposes: bool = False
-    """Whether the kind implements `ladders`.
+    """Whether the kind words its own causes, and its `ladders` are for workloads and simulations too, as for Pods.
 
-    If not, the API's answers leave the field `cause` empty. Runs get their remedies from `inspection.remedies.runs`.
+    If not, the API's answers leave the field `cause` empty, and only `inspection.remedies.runs` asks for `ladders`.
     """
 
     def obstacle(self, cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:

@@ -15,7 +15,6 @@ What may help:
 
 - `proposals`: proposes the changes, such as a toleration or a Node to uncordon.
 - `more_nodes`, `lower_requests`: propose to add Nodes, and to request less.
-- `runs`: proposes the changes for a Run.
 - `autoscaling`: warns that an autoscaler may not help a group.
 
 Other reasons to wait:

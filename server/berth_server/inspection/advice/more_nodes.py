@@ -16,7 +16,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.advice import Ladder, Proposal, Shortage
+from berth_server.framework.advice import MAX_ADDED, Ladder, Proposal, Shortage
 from berth_server.inspection.advice.rejections import (
     CAPACITY,
     CORDON,
@@ -38,8 +38,6 @@ from berth_server.state.domains import Domains, domains_by
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
-MAX_ADDED: Final = 5000
-"""The most new candidates that a proposal asks for."""
 _CODE_OF_NO_NODE: Final = -2
 """The values of a label are numbered from 0, and a Node without the label has -1. So this code matches no Node."""
 _MAX_MODELS: Final = 4

@@ -25,7 +25,6 @@ from berth_server.inspection.explain.wait_cause import WaitCause
 from berth_server.inspection.remedies.pending import RemedyFinder
 from berth_server.inspection.remedies.pending_set import Goal
 from berth_server.inspection.remedies.search import Remedies
-from berth_server.kinds.run.objects import RUN
 from berth_server.objects.advice import Cause, RemedyKind
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.timestamps import format_time, instant
@@ -81,7 +80,7 @@ class Advisor:
             return await self._advise_on_rejection(answer, item, ref, wait)
         if self._kind_has_remedies(item):
             return replace(answer, cause=wait.cause)
-        if item.kind == RUN and wait.unschedulable and wait.verdict.code is VerdictCode.UNSCHEDULABLE:
+        if wait.unschedulable and wait.verdict.code is VerdictCode.UNSCHEDULABLE:
             remedies = await self._remedies.runs.find(Goal(item, ref, domain=wait.domain))
             return _with_remedies(answer, replace(wait, cause=None), remedies)
         return answer

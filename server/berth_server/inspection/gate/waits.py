@@ -13,10 +13,9 @@ from typing import Final
 
 import msgspec
 
-from berth.application.helm import HelmRelease
+from berth.application.helm import HelmRelease, is_custom_resource
 from berth.application.helm_needs import needs
 from berth.application.helm_objects import TriedObject, comparable_template, is_active_workload
-from berth.application.reader import BUILT_IN_GROUPS
 from berth.application.values import JSON, api_group, get, mapping, pod_count, sequence, text
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects.quantity import whole_units
@@ -94,7 +93,7 @@ class HelmWaits:
     async def _may_have_other_user(self, claim: TriedObject) -> bool:
         """Whether a custom resource of the release names the claim, or a Pod in the cluster waits for the claim."""
         quoted_name = msgspec.json.encode(_name(claim.body))
-        custom = [tried.body for tried in self._applied if api_group(tried.body) not in BUILT_IN_GROUPS]
+        custom = [tried.body for tried in self._applied if is_custom_resource(tried.body)]
         if any(quoted_name in msgspec.json.encode(body.get("spec")) for body in custom):
             return True
         pods = await self._client.list_like(_POD, claim.namespace or self._release.namespace)

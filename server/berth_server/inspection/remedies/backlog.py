@@ -16,7 +16,7 @@ from berth_server.groups.model.tree import Leaf, Tree, pending_members
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.pending_set import is_manifest
 from berth_server.kinds.pod.eligibility import is_rival
-from berth_server.kinds.run.objects import RUN
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
@@ -141,7 +141,7 @@ class _Play:
     async def run(self, backlog: Sequence[WaitingWork], until: Container[str]) -> list[Placed]:
         self._effort.spend(search.WORK_PER_ENTRY * len(backlog))
         example = backlog[0].members[0]
-        self._labels_matter = example.kind != RUN or self._state.view(example).has_effects
+        self._labels_matter = example.kind == POD or self._state.view(example).has_effects
         for work in backlog:
             self._work_by_uid[work.entry.uid] = work
             self._heap.push(work.entry)

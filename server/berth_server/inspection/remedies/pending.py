@@ -23,12 +23,11 @@ import numpy as np
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.requests import ReadOptions
-from berth_server.framework.advice import Ladder, Shortage
+from berth_server.framework.advice import MAX_ADDED, Ladder, Shortage
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.inspection.advice import autoscaling
-from berth_server.inspection.advice.more_nodes import MAX_ADDED
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.backlog import Backlogs
 from berth_server.inspection.remedies.pending_set import Goal, PendingSet, PendingSetFinder, as_gang, shared_revision

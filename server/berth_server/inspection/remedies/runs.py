@@ -14,7 +14,6 @@ from berth_server.api.requests import ReadOptions
 from berth_server.framework.advice import Ladder, Proposal, Shortage
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.groups.model.outcome import Placed
-from berth_server.inspection.advice import runs as advice
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.backlog import Backlogs, WaitingWork
 from berth_server.inspection.remedies.pending_set import Goal
@@ -63,8 +62,8 @@ class RunRemedyFinder:
         goal = prover.goal
         cycle = prover.reader.new_cycle(goal.item, self._profile)
         shortage = Shortage(cycle, cycle.verdicts(), prover.fork, prover.waiting_count, domain=goal.domain)
-        ladders = list(advice.ladders(shortage))
-        by_model = {search.first_remedy(ladder).like: ladder for ladder in advice.propose_more_pods(shortage)}
+        ladders = list(self._reader.kind(goal.item).advice.ladders(shortage))
+        by_model = {first.like: ladder for ladder in ladders if (first := search.first_remedy(ladder)).added}
 
         # A Run may only wait for one ahead of it, to which it has an affinity. Any change would then seem to help.
         if await prover.prove(Proposal(Remedy(RemedyKind.WAIT, ""))):

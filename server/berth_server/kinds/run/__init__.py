@@ -8,5 +8,6 @@
 - `plugins`: the filters and scores.
 - `casualties`: what ends with a drained Runtime Pod.
 - `writes`: builds the patches of a Run's status, such as its assignment.
+- `advice`: proposes the changes with which a waiting Run may start.
 - `messages`: the reasons, remedies and nouns that users read.
 """

@@ -11,8 +11,8 @@ from typing import Final
 import msgspec
 from typing_extensions import override
 
-from berth_server.framework.advice import PlainAdvice
 from berth_server.framework.kind import Casualty, Kind, KindDecoding, KindSimulation, Seen
+from berth_server.kinds.run.advice import RunAdvice
 from berth_server.kinds.run.candidate import candidate_of
 from berth_server.kinds.run.casualties import casualties_of
 from berth_server.kinds.run.eligibility import RunEligibility
@@ -47,7 +47,7 @@ def run_kind(*, required: bool = False, share_by: str = "") -> Kind:
         writes=RunWrites(),
         messages=replace(MESSAGES, dead_end=describe_lost_workspace),
         simulation=_RunSimulation(),
-        advice=PlainAdvice(MESSAGES.unavailable),
+        advice=RunAdvice(MESSAGES.unavailable),
     )
 
 

@@ -51,7 +51,7 @@ CLAIMS = {
     "adopted": ([claim(), app("StatefulSet", volumeClaimTemplates=[{"metadata": {"name": "data"}}])], "passes"),
     "operator": ([claim(), thing("Database", apiVersion="example.com/v1", spec={"claim": "data-web-0"})], "doubt"),
     "immediate": ([claim("early")], "passes"),
-    "misspelled-class": ([claim("erly")], "stall"),
+    "missing-class": ([claim("unknown")], "stall"),
     "class-of-the-release": ([claim("own"), thing("StorageClass", "own", provisioner="disk")], "passes"),
     "static-volume": ([claim(""), volume()], "passes"),
     "small-volume": ([claim(""), volume("1Gi")], "stall"),

@@ -8,11 +8,10 @@ from functools import partial
 from typing import Final
 
 import numpy as np
+from typing_extensions import override
 
 from berth.amounts import amount
-from berth_server.framework.advice import Ladder, Proposal, Shortage
-from berth_server.inspection.advice.more_nodes import MAX_ADDED
-from berth_server.kinds.pod.plugins.culprits import join_first_few
+from berth_server.framework.advice import MAX_ADDED, Ladder, PlainAdvice, Proposal, Shortage
 from berth_server.kinds.run.candidate import DEFAULT_RUNS
 from berth_server.kinds.run.messages import Availability
 from berth_server.kinds.run.objects import RUN, RUNS, TOPOLOGY_KEY, PersistentWorkspace
@@ -24,6 +23,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.plural import counted
 from berth_server.objects.related import Related
 
+_MAX_LISTED: Final = 8
 _MAX_TRIED_PODS: Final = 3
 """How many Runtime Pods are tried as the model of new ones, or as the one to free."""
 _REPAIRS: Final[Mapping[int, str]] = {
@@ -33,7 +33,15 @@ _REPAIRS: Final[Mapping[int, str]] = {
 }
 
 
-def ladders(shortage: Shortage) -> Iterator[Ladder]:
+class RunAdvice(PlainAdvice):
+    """Names the rejections of a Run as the default advice does, and proposes remedies."""
+
+    @override
+    def ladders(self, shortage: Shortage) -> Iterator[Ladder]:
+        return _propose_changes(shortage)
+
+
+def _propose_changes(shortage: Shortage) -> Iterator[Ladder]:
     """Yield the changes that may help. The shortage is that of a fork, and `missing` counts the pool's waiting Runs."""
     pods = shortage.cycle.view.pool.candidates()
     run = shortage.cycle.item
@@ -46,7 +54,7 @@ def ladders(shortage: Shortage) -> Iterator[Ladder]:
     yield from _propose_repairs(large_enough)
     if not large_enough and not run.group:
         yield from _propose_other_requests(run, nearest_first)
-    yield from propose_more_pods(shortage)
+    yield from _propose_more_pods(shortage)
     yield from _propose_waiting(shortage, available)
 
 
@@ -60,7 +68,12 @@ def _only(proposal: Proposal) -> Ladder:
 
 
 def _listed(amounts: Mapping[str, int]) -> str:
-    return join_first_few((f"{resource}={amount(units)}" for resource, units in sorted(amounts.items())), most=8)
+    return _joined([f"{resource}={amount(units)}" for resource, units in sorted(amounts.items())])
+
+
+def _joined(words: Sequence[str]) -> str:
+    shown = ", ".join(words[:_MAX_LISTED])
+    return shown if len(words) <= _MAX_LISTED else f"{shown} and {len(words) - _MAX_LISTED} more"
 
 
 # --- a workspace, a repair, or other requests -------------------------------------------------------------------------
@@ -91,7 +104,7 @@ def _propose_repairs(pods: Sequence[Candidate]) -> Iterator[Ladder]:
 
 def _repair(wording: str, pods: Sequence[Candidate]) -> Proposal:
     names = [pod.name for pod in pods]
-    remedy = Remedy(RemedyKind.REPAIR, wording.format(pods=join_first_few(names)), nodes=names)
+    remedy = Remedy(RemedyKind.REPAIR, wording.format(pods=_joined(names)), nodes=names)
     return Proposal(remedy, candidates=[replace(pod, unavailable=Availability.AVAILABLE) for pod in pods])
 
 
@@ -115,7 +128,7 @@ def _propose_other_requests(run: Item, pods: Sequence[Candidate]) -> Iterator[La
 # --- more Runtime Pods ------------------------------------------------------------------------------------------------
 
 
-def propose_more_pods(shortage: Shortage) -> Iterator[Ladder]:
+def _propose_more_pods(shortage: Shortage) -> Iterator[Ladder]:
     """Propose copies of the pool's Pods or, if the Run is too large for all, Pods with a larger capacity."""
     run = shortage.cycle.item
     runtime = f"Runtime {run.pool.name}"
