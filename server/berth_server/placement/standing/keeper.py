@@ -79,6 +79,8 @@ class StandingKeeper:
         self._waiting_gangs = WaitingGangs(context, self._recipients, self._rules)
         self._creator = StandingCreator(context.reader, self._recipients, self._rules, self._records)
         self._maintainer = StandingMaintainer(context, self._recipients, self._rules, self._records)
+        self._inherited_gangs: set[str] = set()
+        """The UIDs of the trees that have been below their minimum ever since this leader took over."""
 
     # --- the periodic check -----------------------------------------------------------------------------------------
 
@@ -89,6 +91,7 @@ class StandingKeeper:
             return
         self._records.forget_ended()
         self._rules.forget_expired()
+        self._inherited_gangs = _partly_bound(map(self._queue.entry, self._inherited_gangs))
 
         pause = ShortSteps(self._clock)
         await self._waiting_gangs.check(pause)
@@ -124,9 +127,11 @@ class StandingKeeper:
 
         For example, a leader has crashed between the binds of a gang, and its successor keeps the rest of the Node for
         an older Pod. That Pod waits for the gang to end, so neither would start.
+
+        Only a gang from the last leader may do this. Otherwise each replaced member would take what was drained.
         """
         entry = self._queue.entry(ready.tree.uid)
-        if entry is None or entry.rank is Rank.FRESH or not self._rules.are_reservations_on:
+        if entry is None or entry.rank is Rank.FRESH or entry.uid not in self._inherited_gangs:
             return False
         others = [standing for standing in self._kept_places.standings if standing.uid != entry.uid]
         blocking = [standing for standing in others if standing.priority >= entry.priority]
@@ -210,6 +215,7 @@ class StandingKeeper:
             return
         pause = ShortSteps(self._clock)
         entries = await self._find_possible_recipients(pause)
+        self._inherited_gangs = _partly_bound(entries)
 
         # Callers get NO_LEADER meanwhile. What takes longer than one period is left to the periodic `check`.
         deadline = self._clock.monotonic() + PERIOD_SECONDS
@@ -295,6 +301,10 @@ class Gatherer(PostFilter):
     @override
     def class_key(self, uid: str) -> Hashable:
         return self._then.class_key(uid)
+
+
+def _partly_bound(entries: Iterable[QueueEntry | None]) -> set[str]:
+    return {entry.uid for entry in entries if entry is not None and entry.rank is not Rank.FRESH}
 
 
 def _was_tried_by_last_leader(recipient: Recipient) -> bool:
