@@ -32,7 +32,7 @@ const (
 	IneligibleReason_INELIGIBLE_REASON_TERMINAL IneligibleReason = 1
 	// The item has a deletionTimestamp.
 	IneligibleReason_INELIGIBLE_REASON_TERMINATING IneligibleReason = 2
-	// spec.cancelRequested is true.
+	// spec.cancelRequested is true, or spec.termination.mode is Immediate.
 	IneligibleReason_INELIGIBLE_REASON_CANCELLED IneligibleReason = 3
 	// spec.runtime is empty, so Berth does not schedule the Run.
 	IneligibleReason_INELIGIBLE_REASON_NO_RUNTIME IneligibleReason = 4

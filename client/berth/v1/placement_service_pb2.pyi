@@ -34,7 +34,7 @@ class _IneligibleReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Inel
     INELIGIBLE_REASON_TERMINATING: _IneligibleReason.ValueType  # 2
     """The item has a deletionTimestamp."""
     INELIGIBLE_REASON_CANCELLED: _IneligibleReason.ValueType  # 3
-    """spec.cancelRequested is true."""
+    """spec.cancelRequested is true, or spec.termination.mode is Immediate."""
     INELIGIBLE_REASON_NO_RUNTIME: _IneligibleReason.ValueType  # 4
     """spec.runtime is empty, so Berth does not schedule the Run."""
     INELIGIBLE_REASON_UNSUPPORTED_FIELD: _IneligibleReason.ValueType  # 5
@@ -57,7 +57,7 @@ INELIGIBLE_REASON_TERMINAL: IneligibleReason.ValueType  # 1
 INELIGIBLE_REASON_TERMINATING: IneligibleReason.ValueType  # 2
 """The item has a deletionTimestamp."""
 INELIGIBLE_REASON_CANCELLED: IneligibleReason.ValueType  # 3
-"""spec.cancelRequested is true."""
+"""spec.cancelRequested is true, or spec.termination.mode is Immediate."""
 INELIGIBLE_REASON_NO_RUNTIME: IneligibleReason.ValueType  # 4
 """spec.runtime is empty, so Berth does not schedule the Run."""
 INELIGIBLE_REASON_UNSUPPORTED_FIELD: IneligibleReason.ValueType  # 5

@@ -5,8 +5,8 @@ from typing import Final
 
 import msgspec
 
-from berth_server.kinds.run.objects import GROUP_ANNOTATION, PRIORITY_LABEL, RUN, Run, RunSpec, RunStatus
 from berth_server.kinds.run.messages import RESETS_FROM_LIVE_POD, WAITING_SUFFIX
+from berth_server.kinds.run.objects import GROUP_ANNOTATION, PRIORITY_LABEL, RUN, Run, RunSpec, RunStatus
 from berth_server.kinds.run.spec import ParsedSpec, parse_spec, parsed
 from berth_server.objects.candidate import shared_pool
 from berth_server.objects.frozen import read_only
@@ -67,6 +67,7 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None, share_by:
     annotations = metadata.annotations or {}
     labels = metadata.labels or {}
     class_name = labels.get(PRIORITY_LABEL)
+    priority_class = NamedPriority(class_name) if class_name else None
     arrival = micros(metadata.creation_timestamp) or 0
 
     phase = status.phase or ""
@@ -79,11 +80,6 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None, share_by:
     retry = None
     if stage is Stage.PENDING and conditions:
         retry = _retry_state(conditions, attempt, monotonic, before)
-
-    # Only a Run with a timeout needs its start. Until the Run is running, startTime is that of an earlier attempt.
-    started = None
-    if spec.timeout_seconds and phase in ("Running", "Ready", "Finalizing"):
-        started = micros(status.start_time)
 
     return Item(
         uid=metadata.uid,
@@ -111,8 +107,8 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None, share_by:
         generation=metadata.generation,
         workflow=metadata.workflow,
         max_run_time=spec.timeout_seconds,
-        started=started,
-        priority_class=NamedPriority(class_name) if class_name else None,
+        started=_start_of(status, spec),
+        priority_class=priority_class,
         share=labels.get(share_by, "") if share_by else None,
     )
 
@@ -127,6 +123,13 @@ def _spec_of(run: Run, before: Item | None) -> ParsedSpec:
     known = parsed(before)
     may_have_been_pruned = spec.termination or (spec.mode and not known.mode)
     return parse_spec(spec) if may_have_been_pruned else known
+
+
+def _start_of(status: RunStatus, spec: ParsedSpec) -> int | None:
+    """Only a Run with a timeout needs its start. Until the Run is running, startTime is that of an earlier attempt."""
+    if spec.timeout_seconds and status.phase in ("Running", "Ready", "Finalizing"):
+        return micros(status.start_time)
+    return None
 
 
 def _retry_state(raw_conditions: bytes, attempt: int, monotonic: float, before: Item | None) -> Retry | None:
