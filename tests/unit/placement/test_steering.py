@@ -5,7 +5,6 @@ import random
 import pytest
 
 from berth import whatif
-from berth.plugins import Reads, Score
 from berth.v1.simulation_pb2 import SimulateRequest
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import ExistingItem, ScoreRequest
@@ -17,66 +16,33 @@ from berth_server.inspection.replay.restore import load_dump
 from berth_server.kube.memory.edits import merge_patch
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
-from berth_server.placement.standing.rules import PERIOD_SECONDS
 from berth_server.queue.precedence import BURST_WORK
 from berth_server.rpc.codec.simulation import simulate_request
-from testkit.builders import ago, run, runtime_pod
+from testkit.builders import run, runtime_pod
 from testkit.fakes.clock import no_pause
 from testkit.groups.group_objects import RACK, composite, member_pod, pod_group, stage
-from testkit.groups.members import KINDS
+from testkit.groups.steering import (
+    AUTOSCALED,
+    DEFAULTS,
+    GPU,
+    HOST,
+    PODS,
+    PREFERENCES,
+    RUNS,
+    SOON,
+    WEB,
+    added,
+    arrive,
+    busy,
+    checked,
+    configured,
+    empty,
+    gang,
+    gpu_gang,
+    waiting,
+)
 from testkit.objects.devices import device_claim, device_class, device_slice, uses
-from testkit.plugins.staging import stage as with_plugins
 from testkit.pods import OURS, node_json, pod_json
-
-DEFAULTS, SOON = QueueConfig(), QueueConfig(reserve_after=1.0)
-RUNS, PODS = KINDS
-AUTOSCALED = {"berth.dev/autoscaled": "true"}
-HOST = "kubernetes.io/hostname"
-
-
-def gang(name="g", size=3, cpu="3700m", key="", parent="", priority=0, **more):
-    members = (member_pod(f"{name}{number}", name, cpu=cpu, priority=priority, **more) for number in range(size))
-    return [pod_group(name, size, key=key, parent=parent, priority=priority), *members]
-
-
-def busy(name, cpu=3, used=1, **labels):
-    return [node_json(name, cpu=str(cpu), labels=labels), pod_json(f"on-{name}", on=name, cpu=str(used))]
-
-
-def empty(name, **labels):
-    return node_json(name, cpu="4", labels=labels)
-
-
-async def arrive(harness, *things):
-    """Nothing but the driver runs, and no time passes."""
-    for thing in things:
-        harness.put(thing)
-    harness.pump()
-    await harness.drive()
-    return PODS.placed(harness)
-
-
-async def checked(harness, config=DEFAULTS, seconds=PERIOD_SECONDS):
-    await harness.advance(seconds)
-    await harness.drive()
-    await harness.service.standing.check(config)
-    await harness.drive()
-    return harness
-
-
-async def configured(*things, config=DEFAULTS):
-    harness = await stage(*things)
-    await harness.service.standing.check(config)
-    return harness
-
-
-async def waiting(*things, config=DEFAULTS):
-    return await checked(await configured(*things, config=config), config)
-
-
-def owners(harness):
-    return {each.name: "soft" if each.is_soft else "hard" for each in harness.service.state.kept_places.all_standings}
-
 
 TOGETHER = {
     "podAffinity": {
@@ -96,6 +62,27 @@ GROWING = {
     "a small launcher": (busy("old"), [pod_group("g", 4), member_pod("a", cpu="400m"), *gang()[1:]], DEFAULTS),
     "a composite": (busy("old"), [composite(), *gang("g", 1, parent="c"), *gang("h", 2, parent="c")], DEFAULTS),
 }
+
+
+KUEUE = {"kueue.x-k8s.io/podset": "main"}
+
+
+AVOIDS_WEB = {
+    "podAntiAffinity": {
+        "requiredDuringSchedulingIgnoredDuringExecution": [
+            {"labelSelector": {"matchLabels": {"app": "web"}}, "topologyKey": HOST}
+        ]
+    }
+}
+CARDS = [device_class(), device_slice("old"), device_slice("new"), *map(device_claim, ("g0", "g1", "small"))]
+
+
+TYPE = "node.kubernetes.io/instance-type"
+EQUIPPED = added("equipped", age=600, cpu="0", offers={GPU: "2"}, labels={TYPE: "g6"})
+
+
+def owners(harness):
+    return {each.name: "soft" if each.is_soft else "hard" for each in harness.service.state.kept_places.all_standings}
 
 
 @pytest.mark.parametrize(("old", "members", "config"), GROWING.values(), ids=GROWING)
@@ -138,9 +125,6 @@ async def test_runs_are_steered_too():
     harness = await waiting(*places, *running, pod_group("g", 4, key=RACK), *members)
     await arrive(harness, run("small"))
     assert RUNS.placed(harness)["small"] == "old"
-
-
-KUEUE = {"kueue.x-k8s.io/podset": "main"}
 
 
 @pytest.mark.parametrize(
@@ -186,17 +170,6 @@ def with_port(pod):
     if pod["kind"] == "Pod":
         pod["spec"]["containers"][0]["ports"] = [{"containerPort": 80, "hostPort": 80}]
     return pod
-
-
-AVOIDS_WEB = {
-    "podAntiAffinity": {
-        "requiredDuringSchedulingIgnoredDuringExecution": [
-            {"labelSelector": {"matchLabels": {"app": "web"}}, "topologyKey": HOST}
-        ]
-    }
-}
-WEB = {"app": "web"}
-CARDS = [device_class(), device_slice("old"), device_slice("new"), *map(device_claim, ("g0", "g1", "small"))]
 
 
 @pytest.mark.parametrize(
@@ -381,28 +354,8 @@ async def test_the_cached_choice_is_that_of_the_full_ranking(seed):
     assert steered
 
 
-GPU = "nvidia.com/gpu"
-
-
-def added(name="new", *, age=0, offers=None, cpu="4", **fields):
-    """A Node that has registered after the members were created, unless it is older than a minute."""
-    change = {"metadata": {"creationTimestamp": ago(age)}, "status": {"allocatable": offers or {}}}
-    return merge_patch(node_json(name, cpu=cpu, **fields), change)
-
-
 def promising(name="new", **more):
     return added(name, labels={"k8s.amazonaws.com/accelerator": "nvidia-l4"}, **more)
-
-
-def gpu_gang(**more):
-    group, *members = gang(**more)
-    for member in members:
-        member["spec"]["containers"][0]["resources"]["requests"][GPU] = "2"
-    return [group, *members]
-
-
-TYPE = "node.kubernetes.io/instance-type"
-EQUIPPED = added("equipped", age=600, cpu="0", offers={GPU: "2"}, labels={TYPE: "g6"})
 
 
 def tainted(key, **more):
@@ -500,126 +453,6 @@ async def test_a_lapse_of_the_order_is_counted_and_costs_no_new_node(is_spent, w
         spend_allowance(harness)
     assert (await arrive(harness, added(), pod_json("small")))["small"] == "old"
     assert harness.metric("berth_queue_order_lapses_total") == want
-
-
-PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
-OF_WEB = {"labelSelector": {"matchLabels": WEB}, "topologyKey": HOST}
-IN_RACK = {"matchExpressions": [{"key": RACK, "operator": "In", "values": ["a"]}]}
-PREFERENCES = {
-    "apart": {"affinity": {"podAntiAffinity": {PREFERRED: [{"weight": 100, "podAffinityTerm": OF_WEB}]}}},
-    "spread": {"topologySpreadConstraints": [{"maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway", **OF_WEB}]},
-    "rack": {"affinity": {"nodeAffinity": {PREFERRED: [{"weight": 1, "preference": IN_RACK}]}}},
-    "none": {},
-}
-
-
-@pytest.mark.parametrize("preference", ["apart", "spread"])
-@pytest.mark.parametrize("node", [empty, added])
-async def test_replicas_stay_apart_where_every_node_is_wanted(node, preference):
-    """The reservation is reviewed between two replicas."""
-    harness = await waiting(*map(node, "abc"), *gang(size=8))
-    for number in range(3):
-        placed = await arrive(harness, pod_json(f"web{number}", labels=WEB, **PREFERENCES[preference]))
-        await checked(harness, seconds=40)
-    assert sorted(placed.values()) == list("abc")
-
-
-@pytest.mark.parametrize("key", [None, "", RACK], ids=["a Pod", "a gang", "a gang in one rack"])
-@pytest.mark.parametrize(
-    ("priority", "age", "want"),
-    [
-        pytest.param(0, 0, "old", id="equal priority spares a new Node"),
-        pytest.param(1, 0, "new", id="higher priority"),
-        pytest.param(0, 600, "new", id="the Node was not added for the gang"),
-    ],
-)
-async def test_when_a_preference_gives_way(key, priority, age, want):
-    nodes = [*busy("old", cpu=30, **{RACK: "b"}), added(age=age, labels={RACK: "a"})]
-    harness = await waiting(*nodes, *gang(nodeSelector={RACK: "a"}))
-    fields = {"priority": priority, "cpu": "1", **PREFERENCES["rack"]}
-    later = [pod_json("h0", **fields)] if key is None else gang("h", 2, key=key, **fields)
-    assert (await arrive(harness, *later))["h0"] == want
-
-
-SOFT_TAINT = [{"key": "spot", "effect": "PreferNoSchedule"}]
-SERVICE = {
-    "apiVersion": "v1",
-    "kind": "Service",
-    "metadata": {"name": "web", "namespace": "ns"},
-    "spec": {"selector": WEB},
-}
-
-
-class Rated(Score):
-    reads = Reads(candidate_labels=["rating"])
-
-    def score(self, item, candidate):
-        return int(candidate.labels["rating"])
-
-
-async def rated(*things):
-    harness = await with_plugins([Rated], *things)
-    await harness.service.standing.check(DEFAULTS)
-    return await checked(harness)
-
-
-@pytest.mark.parametrize("key", [None, "", RACK], ids=["a Pod", "a gang", "a gang in one rack"])
-@pytest.mark.parametrize(
-    ("taints", "rating", "priority", "want"),
-    [
-        pytest.param([], "0", 0, "old", id="a wish gives way on a new Node"),
-        pytest.param(SOFT_TAINT, "90", 0, "new", id="a taint does not"),
-        pytest.param([], "0", 1, "new", id="a custom score of a higher priority"),
-    ],
-)
-async def test_taints_and_custom_scores_are_wishes(key, taints, rating, priority, want):
-    old = node_json("old", cpu="30", taints=taints, labels={RACK: "b", "rating": rating})
-    harness = await rated(old, added(labels={RACK: "a", "rating": "90"}), *gang(nodeSelector={RACK: "a"}))
-    later = [pod_json("h0", priority=priority)] if key is None else gang("h", 3, "1", key, priority=priority)
-    assert (await arrive(harness, *later))["h0"] == want
-
-
-def random_world(draw):
-    things = [SERVICE] if draw.random() < 0.7 else []
-    for name in "abcdef"[: draw.randint(2, 6)]:
-        labels = {RACK: draw.choice("ab"), "topology.kubernetes.io/zone": draw.choice("ab"), GPU: "true"}
-        labels["rating"] = draw.choice(("0", "20", "20"))
-        taints = draw.choice(([], [], SOFT_TAINT))
-        things.append(added(name, age=draw.choice((0, 600)), cpu=draw.choice("2348"), labels=labels, taints=taints))
-        things += [pod_json(f"{name}{number}", on=name, labels=WEB) for number in range(draw.choice((0, 0, 1, 2)))]
-    return things
-
-
-def scores_by_node(harness, pod):
-    harness.put(pod)
-    harness.pump()
-    reader = harness.service.reader
-    cycle = reader.new_cycle(reader.state.items[f"ns/{pod['metadata']['name']}"])
-    ranked = Evaluation(reader, cycle).ranked
-    nodes = [cycle.view.columns.names[row] for row in ranked.rows]
-    scores = zip(cycle.profile.scores, ranked.normalized, strict=True)
-    return {score.NAME: dict(zip(nodes, values, strict=True)) for (score, _), values in scores}
-
-
-@pytest.mark.costly
-async def test_a_waiting_gang_costs_no_pod_its_place_and_a_higher_priority_only_scores_of_load():
-    lowered = {0: set(), 1: set()}
-    for seed in range(80):
-        draw = random.Random(seed)
-        things = random_world(draw)
-        members = draw.choice((gang, gpu_gang))(size=25, cpu=draw.choice(("2", "3700m")), key=draw.choice(("", RACK)))
-        worlds = [await rated(*things), await rated(*things, *members)]
-        for name, preference in PREFERENCES.items():
-            priority = draw.choice((0, 1, 1))
-            pod = pod_json(name, cpu=draw.choice("1124"), priority=priority, labels=WEB, **preference)
-            scores = scores_by_node(worlds[0], pod)
-            alone, beside = (await arrive(worlds[0])).get(name), (await arrive(worlds[1], pod)).get(name)
-            assert bool(alone) == bool(beside), seed
-            lowered[priority] |= {plugin for plugin, on in scores.items() if alone and on[beside] < on[alone]}
-            for world in worlds:
-                await world.delete("Pod", name)
-    assert lowered[1] == {"NodeResourcesFit", "NodeResourcesBalancedAllocation"}
-    assert lowered[0] & {"Rated", "PodTopologySpread", "TaintToleration"} == {"Rated", "PodTopologySpread"}
 
 
 def owned(kind, name="tenant", **fields):
