@@ -41,6 +41,8 @@ MAX_CALLS: Final = 64
 LATE_SECONDS: Final = 1.0
 """The extra wait after a call's timeout. The server reports timeouts itself, unless it is unreachable."""
 _NANOSECONDS_PER_SECOND: Final = 10**9
+_FAILED_WRITE: Final = "Internal error from Core"
+"""If a stream ends during a write, grpc.aio replaces its status by INTERNAL with this text, which is not retried."""
 _Call = grpc.aio.StreamStreamCall[pb.DriveRequest, pb.DriveResponse]
 
 
@@ -184,7 +186,8 @@ class _Stream:
                 for answer in response.answers:
                     self._deliver_answer(answer)
         except grpc.aio.AioRpcError as error:
-            end_error = BerthError.from_rpc_error(error)
+            if error.details() != _FAILED_WRITE:
+                end_error = BerthError.from_rpc_error(error)
         except asyncio.CancelledError:
             end_error = client_closed()
             raise

@@ -33,7 +33,7 @@ from typing import Any, Final, Generic, TypeGuard, TypeVar
 import grpc
 
 from berth.client.groups import NEW_LEADER, GroupCalls, is_kept
-from berth.client.placement import PlacementCalls
+from berth.client.placement import PlacementCalls, not_placed_error
 from berth.client.uids import item_with_uid, repeat_until_seen
 from berth.durations import DurationLike, to_seconds
 from berth.errors import BerthError, DeadlineExceededError, NotFoundError, NotPlacedError
@@ -416,8 +416,3 @@ def _is_final_loss(error: Exception | None) -> TypeGuard[NotFoundError]:
 def candidates_by_item(reservations: Sequence[pb.Reservation]) -> dict[str, str]:
     """Map the UID of each reserved item to the UID of its candidate."""
     return {reservation.item.uid: reservation.candidate.uid for reservation in reservations}
-
-
-def not_placed_error(why: str, message: str) -> NotPlacedError:
-    """Build the error for an item or a group that does not fit. `why` is the server's one-word reason."""
-    return NotPlacedError(grpc.StatusCode.FAILED_PRECONDITION, message, reason="NOT_PLACED", metadata={"why": why})

@@ -5,9 +5,9 @@ from dataclasses import dataclass, field
 
 import grpc
 
-from berth.client.grants import Grant, candidates_by_item, not_placed_error
+from berth.client.grants import Grant, candidates_by_item
 from berth.client.groups import NEW_LEADER, latest_of
-from berth.client.placement import item_of
+from berth.client.placement import item_of, not_placed_error
 from berth.client.uids import group_with_uid, name_of
 from berth.errors import BerthError
 from berth.items import GroupLike

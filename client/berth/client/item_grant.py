@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from berth.client.grants import Grant, not_placed_error
-from berth.client.placement import CandidateLike, item_of
+from berth.client.grants import Grant
+from berth.client.placement import CandidateLike, item_of, not_placed_error
 from berth.client.uids import item_with_uid, name_of
 from berth.items import ItemLike
 from berth.v1 import placement_service_pb2 as placement_pb

@@ -14,7 +14,7 @@ import grpc
 from berth.client.groups import named_group
 from berth.client.transport import Connection, Transport, read_options, set_duration
 from berth.durations import DurationLike, to_seconds
-from berth.errors import BerthError, NotFoundError
+from berth.errors import BerthError, NotFoundError, NotPlacedError
 from berth.items import ItemLike, to_group, to_item
 from berth.notices import UNAVAILABLE
 from berth.outcomes import AlreadyReserved, Reserved, outcome
@@ -146,9 +146,7 @@ class PlacementCalls(Transport):
         Callers that score at the same time get the same choice. `plan` and `hold` choose and reserve in one step.
         """
         if candidate is None:
-            if not isinstance(item, placement_pb.ScoreResponse):
-                raise TypeError("reserve needs a candidate, or the response of `score`; `plan` chooses by itself")
-            candidate = item.chosen
+            candidate = _choice_of(item)
         request = placement_pb.ReserveRequest(
             item=to_item(item),
             candidate=await self._resolve_candidate(item, candidate),
@@ -374,3 +372,19 @@ def _reservation_of(reservation: ReservationLike) -> pb.Reservation:
     raise TypeError(
         f"expected a reservation, its ID, or the result of plan or reserve, not {type(reservation).__name__}"
     )
+
+
+def _choice_of(scored: ItemLike) -> pb.CandidateRef:
+    if not isinstance(scored, placement_pb.ScoreResponse):
+        raise TypeError("reserve needs a candidate, or the response of `score`; `plan` chooses by itself")
+    if scored.HasField("chosen"):
+        return scored.chosen
+    if scored.missing_right:
+        message = f"`score` shows its choice only with the right to {scored.missing_right}: use `plan` or `hold`"
+        raise BerthError(grpc.StatusCode.INVALID_ARGUMENT, message)
+    raise not_placed_error(scored.verdict.reason, scored.verdict.message)
+
+
+def not_placed_error(why: str, message: str) -> NotPlacedError:
+    """Build the error for an item or a group that does not fit. `why` is the server's one-word reason."""
+    return NotPlacedError(grpc.StatusCode.FAILED_PRECONDITION, message, reason="NOT_PLACED", metadata={"why": why})

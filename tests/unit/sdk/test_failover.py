@@ -59,6 +59,21 @@ async def test_only_a_server_that_has_answered_is_waited_for(tmp_path, kind):
             await call
 
 
+async def test_a_write_that_meets_the_end_of_its_stream_is_repeated(tmp_path):
+    address = socket_in(tmp_path)
+    async with serving(address) as rig, berth.StreamClient(str(address), **PATIENT) as client:
+        await client.plan(RUN)
+        rig.service.gate = asyncio.Event()
+        rig.service.entered.clear()
+        call = asyncio.create_task(client.plan(RUN))
+        await rig.service.entered.wait()
+        # This is what grpc.aio does when the failure of a write arrives before the status of the stream.
+        client._connection._pipe._stream._grpc_call._cython_call.set_internal_error("the write has failed")
+        await rig.server.stop(0)
+        async with serving(address):
+            await call
+
+
 async def test_a_first_call_that_has_reached_the_server_outlasts_its_crash(tmp_path):
     address = socket_in(tmp_path)
     async with berth.Client(str(address), **PATIENT) as client:
