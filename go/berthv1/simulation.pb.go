@@ -803,6 +803,7 @@ type SimulationResult struct {
 	// The number of Runs and Pods that were placed.
 	ItemsPlaced int32 `protobuf:"varint,11,opt,name=items_placed,json=itemsPlaced,proto3" json:"items_placed,omitempty"`
 	// For an item, changes that would each let the next copy fit. Empty for callers who may not list candidates.
+	// For Runs and with `remedies`, simulated changes with which this step, and those of equal Runs, fit in full.
 	WouldFitIf []string `protobuf:"bytes,12,rep,name=would_fit_if,json=wouldFitIf,proto3" json:"would_fit_if,omitempty"`
 	// What could not be predicted about the creation of the items, such as a RuntimeClass that was not found.
 	Caveats []string `protobuf:"bytes,13,rep,name=caveats,proto3" json:"caveats,omitempty"`

@@ -461,7 +461,9 @@ class SimulationResult(_message.Message):
 
     @_builtins.property
     def would_fit_if(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """For an item, changes that would each let the next copy fit. Empty for callers who may not list candidates."""
+        """For an item, changes that would each let the next copy fit. Empty for callers who may not list candidates.
+        For Runs and with `remedies`, simulated changes with which this step, and those of equal Runs, fit in full.
+        """
 
     @_builtins.property
     def caveats(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:

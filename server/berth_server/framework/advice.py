@@ -74,9 +74,9 @@ class KindAdvice(Protocol):
     """Explains waits. Like the rest of a kind, it does no I/O."""
 
     proposes: bool = False
-    """Whether the kind words its own causes, and its `ladders` are for workloads and simulations too, as for Pods.
+    """Whether the kind words its own causes, and its `ladders` are for whole workloads, as for Pods.
 
-    If not, the API's answers leave the field `cause` empty, and only `inspection.remedies.runs` asks for `ladders`.
+    If not, the API's answers leave the field `cause` empty, and a remedy is proven on the backlog of the pool.
     """
 
     def obstacle(self, cycle: Cycle, verdicts: Codes) -> tuple[Cause, int]:

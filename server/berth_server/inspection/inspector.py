@@ -97,7 +97,8 @@ class Inspector(Inspection):
         answer = await self._pending_explainer.explain_pending(request)
         answer = await self._reports.of_pending(request, answer)
 
-        blind_spots = list(server_info.blind_spots(self._service, request.namespace, has_items=answer.selected > 0))
+        has_items = answer.selected > 0
+        blind_spots = list(server_info.blind_spots(self._service, request.namespace, workload, has_items=has_items))
         kinds = server_info.listed_kinds(self._service)
         return replace(answer, notes=[*blind_spots, *answer.notes], kinds=kinds, incomplete=bool(blind_spots))
 
@@ -107,7 +108,7 @@ class Inspector(Inspection):
         # A request `repeats` if it places its whole list of steps in rounds, as `copies` and `fill` ask.
         can_have_remedies = not request.repeats and not request.preempt
         if request.remedies and can_have_remedies:
-            return await simulate_with_remedies(self._simulator, request)
+            return await simulate_with_remedies(self._simulator, self._service.queue, request)
         return await self._simulator.simulate(request)
 
     @override

@@ -124,9 +124,10 @@ def listed_kinds(service: PlacementService) -> list[str]:
     return sorted(kind.name for kind in service.kinds if service.ingest.views[kind.name].absent is None)
 
 
-def blind_spots(service: PlacementService, namespace: str, *, has_items: bool) -> Iterator[str]:
+def blind_spots(service: PlacementService, namespace: str, workload: str, *, has_items: bool) -> Iterator[str]:
     """Yield a sentence for each reason why "nothing is Pending" may be untrue of what the caller meant."""
-    if _POD not in listed_kinds(service):
+    is_only_about_runs = workload.lower().startswith("workflowrun/")
+    if _POD not in listed_kinds(service) and not is_only_about_runs:
         yield (
             "Pods were not looked at, because this server does not watch them."
             " Set kinds.pod.mode to read, or ask with --cluster kubernetes."

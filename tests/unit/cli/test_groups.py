@@ -41,7 +41,7 @@ def test_why_a_gang_with_one_rack_too_small(tmp_path: Path, what: str) -> None:
 def test_a_gang_that_is_not_submitted_yet(tmp_path: Path) -> None:
     """A file with a group and its members is evaluated as one request."""
     cluster, text = Cluster(tmp_path, *racks(r1=8, r7=14)), "\n".join(map(json.dumps, GANG))
-    assert cluster.ask("why", "-f", "-", text=text).stdout.splitlines() == TOO_SMALL
+    assert cluster.ask("why", "-f", "-", text=text).stdout.splitlines() == [*TOO_SMALL, "It would fit with:", REMEDY]
     result = cluster.ask("plan", "-f", "-", "--dry-run", "--exit-code", text=text)
     assert (result.stdout, result.exit_code) == (f"podgroup/train: does not fit: {TOO_SMALL[1].strip()}\n", 3)
 

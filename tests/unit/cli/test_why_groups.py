@@ -6,10 +6,12 @@ import re
 
 import pytest
 
+from berth.application.values import put
 from testkit.cli import Cluster, Terminal
 from testkit.groups import calls
 from testkit.groups.group_objects import RACK, member_pod, pod_group, stage
-from testkit.objects.volumes import mounts, waiting_claim
+from testkit.objects.devices import allocated, device_claim, device_class, device_slice, selectors, uses
+from testkit.objects.volumes import SELECTED_NODE, capacity_report, mounts, reporting_driver, waiting_claim
 from testkit.pods import class_json, node_json, pod_json
 from testkit.rpc.served_harness import connected
 
@@ -84,12 +86,16 @@ SPREAD = {"topologyKey": RACK, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule
 NO_NUMBER = {"weight": 1, "preference": {"matchExpressions": [{"key": "k", "operator": "Gt", "values": ["x"]}]}}
 PREFERS = {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [NO_NUMBER]}}
 SHARING = [member_pod(name, volumes=mounts("disk")) for name in "ab"]
+ALONE = [pod_group(minimum=1), member_pod("a")]
 CAVEATS = {
     "plain-pod": ([pod_json("a")], ""),
     "plain-gang": ([pod_group(), member_pod("a"), member_pod("b")], ""),
     "empty-selector": ([pod_json("a", topologySpreadConstraints=[SPREAD])], "empty labelSelector"),
     "no-number": ([pod_json("a", affinity=PREFERS)], "Gt or Lt"),
     "order": ([pod_group(), member_pod("a"), member_pod("b", cpu="3")], "one order"),
+    "rival": ([*ALONE, pod_group("h", minimum=1), member_pod("b", "h")], "orders groups"),
+    "bound-rival": ([*ALONE, pod_group("h", minimum=1), member_pod("b", "h", on="n1")], ""),
+    "lower-rival": ([*ALONE, pod_group("h", minimum=1, priority=-1), member_pod("b", "h", priority=-1)], ""),
     "terminating": ([pod_group(), member_pod("a"), member_pod("b", on="n1", terminating=True)], "counts terminating"),
     "domain": ([pod_group(minimum=1, key=RACK), member_pod("a", topologySpreadConstraints=[SPREAD])], "the domain"),
     "shared-claim": ([pod_group(), class_json(), waiting_claim("disk"), *SHARING], "on one Node"),
@@ -102,6 +108,38 @@ def test_a_rule_that_may_differ_is_a_caveat(tmp_path, things, want):
     assert want in theirs.stdout
     assert theirs.exit_code == (4 if want else 0)
     assert "kube-scheduler" not in cluster_of(tmp_path, "berth", things).ask("why", "pod/a").stdout
+
+
+def with_devices(*claims, **more):
+    names = [claim["metadata"]["name"] for claim in claims]
+    return [*DEVICES, *claims, pod_json("a", resourceClaims=uses(*names), **more)]
+
+
+DEVICES = [device_class(), device_slice("n1", attributes={"version": {"version": "1.0.0"}})]
+BY_VERSION = selectors("device.attributes['gpu.example.com'].version == '1.0.0'")
+USERS = [member_pod(name, resourceClaims=uses("c")) for name in "ab"]
+STORAGE = [class_json(), reporting_driver(), capacity_report("all", "3Gi"), pod_json("a", volumes=mounts("disk"))]
+BEING_MADE = put(waiting_claim("other", "2Gi"), ("metadata", "annotations"), {SELECTED_NODE: "n1"})
+CLAIMS = {
+    "plain-device": (with_devices(device_claim("c")), ""),
+    "too-few-devices": (with_devices(device_claim("c", 2)), ""),
+    "preemptor": (with_devices(device_claim("c", 2), priority=5), "DRAPreemption"),
+    "no-timestamp": (with_devices(allocated(device_claim("c"), "n1")), "allocationTimestamp"),
+    "admin": (with_devices(device_claim("c"), device_claim("d", adminAccess=True)), "without adminAccess"),
+    "version": (with_devices(device_claim("c", selectors=BY_VERSION)), "a version with a string"),
+    "costly": (with_devices(device_claim("c", selectors=selectors("1 in lists.range(999999)"))), "too costly for"),
+    "shared-device": ([*DEVICES, device_claim("c"), pod_group(), *USERS], "tries no other devices"),
+    "too-little-storage": ([*STORAGE, waiting_claim("disk", "4Gi")], ""),
+    "storage-being-made": ([*STORAGE, waiting_claim("disk", "2Gi"), BEING_MADE], "does not subtract"),
+}
+
+
+@pytest.mark.parametrize(("things", "want"), CLAIMS.values(), ids=CLAIMS)
+def test_the_caveats_of_devices_and_storage(tmp_path, things, want):
+    said = cluster_of(tmp_path, KUBE, things).ask("why", "pod/a").stdout
+    assert (want or "pod/a is Pending") in said
+    assert ("kube-scheduler (" in said) == bool(want), said
+    assert "kube-scheduler (" not in cluster_of(tmp_path, "berth", things).ask("why", "pod/a").stdout
 
 
 def test_kube_scheduler_ignores_a_nomination_of_berth(tmp_path):

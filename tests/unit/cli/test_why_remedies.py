@@ -5,9 +5,9 @@ import pytest
 from berth.application.values import put
 from berth_server.objects.item import PLACED_BY
 from testkit.builders import ago, run, runtime_pod, workspace
-from testkit.cli import Cluster, Terminal
+from testkit.cli import Cluster, Terminal, ask_about
 from testkit.explaining.controllers import revision
-from testkit.groups.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import member_pod, member_run, pod_group
 from testkit.harness import Harness
 from testkit.objects.volumes import free_volume, mounts
 from testkit.pods import claim_json, node_json, pod_json
@@ -44,6 +44,40 @@ def test_the_answer_for_a_run(tmp_path, things, want):
     assert [phrase for phrase in want if phrase not in said] == [], said
 
 
+FIVE = [run(f"r{number}") for number in range(5)]
+GANG = [pod_group(minimum=5), *(member_run(f"m{number}", "g") for number in range(5))]
+FILES = {
+    "equal-runs": (FULL, FIVE, ["2 more Runtime Pods like p1"]),
+    "many": (FULL, [run(f"r{number}") for number in range(17)], ["5 more Runtime Pods like p1"]),
+    "some-fit": ([POD], FIVE, ["1 more Runtime Pod like p1"]),
+    "behind-a-backlog": ([*FULL, *FIVE], [run("x"), run("y")], ["2 more Runtime Pods like p1"]),
+    "submitted-already": ([*FULL, *FIVE], FIVE, ["2 more Runtime Pods like p1"]),
+    "two-pools": (FULL, [run("x"), run("y", runtime="go")], ["of Runtime py", "of Runtime go", "end of 1 Run on p1"]),
+    "two-faults": (
+        [POD],
+        [run("x", requests={"gpus": 1}), run("y", requests={"gpu": 3})],
+        ["gpu=1 in place of gpus=1", "gpu=2 in place of gpu=3"],
+    ),
+    "gang": (FULL, GANG, ["2 more Runtime Pods like p1"]),
+    "gang-behind-a-backlog": ([*FULL, *FIVE], GANG, ["3 more Runtime Pods like p1"]),
+    "gang-beside-a-run": ([POD], [*GANG, run("x")], ["1 more Runtime Pod like p1"]),
+    "last-member": ([*FULL, *GANG[:-1]], GANG[-1:], ["2 more Runtime Pods like p1"]),
+}
+
+
+@pytest.mark.parametrize(("things", "manifests", "want"), FILES.values(), ids=FILES)
+def test_the_remedies_for_a_file_of_runs(tmp_path, things, manifests, want):
+    manifests = [{"apiVersion": "kruntimes.io/v1alpha1"} | put(each, ("metadata", "uid"), "") for each in manifests]
+    said = ask_about(Cluster(tmp_path, *things), "why", *manifests).output
+    assert [phrase for phrase in want if phrase not in said] == [], said
+
+
+@pytest.mark.parametrize("subject", ["group/g", "run/m0"])
+@pytest.mark.parametrize(("pool", "want"), [([POD], 1), (FULL, 2), ([], 3)], ids=["small", "full", "empty"])
+def test_the_remedies_for_a_gang_of_runs(tmp_path, pool, want, subject):
+    assert f"{want} more Runtime Pod" in Cluster(tmp_path, *pool, *GANG).ask("why", subject).stdout
+
+
 def step_of(workflow, name, **more):
     owner = {"apiVersion": "kruntimes.io/v1alpha1", "kind": "WorkflowRun", "name": workflow, "controller": True}
     return put(run(name, **more), ("metadata", "ownerReferences"), [owner])
@@ -55,6 +89,13 @@ def test_a_workflow_run_is_explained_by_its_runs(tmp_path, subject):
     result = Cluster(tmp_path, POD, *steps).ask("why", *subject.split(), "--exit-code")
     assert result.stdout.startswith("workflowrun/ci: 1 of 2 Runs Pending\n\nrun/x2:\n")
     assert (result.exit_code, "workflowrun/ci-deploy" in result.stdout) == (3, True)
+
+
+async def test_a_workflow_run_needs_no_server_that_watches_pods():
+    async with connected(await Harness(POD, step_of("ci", "x")).start()) as client:
+        answer = await client.explain_pending(namespace="ns", workload="WorkflowRun/ci")
+        assert (answer.selected, answer.incomplete, answer.notes) == (1, False, [])
+        assert (await client.explain_pending(namespace="ns")).incomplete
 
 
 async def test_a_reserved_run_is_listed_as_reserved():

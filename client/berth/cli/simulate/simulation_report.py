@@ -32,7 +32,7 @@ from berth.cli.output.table import Table, abridged_list, printable
 from berth.cli.simulate import simulation_text
 from berth.cli.simulate.simulation_sums import caveats_of, failing_pod_sets, is_runs, sum_of_workload
 from berth.cli.simulate.simulation_text import LIMIT_REACHED, WORK_LOST, is_stuck, may_get_stuck
-from berth.cli.wording import advice_text
+from berth.cli.wording import advice_text, item_text
 from berth.cli.wording.group_text import counted
 from berth.cli.wording.verdicts import is_negative, verdict_of
 from berth.v1 import simulation_pb2 as pb
@@ -169,6 +169,9 @@ class SimulationReport:
 
     def overall_remedy_lines(self) -> list[str]:
         """Return the lines about the changes with which everything would fit."""
+        has_unhelped_run = any(is_runs(each) and not (each.fits or each.would_fit_if) for each in self.answer.results)
+        if self.answer.remedies_incomplete and has_unhelped_run:
+            return [item_text.SEARCH_LIMIT_REACHED]
         namespace = self.answer.results[0].namespace if self.answer.results else ""
         return list(advice_text.remedies(self.answer.remedies, namespace))
 

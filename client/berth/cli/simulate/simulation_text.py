@@ -8,8 +8,8 @@ A result counts *copies* of its subject, such as the replicas of a Deployment. W
 from collections.abc import Iterator
 from typing import Final
 
-from berth.cli.output.lines import Line, bullets, indented
-from berth.cli.wording import advice_text, group_text, preemption_text
+from berth.cli.output.lines import Line, indented
+from berth.cli.wording import advice_text, group_text, item_text, preemption_text
 from berth.cli.wording.item_text import caveat, rejection_lines
 from berth.v1 import simulation_pb2 as pb
 
@@ -46,9 +46,8 @@ def lines(result: pb.SimulationResult, *, wide: bool, remedies: bool = False, ch
     # What the forecast depends on is also among the caveats, but was shown above.
     yield from indented(caveat(text) for text in result.caveats if text != result.forecast.depends_on)
     # Results about Pods have a `cause`. Their remedies are shown once, after the last result.
-    # The hints for a Run are not simulated. `why` has proven remedies for one Run or group at a time.
-    if remedies and result.would_fit_if and not result.HasField("cause") and result.kind != "Run":
-        yield from indented([Line("It would fit with:", "remedy"), *bullets(result.would_fit_if)])
+    if remedies and result.would_fit_if and not result.HasField("cause"):
+        yield from indented(item_text.remedies(result.would_fit_if))
 
 
 def is_stuck(result: pb.SimulationResult) -> bool:

@@ -280,9 +280,9 @@ async def _preview_unless_all_fit(
 async def _simulate_advice(
     client: Client, tree: PlanGroupRequest, plan: PlanGroupResponse, profile: str
 ) -> _PlanAdvice:
-    """Return the cause and the remedies for a group of Pods in manifests, if the group does not fit."""
-    pods = [member for member in group_text.members_of(plan) if member.kind == "Pod"]
-    if not pods or plan.outcome != GROUP_OUTCOME_UNSCHEDULABLE:
+    """Return the cause and the remedies for a group in manifests, if the group does not fit."""
+    members = list(group_text.members_of(plan))
+    if not members or plan.outcome != GROUP_OUTCOME_UNSCHEDULABLE:
         return _PlanAdvice()
 
     simulation = await client.simulate(tree, remedies=True, profile=profile)
@@ -290,8 +290,12 @@ async def _simulate_advice(
     cause: list[str] = []
     if result.HasField("cause"):
         cause += advice_text.cause("A member does not fit", result.cause)
-    remedies = list(advice_text.remedies(simulation.remedies, pods[0].item.namespace, "The group"))
-    json_fields = _select_fields(to_json_dict(result) | to_json_dict(simulation), _ADVICE_FIELDS)
+    remedies = list(advice_text.remedies(simulation.remedies, members[0].item.namespace, "The group"))
+    if not remedies:  # those of Runs are in the step's own result
+        remedies += item_text.remedies(result.would_fit_if)
+    if not remedies and simulation.remedies_incomplete:
+        remedies.append(item_text.SEARCH_LIMIT_REACHED)
+    json_fields = _select_fields(to_json_dict(result) | to_json_dict(simulation), (*_ADVICE_FIELDS, "wouldFitIf"))
     return _PlanAdvice(before=cause, after=remedies, json_fields=json_fields)
 
 

@@ -307,6 +307,8 @@ def example_advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> Itera
         shows_caveats = False
 
     yield from preemption
+    if cause.kind == "Run" and example.phase == "Pending":
+        yield from example.notes  # such as its priority, and what it waits behind
     if shows_caveats:
         yield from map(caveat, example.plan.diagnosis.caveats)
     else:

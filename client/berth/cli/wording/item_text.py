@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from berth.v1 import resources_pb2 as pb
 
 CAVEAT_PREFIX: Final = "not_judged: "
+SEARCH_LIMIT_REACHED: Final = "The search for remedies reached its limit."
 OTHER_SCHEDULER: Final = "OtherScheduler"
 _REASONS_TO_WAIT_DESPITE_FIT: Final = (OTHER_SCHEDULER, "SchedulingGated", "SchedulerSilent")
 """Reasons for which an item waits although it fits. Their messages do not name the candidate, so a line is added."""
@@ -145,7 +146,7 @@ def advice(answer: "inspection_pb.ExplainResponse", namespace: str, subject: str
     else:
         yield from advice_text.remedies(answer.remedies, namespace, subject, verb=remedy_verb(answer))
     if answer.remedies_incomplete and not answer.remedies:
-        yield "The search for remedies reached its limit."
+        yield SEARCH_LIMIT_REACHED
 
 
 def _phrase_for_run(remedy: "pb.Remedy") -> str:

@@ -69,9 +69,25 @@ async def differences_of_group(reader: Reader, member: Item, profile: str, outco
         return GroupDifferences(None, caveats)  # Berth would not try the tree either, and says why
 
     cause = _cause_of_members(root, members) or _cause_of_minimum(state, root)
-    if outcome is GroupOutcome.FITS and cause is None and await _needs_search(reader, root, profile):
-        caveats.append("it tries the members in one order only, and this group fits only in another")
+    if outcome is GroupOutcome.FITS and cause is None:
+        if _has_rival_group(reader, member, members):
+            caveats.append("it orders groups of equal priority in its own way, and another may take the place first")
+        if await _needs_search(reader, root, profile):
+            caveats.append("it tries the members in one order only, and this group fits only in another")
     return GroupDifferences(cause, caveats)
+
+
+def _has_rival_group(reader: Reader, member: Item, own_members: Sequence[Item]) -> bool:
+    """Whether another tree with the member's priority waits for kube-scheduler."""
+    groups = reader.state.groups
+    priority = groups.priority_of(member)
+    pod_groups = [group for group in groups if not group.is_declared_gang]
+    all_uids = {uid for group in pod_groups for uid in groups.members(group)}
+    for uid in all_uids.difference(own.uid for own in own_members):
+        other = reader.state.items[uid]
+        if waits_for_kube_scheduler(reader, other) and not other.gates and groups.priority_of(other) == priority:
+            return True
+    return False
 
 
 def _unfinished_members(state: ClusterState, group: Group) -> list[Item]:

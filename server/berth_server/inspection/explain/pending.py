@@ -315,7 +315,10 @@ def group_by_cause(waiting_items: Sequence[WaitingItem]) -> Iterator[CauseGroup]
         # A caller may have the right to see one pool and not another. So a cause that describes candidates must not
         # span pools.
         scope = waiting.item.pool if waiting.wait.unschedulable else waiting.item.kind
-        groups[scope, _group_with_own_remedies(waiting), waiting.wait.grouping_key].append(waiting)
+        # The notes and the remedies of a Run depend on its PriorityClass, so one example cannot stand for two classes.
+        priority_class = waiting.item.priority_class
+        class_name = priority_class.name if priority_class else ""
+        groups[scope, class_name, _group_with_own_remedies(waiting), waiting.wait.grouping_key].append(waiting)
     most_urgent = sorted(groups.values(), key=_most_urgent_first)[:MAX_CAUSES]
 
     spare_entries = MAX_CAUSES - len(most_urgent)

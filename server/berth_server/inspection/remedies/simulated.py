@@ -4,10 +4,14 @@
 2. On the fork (the simulation's copy of the state) as it is then, find each failed step's cause, and ask the kind for
    proposals, such as more Nodes or lower requests.
 3. Prove a proposal by running the whole request again, on a new fork with that change. Every step must fit.
+
+The Runs of one request may lack different things, in different pools. So each class of equal Runs gets its own
+remedies, and only its steps must fit, after the Runs that wait in the queue.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
@@ -19,17 +23,27 @@ from berth_server.api.verdict import VerdictCode
 from berth_server.framework.advice import Ladder, Proposal, Shortage
 from berth_server.groups.model.assembly import members_below
 from berth_server.inspection.remedies import search
+from berth_server.inspection.remedies.backlog import Backlogs, WaitingWork
 from berth_server.inspection.simulate.runner import Subject
 from berth_server.inspection.simulate.simulator import Simulation, Simulator
 from berth_server.objects.advice import Remedy
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
+from berth_server.queue.pending import PendingQueue
 from berth_server.state.fork import Fork
 from berth_server.state.trial import Trial
+
+
+class _FailedRuns(NamedTuple):
+    """The steps that have failed on equal Runs, by their paths in the request, and the proposals for them."""
+
+    example: Item
+    fields: list[str]
+    ladders: list[Ladder]
 
 
 class _Findings(NamedTuple):
@@ -37,11 +51,12 @@ class _Findings(NamedTuple):
 
     step_results: list[StepResult]
     pool: PoolKey | None
-    """The pool that the proposals are for. None if no step has failed in a way that a remedy could help."""
+    """The pool that `ladders` are for. None if no Pod has failed in a way that a remedy could help."""
     ladders: list[Ladder]
+    failed_runs: list[_FailedRuns]
 
 
-async def simulate_with_remedies(simulator: Simulator, request: SimulateRequest) -> SimulateResult:
+async def simulate_with_remedies(simulator: Simulator, queue: PendingQueue, request: SimulateRequest) -> SimulateResult:
     """Run a simulation, and add causes and remedies. The request must neither preempt nor repeat its steps."""
     async with simulator.prepared(request) as simulation:
         result = await simulation.run(simulation.steps)
@@ -49,25 +64,21 @@ async def simulate_with_remedies(simulator: Simulator, request: SimulateRequest)
         findings = await _examine_failed_steps(simulation, request, result.results)
         object_count = _count_objects(simulation.fork, findings.step_results)
 
+    result = replace(result, results=findings.step_results)
     # A `fill` step asks how many copies fit, so it has no number that a remedy could reach.
-    has_fill_step = any(step.fill for step in request.steps)
-    if findings.pool is None or has_fill_step:
-        return replace(result, results=findings.step_results)
+    if any(step.fill for step in request.steps):
+        return result
 
     effort = search.Effort(search.WORK_FOR_ONE_REQUEST, clock, request.read)
-    failed_fields = tuple(step_result.step.field for step_result in findings.step_results if not step_result.fits)
-    prover = _RequestProver(
-        simulator=simulator,
-        request=request,
-        pool=findings.pool,
-        failed_fields=failed_fields,
-        effort=effort,
-        object_count=object_count,
-    )
-    remedies = await search.find_remedies(findings.ladders, prover.prove)
-
-    step_results = _add_phrases(findings.step_results, remedies.proven)
-    return replace(result, results=step_results, remedies=remedies.proven, remedies_incomplete=remedies.incomplete)
+    if findings.pool is not None:
+        failed_fields = tuple(each.step.field for each in result.results if not each.fits)
+        prover = _RequestProver(simulator, request, findings.pool, failed_fields, effort, object_count)
+        result = _with_remedies_of_pods(result, await search.find_remedies(findings.ladders, prover.prove))
+    for runs in findings.failed_runs:
+        prover = _RequestProver(simulator, request, runs.example.pool, tuple(runs.fields), effort, object_count)
+        remedies = await search.find_remedies(runs.ladders, partial(prover.prove_for_runs, queue, runs.example))
+        result = _with_remedies_of_runs(result, set(runs.fields), remedies)
+    return result
 
 
 def _count_objects(fork: Fork, step_results: Sequence[StepResult]) -> int:
@@ -77,16 +88,23 @@ def _count_objects(fork: Fork, step_results: Sequence[StepResult]) -> int:
     return copied + placed
 
 
-def _add_phrases(step_results: Sequence[StepResult], remedies: Sequence[Remedy]) -> list[StepResult]:
-    """Name the remedies in the result of each step that has a cause."""
-    phrases = [remedy.phrase for remedy in remedies]
-    return [replace(result, would_fit_if=phrases) if result.cause else result for result in step_results]
+def _with_remedies_of_pods(result: SimulateResult, remedies: search.Remedies) -> SimulateResult:
+    """Add the remedies of the whole request, and name them in the result of each step that has a cause."""
+    phrases = [remedy.phrase for remedy in remedies.proven]
+    results = [replace(each, would_fit_if=phrases) if each.cause else each for each in result.results]
+    return replace(result, results=results, remedies=remedies.proven, remedies_incomplete=remedies.incomplete)
+
+
+def _with_remedies_of_runs(result: SimulateResult, fields: set[str], remedies: search.Remedies) -> SimulateResult:
+    phrases = [remedy.phrase for remedy in remedies.proven]
+    results = [replace(each, would_fit_if=phrases) if each.step.field in fields else each for each in result.results]
+    return replace(result, results=results, remedies_incomplete=result.remedies_incomplete or remedies.incomplete)
 
 
 async def _examine_failed_steps(
     simulation: Simulation, request: SimulateRequest, step_results: Sequence[StepResult]
 ) -> _Findings:
-    """Find the cause of each unschedulable step, and the proposals for the first. The simulation must have run."""
+    """Find the cause of each unschedulable step, and the proposals to prove. The simulation must have run."""
     reader = simulation.reader
     pause = ShortSteps(reader.clock)
     missing_count = sum(result.items - result.items_placed for result in step_results if not result.fits)
@@ -94,6 +112,7 @@ async def _examine_failed_steps(
     examined: list[StepResult] = []
     pool = None
     ladders: list[Ladder] = []
+    runs_by_class: dict[Hashable, _FailedRuns] = {}
     for result, (_step, subject) in zip(step_results, simulation.steps, strict=True):
         shortage = None
         if _wants_remedies(result):
@@ -101,12 +120,26 @@ async def _examine_failed_steps(
         if shortage is None:
             examined.append(result)
             continue
+        if not reader.kind(shortage.cycle.item).advice.proposes:
+            examined.append(result if result.step.fill else replace(result, would_fit_if=()))
+            _record_failed_run(reader, shortage, result.step.field, runs_by_class)
+            continue
         examined.append(_add_cause(reader, result, shortage))
         # A remedy must help every step, so the proposals for the first are as good as any.
         if pool is None:
             pool = shortage.cycle.item.pool
             ladders = _propose(reader, request, shortage)
-    return _Findings(examined, pool, ladders)
+    return _Findings(examined, pool, ladders, list(runs_by_class.values()))
+
+
+def _record_failed_run(reader: Reader, shortage: Shortage, field: str, by_class: dict[Hashable, _FailedRuns]) -> None:
+    run = shortage.cycle.item
+    key = run.pool, run.spec, run.requests, run.priority, run.group
+    if key not in by_class:
+        waiting_count = sum(is_waiting(item) and item.pool == run.pool for item in reader.state.items.values())
+        with_backlog = replace(shortage, missing=shortage.missing + waiting_count)
+        by_class[key] = _FailedRuns(run, [], list(reader.kind(run).advice.ladders(with_backlog)))
+    by_class[key].fields.append(field)
 
 
 def _wants_remedies(result: StepResult) -> bool:
@@ -130,10 +163,7 @@ async def _find_shortage(
     item_by_spec = {item.spec: item async for item in pause.each(_items_of_step(reader, subject))}
     shortage = None
     async for item in pause.each(item_by_spec.values()):
-        kind = reader.kind(item)
-        if not kind.advice.proposes:
-            return None  # its kind has no remedies
-        if kind.eligibility.settled(item):
+        if reader.kind(item).eligibility.settled(item):
             return None  # it cannot be scheduled as it is, for example because it is invalid
         cycle = reader.new_cycle(item, request.read.profile)
         domain = search.nearest_domain(result.group)
@@ -204,9 +234,9 @@ class _RequestProver(Frozen):
 
     async def prove(self, proposal: Proposal) -> Remedy | None:
         """Return the proposal's remedy if all steps fit with it, or else None."""
-        self.effort.spend(search.WORK_PER_COPIED_OBJECT * (self.object_count + proposal.remedy.added))
         try:
-            result = await self._run_with(proposal)
+            async with self._prepared_with(proposal, candidates_to_add(self.pool, proposal.remedy)) as simulation:
+                result = await simulation.run(simulation.steps)
         except PlacementError:  # something that the request names was deleted meanwhile
             return None
         if not result.fits or result.verdict.code is VerdictCode.NOT_JUDGED:
@@ -217,8 +247,41 @@ class _RequestProver(Frozen):
             items_by_candidate.update(step_result.placements)
         return proposal.remedy.placing(list(items_by_candidate.elements()))
 
-    async def _run_with(self, proposal: Proposal) -> SimulateResult:
-        changes = [*self.request.changes, *candidates_to_add(self.pool, proposal.remedy)]
+    async def prove_for_runs(self, queue: PendingQueue, example: Item, proposal: Proposal) -> Remedy | None:
+        """Return the proposal's remedy if the steps of `failed_fields` fit with it, or else None."""
+        self.effort.spend(search.WORK_PER_CYCLE * len(self.request.steps))
+        try:
+            async with self._prepared_with(proposal, ()) as simulation:  # the proposal itself has the new Runtime Pods
+                await self._place_runs_ahead(simulation, queue, example)
+                result = await simulation.run(simulation.steps)
+        except PlacementError:  # something that the request names was deleted meanwhile
+            return None
+        fitting_fields = {each.step.field for each in result.results if each.fits}
+        return proposal.remedy if fitting_fields.issuperset(self.failed_fields) else None
+
+    async def _place_runs_ahead(self, simulation: Simulation, queue: PendingQueue, run: Item) -> None:
+        """Place the waiting Runs that would go before a new one, except those that the request places itself."""
+        reader = simulation.reader
+        pause = ShortSteps(reader.clock)
+        asked_names: set[str] = set()
+        async for _step, subject in pause.each(simulation.steps):
+            items = pause.each(_items_of_step(reader, subject))
+            asked_names |= {item.name async for item in items if item.pool == run.pool}
+
+        def is_ahead(work: WaitingWork) -> bool:
+            is_asked = any(member.name in asked_names for member in work.members)
+            return work.entry.priority >= run.priority and not is_asked
+
+        backlogs = Backlogs(reader, queue, self.request.read.profile, pause)
+        ahead = await pause.filtered(await backlogs.of_pool(run.pool), is_ahead)
+        if ahead:
+            async for placed in pause.each(await backlogs.play(reader, ahead, self.effort)):
+                simulation.fork.place(placed.item, placed.candidate, placed.assumed)
+
+    @asynccontextmanager
+    async def _prepared_with(self, proposal: Proposal, additions: Sequence[Add]) -> AsyncIterator[Simulation]:
+        self.effort.spend(search.WORK_PER_COPIED_OBJECT * (self.object_count + proposal.remedy.added))
+        changes = [*self.request.changes, *additions]
         async with self.simulator.prepared(replace(self.request, changes=changes)) as simulation:
             apply_to_fork(proposal, simulation.fork)
             for awaited in proposal.remedy.awaited:
@@ -226,7 +289,7 @@ class _RequestProver(Frozen):
             if proposal.edit:
                 # The reader passes each item that it builds from a manifest through `amend`.
                 simulation.reader.amend = partial(self._edit_if_failed, proposal.edit)
-            return await simulation.run(simulation.steps)
+            yield simulation
 
     def _edit_if_failed(self, edit: Callable[[Item], Item], item: Item, field: str) -> Item:
         return edit(item) if field.startswith(self.failed_fields) else item

@@ -1,4 +1,4 @@
-"""Proposes the changes with which a waiting Run may start. `inspection.remedies.runs` simulates each of them."""
+"""Proposes the changes with which a waiting Run may start. `inspection.remedies` simulates each of them."""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence

@@ -195,6 +195,8 @@ def test_each_view_tells_the_order(tmp_path, source, first, want_behind, want_no
     assert ("run/new" in new, "behind" in new, f"behind {want_behind}" in old) == (True, False, True)
     assert f"It waits behind {want_behind}." in berth("why", "run/old", "-n", "ns", *flags).stdout
     assert want_note in berth("why", "run/new", "-n", "ns", *flags).stdout
+    overview = berth("why", "-n", "ns", *flags).stdout
+    assert (want_note in overview, f"It waits behind {want_behind}." in overview) == (True, True)
 
 
 async def test_the_gauges_show_the_pools_that_wait_longest():
