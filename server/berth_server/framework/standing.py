@@ -41,8 +41,11 @@ class _Kept(Frozen):
 
     item: Item
     standings: tuple[Standing, ...]
-    requests: Sequence[tuple[int, int, Int64s]]
-    """For each requested resource: its index in the pool's arrays, the request, and the amount kept on each row."""
+    requests: Sequence[tuple[int, int]]
+    """For each requested resource: its index in the pool's arrays, and the request."""
+    kept: Int64s
+    """What is kept from the item, as int64[R, N], as of `position` in the pool's log of changed rows."""
+    position: int
 
 
 class StandingReservations(Alike):
@@ -59,13 +62,17 @@ class StandingReservations(Alike):
         """Skip the filter unless a standing reservation applies to the item."""
         if not view.standings:
             return None
-        kept = self._kept_from(item, view)  # [resources, rows]
         requests = []
         for resource, amount in item.requests:
             index = view.columns.resources.get(resource)
             if index is not None:
-                requests.append((index, amount, kept[index]))
-        return _Kept(item, view.standings, requests)
+                requests.append((index, amount))
+        return _Kept(item, view.standings, requests, self._kept_from(item, view), view.pool.position())
+
+    def _kept_now(self, prepared: _Kept, view: View) -> Int64s:
+        """The class cache reuses a prepared value, but more must be kept once an item in the way has ended."""
+        is_current = prepared.position == view.pool.position()
+        return prepared.kept if is_current else self._kept_from(prepared.item, view)
 
     def _kept_from(self, item: Item, view: View) -> Int64s:  # noqa: ARG002 - for subclasses
         return view.kept_free()
@@ -96,19 +103,24 @@ class StandingReservations(Alike):
     def filter(self, prepared: _Kept, view: View, rows: Rows | slice) -> Codes:
         row_count = len(view.columns.availability[rows])  # any column would do
         is_short = np.zeros(row_count, np.bool_)
-        for index, amount, kept in prepared.requests:
+        kept = self._kept_now(prepared, view)
+        for index, amount in prepared.requests:
             free = view.columns.capacity[index, rows] - view.used[index, rows]
             if view.nominated is not None:  # the capacity that is kept for nominated items
                 free = np.maximum(free, 0) - view.nominated[index, rows]
-            kept_on_rows = kept[rows]
+            kept_on_rows = kept[index, rows]
             left_for_item = np.maximum(free, 0) - kept_on_rows
             is_short |= (kept_on_rows > 0) & (left_for_item < amount)
         return is_short.astype(np.uint8)
 
     def filter_row(self, prepared: _Kept, view: View, row: int) -> int:
         """Implement `RowFilter`. Without it, one reservation would keep the class cache from updating single rows."""
-        for index, amount, kept in prepared.requests:
-            kept_on_row = kept.item(row)
+        candidate_uid = view.columns.uids[row]
+        if not any(candidate_uid in standing.kept for standing in prepared.standings):
+            return FEASIBLE
+        kept = self._kept_now(prepared, view)
+        for index, amount in prepared.requests:
+            kept_on_row = kept.item(index, row)
             if kept_on_row > 0:
                 free = view.columns.capacity.item(index, row) - view.used.item(index, row)
                 nominated = 0 if view.nominated is None else view.nominated.item(index, row)

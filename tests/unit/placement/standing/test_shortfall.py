@@ -70,6 +70,34 @@ async def test_the_slot_is_kept_as_soon_as_the_user_is_gone():
     assert state.view(asking).kept_free().sum() == 2
 
 
+@pytest.mark.parametrize("kind", ["Run", "Pod"])
+async def test_what_is_kept_grows_with_each_end_between_two_checks(kind):
+    """The waiter needs both GPUs and two of three units. The class of the small items is cached before a user ends."""
+    if kind == "Run":
+        host = runtime_pod(capacity={"runs": 3, "gpu": 2})
+        users = [run(f"user{number}", on=host, **GPU) for number in range(2)]
+        waiter = run("waiter", requests={"runs": 2, "gpu": 2})
+        small = [run(f"small{number}") for number in range(3)]
+    else:
+        host = node_json("n", cpu="3")
+        host["status"]["allocatable"]["nvidia.com/gpu"] = "2"
+        users = [pod_json(f"user{number}", on="n", cpu="1") for number in range(2)]
+        waiter = pod_json("waiter", cpu="2")
+        small = [pod_json(f"small{number}", cpu="1") for number in range(3)]
+        for pod in (*users, waiter):
+            requests = pod["spec"]["containers"][0]["resources"]["requests"]
+            requests["nvidia.com/gpu"] = requests["cpu"]
+
+    harness = await checked(await stage(host, *users, waiter))
+    harness.api.load(small)
+    await harness.drive()
+    for number in range(2):
+        await harness.delete(kind, f"user{number}")
+        await harness.advance(10.0)
+        await harness.drive()
+    assert sorted(item.name for item in harness.service.state.items.values() if item.assigned) == ["small0", "waiter"]
+
+
 @pytest.mark.parametrize(("cpu", "want_placed"), [("3", True), ("4", False)])
 async def test_a_pod_leaves_the_cpu_that_comes_with_its_gpu(cpu, want_placed):
     node, user, waiter = node_json("n", cpu="8"), pod_json("user", on="n", cpu="4"), pod_json("waiter", cpu="5")

@@ -34,5 +34,5 @@ class RuntimePodStandingReservations(StandingReservations):
 
     @override
     def class_key(self, item: Item) -> Hashable:
-        """Add whether the Run has anti-affinity."""
-        return super().class_key(item), bool(item.effects)
+        """Add the Run's effects. They decide how much is kept from it and, with shares, by which reservations."""
+        return super().class_key(item), item.effects
