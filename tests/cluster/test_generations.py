@@ -15,7 +15,17 @@ from berth_server.config.settings import Settings
 from berth_server.kinds.run.workspace import BINDS_WORKSPACES
 from testkit.cluster.api import admin
 from testkit.cluster.berth import PATIENCE, serving, until
-from testkit.cluster.kruntimes import GENERATIONS, add_pod, beating, crds_of, now, run_manifest
+from testkit.cluster.kruntimes import (
+    GENERATIONS,
+    add_pod,
+    beating,
+    claim,
+    crds_of,
+    now,
+    run_manifest,
+    send_back,
+    succeed,
+)
 from testkit.cluster.processes import install_crd
 from testkit.fakes.log import NullLog
 
@@ -41,6 +51,41 @@ async def change_generation(api, berth, generation):
             await berth.parts.workspace_watch.check()
 
 
+async def in_phase(api, name, phase):
+    async with asyncio.timeout(PATIENCE):
+        while (run := await api.get("Run", "default", name)).get("status", {}).get("phase") != phase:
+            await asyncio.sleep(0.05)
+    return run
+
+
+@pytest.mark.parametrize(
+    ("generation", "whole_pod", "cancel"),
+    [
+        (GENERATIONS[0], {"resources": {"requests": {"runs": "2"}}}, {"cancelRequested": True}),
+        (GENERATIONS[1], {"mode": {"session": {}}}, {"termination": {"mode": "Immediate"}}),
+    ],
+    ids=GENERATIONS,
+)
+async def test_runs_wait_retry_and_end_in_each_generation(bare_cluster, generation, whole_pod, cancel):
+    for crd in crds_of(generation):
+        install_crd(bare_cluster, crd)
+    async with admin(bare_cluster) as api, serving(bare_cluster.kubeconfig("admin")):
+        pod = await add_pod(api, "default", "p", {"runs": 2})
+        async with beating(api, [pod]):
+            await api.create(run_manifest("default", "large", **whole_pod))
+            large = await claim(api, await in_phase(api, "large", "Scheduled"))
+            for name in ("cancelled", "retried"):
+                assert await answer_to(api, name) == ("Pending", None)
+
+            await api.patch("Run", "default", "cancelled", {"spec": cancel}, status=False)
+            await in_phase(api, "cancelled", "Cancelled")
+
+            await succeed(api, large)
+            started = await claim(api, await in_phase(api, "retried", "Scheduled"))
+            await send_back(api, started, "RuntimeError")
+            assert (await in_phase(api, "retried", "Scheduled"))["status"]["attempt"] == 2
+
+
 async def test_a_server_follows_an_upgrade_of_kruntimes_and_the_way_back(bare_cluster):
     earlier, later = GENERATIONS
     for crd in crds_of(earlier):
@@ -58,9 +103,8 @@ async def test_a_server_follows_an_upgrade_of_kruntimes_and_the_way_back(bare_cl
             # The open watch prunes the new field until the API server ends that watch. The next update shows it.
             await answer_to(api, "d", runtime="none", termination={"mode": "Immediate"})
             async with asyncio.timeout(PATIENCE):
-                while (await api.patch("Run", "default", "d", {"status": {"message": now()}}))["status"][
-                    "phase"
-                ] != "Cancelled":
+                while (await api.get("Run", "default", "d"))["status"]["phase"] != "Cancelled":
+                    await api.patch("Run", "default", "d", {"status": {"message": now()}})
                     await asyncio.sleep(0.5)
             assert await answer_to(api, "e") == ("Scheduled", "task")
 

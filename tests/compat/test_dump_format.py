@@ -117,6 +117,12 @@ def test_format_2_replays_as_it_did_when_written(name, want_comparisons):
     assert Counter(row["comparison"] for row in json.loads(result.stdout)["decisions"]) == want_comparisons
 
 
+def test_a_replay_compares_the_messages_too():
+    edited = stored("dump-2-quickstart-living").replace(" runtime pods: ", " workers: ")
+    decisions = json.loads(berth("replay", "-", "-o", "json", text=edited).stdout)["decisions"]
+    assert "different" in {row["comparison"] for row in decisions}
+
+
 def test_the_devices_of_format_2_still_decide_a_placement():
     """The gang shares a device that only n2 and n3 reach. Without it, the larger n1 would win."""
     result = berth(

@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 
+from berth_server.framework.eligibility import Fate
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND
 from berth_server.objects.frozen import Mutable
@@ -41,8 +42,10 @@ def _measure(service: PlacementService) -> dict[PoolKey, _PoolLoad]:
             continue  # a Node
         load = loads[candidate.pool]
         if state.availability(candidate) == AVAILABLE:
-            load.slots += (candidate.capacity or {}).get(SLOTS, 0)
-            load.used_slots += state.occupancy.ledger.use(candidate.uid).get(SLOTS, 0)
+            slots = (candidate.capacity or {}).get(SLOTS, 0)
+            has_session = service.kinds[candidate.pool.kind].eligibility.fate_on(candidate, state) is Fate.SESSION
+            load.slots += slots
+            load.used_slots += slots if has_session else state.occupancy.ledger.use(candidate.uid).get(SLOTS, 0)
 
     now = service.clock.wall()
     for item in state.items.values():

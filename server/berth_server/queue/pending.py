@@ -469,6 +469,14 @@ class PendingQueue:
         """Return the entry to which each pool offers its next free capacity."""
         return self._queues.first_by_pool()
 
+    def is_in_line(self, uid: str) -> bool:
+        """Whether the entry competes for the free capacity of its pool."""
+        entry_class = self._queues.waiting.class_of(uid)
+        if entry_class is not None:
+            return entry_class.is_in_line
+        wait = self.wait_of(uid)
+        return wait is None or wait.reason in REJECTED
+
     def all_entries(self) -> list[QueueEntry]:
         """Return all entries, unordered."""
         return [record.entry for record in self._queues.records.values()]

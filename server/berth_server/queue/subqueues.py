@@ -28,7 +28,7 @@ from berth_server.queue.order import Shares
 from berth_server.queue.precedence import Precedence
 from berth_server.queue.record import EntryRecord
 from berth_server.queue.unschedulable import UnschedulablePool
-from berth_server.queue.wait import IMMEDIATE, REJECTED, Wait, WaitReason
+from berth_server.queue.wait import IMMEDIATE, Wait, WaitReason
 
 _Timers = LazyHeap[str, tuple[float, int, int, str]]
 """The UIDs of entries, ordered by the end of the timer, then by queue order. See `EntryRecord.order`."""
@@ -251,7 +251,7 @@ class SubQueues:
         """Return the entry to which each pool offers its next free capacity. A class costs the same at any size."""
         contenders = list(self._active.first_entries())
         contenders += [self.records[uid].entry for uid in self.precedence.uids()]
-        contenders += [each.waiting.first() for each in self.waiting.classes() if each.wait.reason in REJECTED]
+        contenders += [each.waiting.first() for each in self.waiting.classes() if each.is_in_line]
         contenders.sort(key=self.shares.order_of, reverse=True)
         return {entry.pool: entry for entry in contenders}  # the last of each pool stays
 

@@ -20,6 +20,7 @@ from typing import Final
 import msgspec
 
 from berth_server.objects.candidate import PoolKey
+from berth_server.objects.changes import ChangeKind
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.entry import QueueEntry
@@ -61,6 +62,13 @@ class EntryClass(Mutable, eq=False):
     """The UID of the member that is being tried, or NOBODY. It is out of the unschedulable pool meanwhile."""
     backoffs: LazyHeap[str, float] = msgspec.field(default_factory=LazyHeap)
     """The members, by the end of their backoff in monotonic seconds."""
+
+    @property
+    def is_in_line(self) -> bool:
+        """Whether the members compete for their pool's capacity, unlike Runs that wait only for their workspace."""
+        changes = {hint.kind for hint in self.hints}
+        waits_only_for_object = ChangeKind.RELATED_CHANGED in changes and ChangeKind.CAPACITY_RELEASED not in changes
+        return self.wait.reason in REJECTED and (self.is_of_groups or not waits_only_for_object)
 
     @property
     def signature(self) -> Signature:

@@ -92,6 +92,9 @@ async def replay(
         clock.set(decision.wall, decision.monotonic)
         result_so_far = results.get(decision.id, decision.result)
         results[decision.id] = await _run_step(service, step, result_so_far)
+
+    if not dump.header.detects_workspace_binding:
+        results = {decision_id: _in_earlier_words(result) for decision_id, result in results.items()}
     return [_compare(decision, results.get(decision.id)) for decision in dump.decisions]
 
 
@@ -149,6 +152,14 @@ async def _run_step(service: PlacementService, step: _ReplayStep, result_so_far:
     return _decide_item(service, decision)
 
 
+def _in_earlier_words(result: Result) -> Result:
+    """Drop the clause about a lost workspace, which the versions up to 0.4.0 did not write."""
+    if result.diagnosis is None:
+        return result
+    message = result.diagnosis.message.replace("; its workspace was lost", "")
+    return replace(result, diagnosis=replace(result.diagnosis, message=message))
+
+
 def _compare(decision: Decision, result: Result | None) -> Replayed:
     """Compare a decision with the `result` of its replay, which is None if the decision was skipped."""
     if result is None:
@@ -162,10 +173,6 @@ def _compare(decision: Decision, result: Result | None) -> Replayed:
 
 
 def _is_recorded_result(result: Result, decision: Decision) -> bool:
-    recorded = decision.result.diagnosis
-    if recorded is not None and result.diagnosis is not None:
-        # The message only words the reasons, and another version may word them differently.
-        result = replace(result, diagnosis=replace(result.diagnosis, message=recorded.message))
     return msgspec.json.encode(result) == msgspec.json.encode(decision.result)
 
 

@@ -38,8 +38,10 @@ class LostWork:
     def _items_on(self, candidate_uid: str) -> Iterator[Item]:
         """Yield the assigned items that neither a user nor another change of the request has ended."""
         for uid in self._state.occupancy.ledger.items_on(candidate_uid):
-            item = self._state.items[uid]
-            if item.uses_capacity and not (item.cancelled or item.terminating or uid in self._fork.removed):
+            item = self._state.items.get(uid)
+            if item is None or not item.uses_capacity:
+                continue  # the ledger also has reservations
+            if not (item.cancelled or item.terminating or uid in self._fork.removed):
                 yield item
 
     def _add(self, casualty: Casualty, candidate: Candidate) -> None:

@@ -18,7 +18,7 @@ from berth_server.objects.timestamps import instant
 from berth_server.placement.context.reader import Reader
 from berth_server.queue.entry import PendingRow, QueueEntry
 from berth_server.queue.pending import PendingQueue
-from berth_server.queue.wait import REJECTED, WaitReason
+from berth_server.queue.wait import WaitReason
 from berth_server.state.cluster import ClusterState
 
 
@@ -63,11 +63,9 @@ def pending_item_of_row(reader: Reader, row: PendingRow, behind: str = "") -> re
 
 def what_is_ahead(queue: PendingQueue, entry: QueueEntry, first_by_pool: Mapping[PoolKey, QueueEntry]) -> str:
     """Return what goes before a Run in its pool, however old the Run is. Return "" if nothing does."""
-    wait = queue.wait_of(entry.uid)
     first = first_by_pool.get(entry.pool)
-    waits_for_capacity = wait is None or wait.reason in REJECTED
     # All Nodes are one pool, which has no namespace. Two Pods may well wait for different Nodes.
-    if first is None or not waits_for_capacity or not entry.pool.namespace:
+    if first is None or not entry.pool.namespace or not queue.is_in_line(entry.uid):
         return ""
     if first.priority > entry.priority:
         return f"a higher priority ({first.priority})"

@@ -14,7 +14,8 @@ from berth_server.objects.followed import Absence
 from berth_server.objects.item import PLACED_BY
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.absence import mark_absence
-from testkit.builders import runtime_pod
+from berth_server.placement.queueing.pending_rows import what_is_ahead
+from testkit.builders import runtime_pod, workspace
 from testkit.cli import berth
 from testkit.groups.group_objects import pod_group, room
 from testkit.harness import Harness
@@ -23,6 +24,7 @@ from testkit.queueing.shares import BY_TEAM, priority_class, team_run
 URGENT = priority_class("urgent", 1000)
 POD = room(4)
 RUNNING = [team_run(f"running-{number}", "a", on=POD) for number in range(4)]
+SESSION = {"session": {}}
 STANDING = QueueConfig(reserve_after=300)
 
 
@@ -217,3 +219,40 @@ async def test_the_gauges_show_the_pools_that_wait_longest():
     harness.pump()
     pool_gauges.refresh(harness.service, 2)
     assert (gauges("go"), gauges("idle")) == ([0, 0, 0, 0], [2, 0, 0, 0])
+
+
+async def test_the_gauges_count_all_slots_of_a_pod_with_a_session():
+    harness = await driven(POD, team_run("session", on=POD, mode=SESSION))
+    pool_gauges.refresh(harness.service, 1)
+    assert harness.metric("berth_pool_used_slots", runtime_namespace="ns", runtime="py") == 4
+
+
+@pytest.mark.parametrize(
+    ("pods", "urgent_spec", "own_spec", "want_behind"),
+    [
+        pytest.param([POD], {"mode": SESSION}, {"mode": SESSION}, True, id="both wait for an empty Pod"),
+        pytest.param([], {}, {}, True, id="both wait for any Pod"),
+        pytest.param([POD], {"workspace": "w"}, {"mode": SESSION}, False, id="the urgent Run has lost its workspace"),
+        pytest.param([POD], {"mode": SESSION}, {"workspace": "w"}, False, id="the other Run has"),
+    ],
+)
+async def test_only_runs_that_compete_wait_behind_each_other(pods, urgent_spec, own_spec, want_behind):
+    waiting = team_run("first", "a", "urgent", **urgent_spec), team_run("own", "a", **own_spec)
+    queue = (await driven(*pods, RUNNING[0], workspace(phase="Lost"), *waiting)).service.queue
+    assert bool(what_is_ahead(queue, queue.entry("ns/own"), queue.first_by_pool())) is want_behind
+
+
+@pytest.mark.parametrize(
+    ("mode", "want"), [({"task": {}}, "old"), (SESSION, "new")], ids=["a task waits", "a session passes"]
+)
+async def test_a_smaller_share_against_the_standing_reservation_of_a_session(mode, want):
+    other_pod = runtime_pod("other", capacity={"runs": 1}, ready="False")
+    lasting = team_run("lasting", "a", on=other_pod)
+    harness = await driven(POD, other_pod, lasting, RUNNING[0], team_run("old", "a", age=900, mode=SESSION))
+    await harness.service.standing.check(STANDING)
+    harness.put(team_run("new", "b", mode=mode))
+    await harness.drive()
+    await free(harness, 1)
+    await harness.advance(10)
+    await harness.drive()
+    assert scheduled(harness) == [want]
