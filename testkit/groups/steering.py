@@ -4,30 +4,29 @@ from berth_server.config.file import QueueConfig
 from berth_server.kube.memory.edits import merge_patch
 from berth_server.placement.standing.rules import PERIOD_SECONDS
 from testkit.builders import ago
-from testkit.groups.group_objects import member_pod, pod_group, stage
+from testkit.groups.group_objects import RACK, member_pod, pod_group, stage
 from testkit.groups.members import KINDS
 from testkit.pods import node_json, pod_json
-from tests.unit.placement.test_steering_wishes import (
-    IN_RACK,
-    OF_WEB,
-    PREFERRED,
-)
 
 AUTOSCALED = {"berth.dev/autoscaled": "true"}
 HOST = "kubernetes.io/hostname"
 WEB = {"app": "web"}
-PREFERENCES = {
-    "apart": {"affinity": {"podAntiAffinity": {PREFERRED: [{"weight": 100, "podAffinityTerm": OF_WEB}]}}},
-    "spread": {"topologySpreadConstraints": [{"maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway", **OF_WEB}]},
-    "rack": {"affinity": {"nodeAffinity": {PREFERRED: [{"weight": 1, "preference": IN_RACK}]}}},
-    "none": {},
-}
 
 DEFAULTS, SOON = QueueConfig(), QueueConfig(reserve_after=1.0)
 RUNS, PODS = KINDS
 
 
 GPU = "nvidia.com/gpu"
+
+PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
+OF_WEB = {"labelSelector": {"matchLabels": WEB}, "topologyKey": HOST}
+IN_RACK = {"matchExpressions": [{"key": RACK, "operator": "In", "values": ["a"]}]}
+PREFERENCES = {
+    "apart": {"affinity": {"podAntiAffinity": {PREFERRED: [{"weight": 100, "podAffinityTerm": OF_WEB}]}}},
+    "spread": {"topologySpreadConstraints": [{"maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway", **OF_WEB}]},
+    "rack": {"affinity": {"nodeAffinity": {PREFERRED: [{"weight": 1, "preference": IN_RACK}]}}},
+    "none": {},
+}
 
 
 def gang(name="g", size=3, cpu="3700m", key="", parent="", priority=0, **more):

@@ -10,7 +10,6 @@ from testkit.groups.group_objects import RACK
 from testkit.groups.steering import (
     DEFAULTS,
     GPU,
-    HOST,
     PREFERENCES,
     WEB,
     added,
@@ -24,11 +23,6 @@ from testkit.groups.steering import (
 )
 from testkit.plugins.staging import stage as with_plugins
 from testkit.pods import node_json, pod_json
-
-PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
-OF_WEB = {"labelSelector": {"matchLabels": WEB}, "topologyKey": HOST}
-IN_RACK = {"matchExpressions": [{"key": RACK, "operator": "In", "values": ["a"]}]}
-
 
 SOFT_TAINT = [{"key": "spot", "effect": "PreferNoSchedule"}]
 SERVICE = {
