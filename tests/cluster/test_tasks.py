@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import sys
 
 import pytest
@@ -12,7 +13,7 @@ from testkit.cluster.berth import serving
 from testkit.cluster.controllers import controlling
 from testkit.cluster.gates import admission_flags, workload_flags
 from testkit.cluster.kubelet import fake_kubelet
-from testkit.cluster.processes import install_crd
+from testkit.cluster.processes import CRDS, install_crd
 from testkit.cluster.realistic.objects import eventually
 from testkit.cluster.terminal import Terminal
 from testkit.e2e.process import ANY_PORT, process
@@ -35,6 +36,48 @@ async def test_each_gang_starts(bare_cluster_of, tmp_path):
         async with fake_kubelet(cluster) as kubelet, serving(cluster.kubeconfig(), config=config):
             await kubelet.add_node("node-1", {"cpu": "16"})
             await Terminal(cluster, tmp_path).follow(TASKS / "training-gang.md")
+
+
+def commands_of(page):
+    """Return a page's calls of kubectl and helm. No kubelet starts Berth's Pods here, so Helm does not wait."""
+    text = (TASKS / page).read_text().replace("\\\n", "").replace(" --wait", "")
+    return re.findall(r"^ *(?:\$ )?((?:kubectl|helm) .*)", text, re.MULTILINE)
+
+
+async def test_the_commands_for_kruntimes(bare_cluster_of, tmp_path):
+    """Objects stand in for kruntimes, whose programs the tests cannot build."""
+    terminal = Terminal(bare_cluster_of("1.38", flags=FLAGS), tmp_path)
+    (tmp_path / "charts").symlink_to(markdown.ROOT / "charts")
+    (tmp_path / "askers.yaml").write_text(*markdown.blocks((TASKS / "ask-from-a-pod.md").read_text(), "yaml"))
+    await terminal.output(f"""
+        kubectl apply -f {CRDS}
+        kubectl wait crd --all --for condition=Established
+        kubectl apply -f examples/cluster
+        kubectl create namespace data
+        kubectl -n data run python-2 --image python -l runtime=python \
+            --overrides '{{"spec": {{"serviceAccountName": "kruntimes-runtimed"}}}}'
+        kubectl create namespace kruntimes-system
+        kubectl -n kruntimes-system create deployment kruntimes-scheduler --image scheduler
+        echo '{{"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
+            "metadata": {{"name": "kruntimes-scheduler.kruntimes.com"}}}}' | kubectl -n kruntimes-system create -f -
+    """)
+    *there_and_back, uninstall, keep_for_pods = commands_of("migrating.md")
+    find_account, allow_account = commands_of("ask-from-a-pod.md")
+
+    assert (await terminal.output(find_account)).split() == ["data", "kruntimes-runtimed"]
+    for command in (*there_and_back, allow_account, *commands_of("change-a-runtime.md"), keep_for_pods, uninstall):
+        await terminal.output(command)
+    assert "hello" in await terminal.output("berth get runs -A --cluster cluster.json")
+
+
+async def test_the_commands_that_change_a_release(bare_cluster_of, tmp_path):
+    """The extender's `kubectl exec` is left out, because it needs a kubelet."""
+    terminal = Terminal(bare_cluster_of("1.38", flags=FLAGS), tmp_path)
+    (tmp_path / "charts").symlink_to(markdown.ROOT / "charts")
+    install, save_ca, _ = commands_of("extend-kube-scheduler.md")
+    for command in (install, save_ca, *commands_of("upgrading.md"), *commands_of("../concepts/preemption.md")):
+        await terminal.output(command.removesuffix(" | grep UID"))
+    assert "BEGIN CERTIFICATE" in (tmp_path / "berth-ca.crt").read_text()
 
 
 async def test_the_gate_stops_only_an_upgrade_that_gets_stuck(bare_cluster_of, tmp_path):

@@ -3,14 +3,15 @@
 import asyncio
 import re
 import shlex
-from contextlib import AsyncExitStack
+import time
+from contextlib import AsyncExitStack, ExitStack
 from pathlib import Path
 from typing import Final
 
 import pytest
 
 from berth import embedded
-from testkit.e2e.process import serving
+from testkit.e2e.process import DEADLINE, serving
 from testkit.e2e.shell import run_in_shell
 from testkit.files import markdown
 from testkit.paths import QUICKSTART, ROOT
@@ -56,6 +57,38 @@ async def _serve(stack: AsyncExitStack, words: list[str], document: Path, folder
 def _configuration(document: Path, path: Path) -> str:
     path.write_text(markdown.blocks(document.read_text(encoding="utf-8"), "yaml")[-1])
     return str(path)
+
+
+@pytest.mark.programs
+@pytest.mark.parametrize(
+    ("page", "block_count"),
+    [pytest.param("README.md", 1, id="readme"), pytest.param("docs/tutorials/first-run.md", None, id="tutorial")],
+)
+def test_make_run_answers_as_printed(page: str, block_count: int | None, tmp_path: Path) -> None:
+    """The server is that of `make run`, on which Runs keep ending."""
+    grpcurl = needs.tool("grpcurl", "make grpcurl")
+    text = (ROOT / page).read_text(encoding="utf-8").replace("build/", f"{tmp_path}/")
+    with ExitStack() as stack:
+        _, address = stack.enter_context(serving("--play"))
+        for block in markdown.blocks(text, "console")[:block_count]:
+            commands, _, variables = "\n".join(_PROMPTED.findall(block)).partition("make run")
+            script = f"set +e; export BERTH_SERVER={address}\n{commands}\ntrue"  # an early grep may find nothing
+            _await_output(script.replace("127.0.0.1:50051", address), _PROMPTED.sub("", block), grpcurl)
+            if cluster := variables.removeprefix(" CLUSTER="):
+                _, address = stack.enter_context(serving("--play", cluster=Path(cluster)))
+
+
+def _await_output(script: str, want: str, grpcurl: str) -> None:
+    """Repeat a script until it prints `want`, because a new server answers before it has placed its backlog."""
+    deadline = time.monotonic() + DEADLINE
+    while _lasting_words(output := run_in_shell(script, grpcurl)) != _lasting_words(want):
+        assert time.monotonic() < deadline, f"{script}\n{output}"
+        time.sleep(1)
+
+
+def _lasting_words(output: str) -> list[str]:
+    """Leave out what changes with time: the ranking of the Runtime Pods, and the age of a heartbeat."""
+    return re.sub(r"python-\d(: \d+)?| on \d runtime pods|oldest \d+ s", "", output).split()
 
 
 def test_no_line_is_left_out() -> None:

@@ -40,12 +40,12 @@ def reasons() -> Iterator[str]:
             by_details.setdefault(names, []).append(reason.value)
     yield table(["details", "reasons"], [[names, code(*words)] for names, words in by_details.items()])
     yield (
-        'A [passing error](../reference/api.md#passing-and-final-errors) has `passing: "true"` in its metadata. An'
+        'A [transient error](../reference/api.md#transient-and-final-errors) has `passing: "true"` in its metadata. An'
         " error of the second row is final unless it has that key."
     )
     passing = [reason.value for reason in Reason if reason in ALWAYS_PASSING]
     final = [reason.value for reason in Reason if reason not in ALWAYS_PASSING]
-    yield table(["errors are", "reasons"], [["passing", code(*passing)], ["final", code(*final)]])
+    yield table(["errors are", "reasons"], [["transient", code(*passing)], ["final", code(*final)]])
     yield "## Why a candidate rejects a Run"
     yield "[Runs](../reference/runs.md#filters) lists the reasons, and what resolves each."
     yield "## Why a candidate rejects a Pod"

@@ -115,7 +115,8 @@ WITH_LINES: Final = [
     document
     for document in markdown.documents()
     if any(not line.command.startswith(_SERVER) for line in lines(document))
-    and document.name != "write-a-plugin.md"  # it needs its plugin installed; tests/unit/plugins runs it
+    # These need a plugin and grpcurl. tests/unit/plugins and tests/e2e/test_grpcurl_lines.py run them.
+    and document.name not in {"write-a-plugin.md", "first-run.md"}
 ]
 
 

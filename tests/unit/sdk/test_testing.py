@@ -34,16 +34,21 @@ def test_the_programs_of_the_page_work(tmp_path: Path) -> None:
     """The programs run as written, except for the address."""
     wants = [
         "gpu-",
-        "finetune-large 0/4 runtime pods",
-        "NOT_PLACED Pod shop/web-1",
+        "pretrain-giant 0/4 runtime pods",
+        "loading a model on worker-",
         "UNKNOWN_ITEM no-such-run",
         "3\n",
         "True\n",
     ]
     simulations = blocks((ROOT / "docs" / "tasks" / "simulate.md").read_text(encoding="utf-8"), "python")
-    with Cluster(QUICKSTART, driver=True) as cluster:
-        for program, want in zip([*PROGRAMS, *simulations], wants, strict=True):
-            assert want in python("-c", program.replace(DEFAULT_TARGET, cluster.target), folder=tmp_path)
+    outputs = []
+    for programs, driver in ((PROGRAMS, False), (simulations, True)):
+        with Cluster(QUICKSTART, driver=driver) as cluster:
+            outputs += [
+                python("-c", each.replace(DEFAULT_TARGET, cluster.target), folder=tmp_path) for each in programs
+            ]
+    for output, want in zip(outputs, wants, strict=True):
+        assert want in output
 
 
 @pytest.mark.slow
