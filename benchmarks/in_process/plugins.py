@@ -13,7 +13,7 @@ from benchmarks.in_process.node_decisions import SPREAD, node_state, pod_item
 from benchmarks.support.measure import Figure, rates
 from benchmarks.support.node_worlds import ZONE
 from berth.plugins import ArrayScore, Candidate, Candidates, Filter, Item, Plugin, Reads, Score
-from berth_server.app.components import observe_plugins
+from berth_server.app.metrics import observe_plugins
 from berth_server.config.file import PluginConfig
 from berth_server.framework.custom.adapters import create_adapter
 from berth_server.framework.engine import Engine

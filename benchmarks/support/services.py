@@ -5,8 +5,9 @@ from datetime import UTC, datetime
 from prometheus_client import CollectorRegistry
 
 from benchmarks.support.worlds import KINDS, STAMP
-from berth_server.app.components import build_metrics, engines_of
+from berth_server.app.components import engines_of
 from berth_server.app.dump_records import RECORDS
+from berth_server.app.metrics import build_metrics
 from berth_server.config.file import Config
 from berth_server.framework.kinds import Kinds
 from berth_server.inspection.inspector import Inspector

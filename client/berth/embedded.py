@@ -59,14 +59,14 @@ async def running(
 
 def context_namespace(kubeconfig: str, context: str) -> str:
     """Return the namespace of a kubeconfig context, or "" if it has none. Raises EmbeddedError."""
-    module = _server_module("kubernetes")
+    module = _server_module("kubeconfig")
     with _convert_start_errors(module):
         return str(module.namespace_of(kubeconfig, context))
 
 
 async def is_cluster_of(kubeconfig: str, context: str, *, api_server: str, uid: str) -> bool:
     """Whether a kubeconfig context names the cluster that a server's `ClusterInfo` describes. Raises EmbeddedError."""
-    return bool(await _server_module("kubernetes").is_cluster_of(kubeconfig, context, api_server, uid))
+    return bool(await _server_module("kubeconfig").is_cluster_of(kubeconfig, context, api_server, uid))
 
 
 @asynccontextmanager

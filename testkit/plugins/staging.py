@@ -6,7 +6,8 @@ from unittest import mock
 
 from prometheus_client import CollectorRegistry
 
-from berth_server.app.components import build_kinds, build_metrics, engines_of, groups_of, observe_plugins
+from berth_server.app.components import build_kinds, engines_of, groups_of
+from berth_server.app.metrics import build_metrics, observe_plugins
 from berth_server.config.loading import parse_config
 from berth_server.config.settings import Settings
 from berth_server.framework.custom import loading

@@ -9,8 +9,9 @@ import pytest
 import yaml
 from prometheus_client import CollectorRegistry, generate_latest
 
-from berth_server.app.components import build_kinds, build_metrics, engines_of, groups_of
+from berth_server.app.components import build_kinds, engines_of, groups_of
 from berth_server.app.doctor import KRUNTIMES_LEASE
+from berth_server.app.metrics import build_metrics
 from berth_server.app.needs import needed_rights
 from berth_server.app.other_schedulers import find_kube_scheduler_lease
 from berth_server.config.addresses import TcpAddress

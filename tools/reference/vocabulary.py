@@ -6,7 +6,8 @@ from typing import Final
 from prometheus_client import CollectorRegistry, Metric
 
 from berth_server.api.errors import ALWAYS_PASSING, PlacementError, Reason
-from berth_server.app.components import build_kinds, build_metrics, engines_of, groups_of
+from berth_server.app.components import build_kinds, engines_of, groups_of
+from berth_server.app.metrics import build_metrics
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.framework.eligibility import IneligibleReason

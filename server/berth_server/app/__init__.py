@@ -6,7 +6,8 @@ Building and running a server:
 
 - `serve`: runs the server from its start to its shutdown.
 - `wiring`: builds the server's objects from its settings.
-- `components`: builds the kinds, the engines with their profiles, and the metrics, which need no cluster.
+- `components`: builds the kinds, and the engines with their profiles, which need no cluster.
+- `metrics`: sets up the metrics for those kinds and plugins.
 - `cluster_access`: what the server needs from a cluster. `real_cluster` and `file_cluster` build it.
 - `extender`, `traced`: build the extender, and the engine with spans.
 - `dump_records`: names the classes that a dump stores.
@@ -16,6 +17,7 @@ Building and running a server:
 Background tasks:
 
 - `leadership`: promotes a replica that has won the Lease.
+- `catch_up`: waits until its watches show the previous leader's writes.
 - `upkeep`: runs the periodic checks.
 - `other_schedulers`: reads the Leases of kube-scheduler and of the scheduler of kruntimes.
 - `workspace_binding`: finds out whether kruntimes binds workspaces.

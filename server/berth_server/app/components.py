@@ -1,4 +1,4 @@
-"""Builds from the settings those components of a server that need no cluster.
+"""Turns the settings into the rules by which a server schedules: its kinds, and their engines.
 
 A `Kind` is the adapter for one type of object that Berth schedules: Pods or Runs. An `Engine` runs the filter and score
 plugins of one profile for one Kind.
@@ -8,17 +8,16 @@ cluster, the configuration file must turn them on.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from dataclasses import replace
+from typing import Final
 
 from berth.plugins import Reads
 from berth_server.app.errors import StartError
 from berth_server.app.traced import TracedEngine
 from berth_server.config.file import NEWEST, OFF, Config, PreemptionConfig, ProfileConfig
 from berth_server.config.settings import KUBERNETES, Settings
-from berth_server.framework.contracts import PluginObserver, QueueOrder
+from berth_server.framework.contracts import QueueOrder
 from berth_server.framework.custom.adapters import Adapter
-from berth_server.framework.custom.calls import problem_of
 from berth_server.framework.custom.loading import load
 from berth_server.framework.enabled_plugins import ProfileError
 from berth_server.framework.engine import Engine, Engines
@@ -32,16 +31,8 @@ from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import pod_kind
 from berth_server.kinds.pod.router import Router
 from berth_server.kinds.run.kind import run_kind
-from berth_server.objects.followed import Api, Followed
-from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
-from berth_server.observability.logging import Log
-from berth_server.observability.metrics import Metrics
+from berth_server.objects.followed import Followed
 from berth_server.observability.tracing import Tracer
-from berth_server.queue.wait import WAIT_REASONS
-
-if TYPE_CHECKING:
-    from prometheus_client import CollectorRegistry
-
 
 _NOT_WATCHED: Final = ""
 """What `follows` takes in place of an API version for a resource that is off."""
@@ -258,59 +249,6 @@ def reads_in(engines: Engines) -> list[tuple[str, Reads]]:
     for profile in profiles_in(engines):
         pairs += [(plugin.NAME, plugin.reads) for plugin in profile.custom.values()]
     return list(dict.fromkeys(pairs))
-
-
-# --- metrics ------------------------------------------------------------------------------------------------------
-
-
-def build_metrics(registry: "CollectorRegistry | None", kinds: Kinds, engines: Engines) -> Metrics:
-    """Build the metrics, with a series for each watched resource and each rejection reason of a filter plugin."""
-    rejections: set[tuple[str, str]] = set()  # pairs of a plugin and a reason
-    for profile in profiles_in(engines):
-        rejections.update(profile.reasons)
-    resource_labels = {kind: _resource_label(kind, followed.api) for kind, followed in kinds.followed.items()}
-    plugin_names = custom_plugin_names(engines)
-    return Metrics(
-        registry,
-        rejections=sorted(rejections),
-        resources=resource_labels,
-        plugins=sorted(plugin_names),
-        wait_reasons=WAIT_REASONS,
-    )
-
-
-def _resource_label(kind: str, api: Api) -> str:
-    # Three resources have the plural `podgroups`, so those of other projects are labelled with their API group too.
-    return api.resource if kind in FOREIGN_KINDS else api.plural
-
-
-def observe_plugins(engines: Engines, metrics: Metrics, log: Log) -> None:
-    """Report the running time and the failures of the custom plugins from now on."""
-    observers = {name: _Observer(name, metrics, log) for name in custom_plugin_names(engines)}
-    for profile in profiles_in(engines):
-        for name, plugin in profile.custom.items():
-            plugin.observe(observers[name])
-
-
-@dataclass
-class _Observer(PluginObserver):
-    """Records the running time and the failures of one custom plugin."""
-
-    _name: str
-    _metrics: Metrics
-    _log: Log
-    _logged_problem: str = ""
-
-    def ran(self, seconds: float) -> None:
-        self._metrics.plugin_duration[self._name].observe(seconds)
-
-    def failed(self, error: BaseException) -> None:
-        self._metrics.plugin_errors[self._name].inc()
-        # A broken plugin fails for every item, so a repeated traceback is logged only once.
-        problem = problem_of(error)
-        if problem != self._logged_problem:
-            self._logged_problem = problem
-            self._log.exception("a plugin failed", plugin=self._name, problem=problem)
 
 
 def preemption_warnings(settings: Settings, config: Config) -> list[str]:

@@ -18,17 +18,16 @@ from typing import TYPE_CHECKING
 from berth_server.app.cluster_access import Background, ClusterAccess, lease_namespace
 from berth_server.app.components import (
     build_kinds,
-    build_metrics,
     engines_of,
     filter_warnings,
     groups_of,
-    observe_plugins,
     preemption_of,
     preemption_warnings,
 )
 from berth_server.app.decision_log import log_decisions
 from berth_server.app.dump_records import RECORDS
 from berth_server.app.errors import StartError
+from berth_server.app.metrics import build_metrics, observe_plugins
 from berth_server.app.upkeep import upkeep
 from berth_server.auth.access import AccessControl, Authenticator, Authorizer
 from berth_server.config.file import Config

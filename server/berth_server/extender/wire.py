@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Meta, Raw, Struct, field
 
 from berth_server.api.errors import invalid_field
-from berth_server.objects.decode import with_valid_text
+from berth_server.objects.json_repair import with_valid_text
 
 T = TypeVar("T")
 _Name = Annotated[str, Meta(min_length=1, max_length=253)]

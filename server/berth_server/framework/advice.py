@@ -3,6 +3,8 @@
 It names the cause, and proposes changes that might let the item fit. `berth why` shows both. A kind only proposes, for
 example "add a toleration" or "add two Nodes". `inspection.remedies` then simulates each proposal, and reports those
 that help. A row is one candidate of the item's pool.
+
+`PlainAdvice` is the default implementation.
 """
 
 import re

@@ -16,6 +16,8 @@ plugins on all rows. An item that only one row can take, such as a DaemonSet's P
 What was prepared on the way is left in `cycle.cycle_state`, so that the caller need not run PreFilter again.
 
 The cache is bounded, and every entry can be rebuilt from the current state of the pool.
+
+A row's *code* is its filter result: 0 if it is feasible, or else the number of the reason.
 """
 
 from collections import OrderedDict

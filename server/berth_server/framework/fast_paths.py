@@ -7,6 +7,8 @@ own data. The protocols serve three users:
   `IncrementalScore`, `RowFilter`, `RowScore`, `Fixed`, `Skippable`, `ArgmaxScore` and `RowArgmaxScore`.
 - The placement of groups, which places many equal members: `Excluding`, `Repeatable` and `Comparable`.
 - The queue, which lets equivalent items wait together: `Alike`.
+
+`implements` finds out which protocols a plugin has.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Sequence

@@ -9,6 +9,8 @@ builds a `CachedTotals` once, and calls `patch` with the changed rows before eac
 Some scores are normalized by the smallest and the largest raw score among the feasible rows. If the only Node with the
 largest raw score becomes full, every other Node's score changes. So the totals of all rows are computed again when one
 of these bounds may have moved, and only then.
+
+A row's *code* is its filter result: 0 if it is feasible, or else the number of the reason.
 """
 
 from collections.abc import Container, Sequence

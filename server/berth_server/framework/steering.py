@@ -10,6 +10,8 @@ lower. Every score but those of load is a wish. So three replicas that a Service
 
 There is one exception, or else every replica would take a Node that was added for the gang. An item that does not
 outrank the gang must avoid the gang's new Nodes if it fits on a row without a cost, unless it avoids that row's taints.
+
+`find_new_rows` finds those new Nodes.
 """
 
 from collections.abc import Hashable, Mapping, Sequence

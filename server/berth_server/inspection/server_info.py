@@ -10,7 +10,7 @@ from typing import Final
 
 from berth_server.api.server_info import PluginInfo, ProfileInfo, ViewInfo
 from berth_server.framework.profile import Profile
-from berth_server.groups.model.headcount import rank_of
+from berth_server.groups.model.rank import rank_of
 from berth_server.kinds.pod.devices.index import conflicts
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.cycle.sharing import Sharing

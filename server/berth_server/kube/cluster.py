@@ -39,7 +39,8 @@ from berth_server.kube.scheme import Scheme
 from berth_server.kube.write_timeout import SHORT_SECONDS, WriteScope, WriteTimeout
 from berth_server.objects import wire
 from berth_server.objects.clock import Clock
-from berth_server.objects.decode import DecodeError, decode_served, unfolded
+from berth_server.objects.decode import DecodeError
+from berth_server.objects.json_repair import decode_served, unfolded
 from berth_server.objects.resources import Identity, Resource
 from berth_server.objects.writes import CreateObject, DeleteObject, ExactPatch, ObjectWrite, PatchObject
 from berth_server.observability.logging import Log

@@ -19,6 +19,7 @@ Reading from the API server:
 - `followed`: which resources are watched, and how.
 - `resources`: the structs that JSON is decoded into.
 - `decode`: the decoder.
+- `json_repair`: makes JSON readable that only Go accepts.
 - `quantity`, `timestamps`, `selectors`: parse single values.
 - `faults`: collects the errors in a spec.
 

@@ -3,7 +3,7 @@
 A simulation or a dry run gets manifests, which have not passed admission as stored objects have. A LimitRange may still
 add requests to such a Pod, and a ResourceQuota may refuse it. Each `Kind` predicts that, and returns an `Admitted`.
 
-A caller can send any manifest, so this module also estimates memory, for the limits on what one simulation creates.
+A caller can send any manifest, so the result has an estimated `size`, for the memory limit of a simulation.
 """
 
 from collections.abc import Iterable

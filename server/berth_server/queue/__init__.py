@@ -6,10 +6,12 @@ reasons are opaque strings here. docs/design/queue.md has the design. In reading
 - `entry`: what the queue holds (one item or one tree of groups), its order, and its states.
 - `order`: keeps entries in queue order, while the use of their shares changes.
 - `wait`: why an entry waits after an attempt, and what ends the wait.
+- `backoff`: how long to wait after a failure.
 - `events`: cluster events, and the queueing hints that say which events can end a rejection.
 - `pending`: `PendingQueue`, the queue as `placement` uses it. The remaining files are its parts.
 - `record`: the queue's mutable record of one entry.
 - `subqueues`: one container for each state, and the moves between them.
+- `in_flight`: the events that an entry misses while it is being tried.
 - `active`: the entries that can be popped now.
 - `unschedulable`: the entries that wait for an event, in classes of equivalent entries.
 - `class_probe`: tries the entries of a class one at a time.

@@ -29,6 +29,7 @@ from typing import Final
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
+from berth_server.queue.backoff import Jitter
 from berth_server.queue.class_probe import ClassProbe, no_signature
 from berth_server.queue.entry import EntryState, PendingRow, Popped, QueueEntry
 from berth_server.queue.events import ClusterEvent, QueueingHint, QueueingHints
@@ -39,7 +40,7 @@ from berth_server.queue.precedence import POSTPONED_WORK, REJECTED_WORK
 from berth_server.queue.record import EntryRecord
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NO_HINTS, EntryClass, HintTable, Signature
-from berth_server.queue.wait import NOT_TRIED, REJECTED, Jitter, Wait, WaitReason
+from berth_server.queue.wait import NOT_TRIED, REJECTED, Wait, WaitReason
 
 _Brake = Callable[[QueueEntry], Wait | None]
 """Returns a wait for an entry that must not be tried now, because the binds of its workload fail."""

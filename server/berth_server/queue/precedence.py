@@ -7,6 +7,9 @@ left. If a younger Pod of the same pool were tried meanwhile, it could take that
 - `above`: an attempt that was already popped is postponed, but only for a woken entry of a higher level.
 
 Early attempts that fail, and postponed attempts, are wasted work. `Allowance` limits that work.
+
+An entry is *woken* if it was rejected, and an event may since have made it fit. Its *level* is its priority, with a
+boost for a group that is placed below its minimum.
 """
 
 from typing import TYPE_CHECKING, Final

@@ -15,20 +15,10 @@ from dataclasses import replace
 from math import inf
 
 from berth_server.objects.frozen import Mutable
+from berth_server.queue.backoff import PREEMPTOR_BACKOFF, Jitter, backoff, limit_of
 from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.unschedulable import ClassId, Signature
-from berth_server.queue.wait import (
-    FAILED,
-    IMMEDIATE,
-    NOT_TRIED,
-    PREEMPTOR_BACKOFF,
-    REJECTED,
-    Jitter,
-    Wait,
-    WaitReason,
-    backoff,
-    limit_of,
-)
+from berth_server.queue.wait import FAILED, IMMEDIATE, NOT_TRIED, REJECTED, Wait, WaitReason
 
 
 class EntryRecord(Mutable, eq=False):

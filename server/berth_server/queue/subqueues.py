@@ -10,20 +10,21 @@ Two structures lie across the sub-queues, and each move keeps them up to date:
 - `log` collects the cluster events for each entry in flight.
 
 To move an entry, call `leave` and then `enter`. `take_next` takes the place of `leave` for the entry that it returns.
+
+A *share* is the Runs with one value of the label `shareBy`, such as a team. Its use affects the order (see `order`).
 """
 
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import Callable, Iterator
 from itertools import chain
 from math import inf
-from typing import Final
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.active import ActiveQueue
 from berth_server.queue.entry import EntryState, QueueEntry
-from berth_server.queue.events import ClusterEvent, EventIndexKey, QueueingHint, Scope, index_key
+from berth_server.queue.in_flight import InFlightLog
 from berth_server.queue.order import Shares
 from berth_server.queue.precedence import Precedence
 from berth_server.queue.record import EntryRecord
@@ -290,95 +291,3 @@ def _first_timer_end(timers: _Timers) -> float:
         return inf
     (timer_ends, _level, _seniority, _tie_breaker), _uid = head
     return timer_ends
-
-
-_NEVER: Final = 0
-"""The position of an event that is not in the log. The first event has position 1."""
-
-
-class InFlightLog:
-    """Logs the events that happen during scheduling attempts, so that a requeued item does not miss its wake-up.
-
-    For example, a Plan finds no Node for a Pod, and another Pod ends before the driver calls Done. That event cannot
-    wake the first Pod, which is not yet among the waiting entries. So `PendingQueue.done` asks this log what the
-    attempt has missed.
-
-    Each attempt decides on a snapshot of the cluster. The log keeps only the events that are newer than the oldest such
-    snapshot, and stores equal events once. Its size is therefore bounded by the number of distinct events, and it is
-    empty while no attempt is in flight.
-
-    A position is a sequence number of events. Only `PendingQueue` changes the log.
-    """
-
-    __slots__ = ("_events", "_newest", "_position", "_snapshots")
-
-    def __init__(self) -> None:
-        self._position = 0
-        self._snapshots: LazyHeap[int, int] = LazyHeap()
-        """For each attempt in flight, the position at which it took its snapshot. The oldest is first."""
-        self._events: OrderedDict[ClusterEvent, int] = OrderedDict()
-        """The latest position of each event, in ascending order."""
-        self._newest: dict[EventIndexKey, int] = {}
-        """The latest position for each (type of change, kind of item, namespace)."""
-
-    def __len__(self) -> int:
-        return len(self._events)
-
-    def mark_snapshot(self, attempt: int) -> None:
-        """Record that an attempt starts or takes a new snapshot, and so has seen every event until now."""
-        self._snapshots.push(attempt, self._position)
-        self._trim()
-
-    def end(self, attempt: int) -> None:
-        """Forget an attempt."""
-        self._snapshots.discard(attempt)
-        self._trim()
-
-    def append(self, event: ClusterEvent) -> None:
-        """Keep `event` for the attempts in flight, if any."""
-        if not self._snapshots:
-            return
-        self._position += 1
-        self._events[event] = self._position
-        self._events.move_to_end(event)
-        self._newest[index_key(event.kind, event.pool)] = self._position
-
-    def has_missed_event(self, attempt: int, entry: QueueEntry, hints: frozenset[QueueingHint]) -> bool:
-        """Whether an event that matches `hints` for `entry` happened after the attempt's snapshot."""
-        snapshot = self._snapshots[attempt]
-        if snapshot == self._position:
-            return False
-        return any(self._last_match(hint, entry) > snapshot for hint in hints)
-
-    def _last_match(self, hint: QueueingHint, entry: QueueEntry) -> int:
-        """Return the position of the latest event that matches `hint` in any pool of `entry`."""
-        if not entry.others:
-            return self._last_match_in(hint, entry.pool)
-        return max(self._last_match_in(hint, pool) for pool in entry.all_pools)
-
-    def _last_match_in(self, hint: QueueingHint, pool: PoolKey) -> int:
-        if hint.scope is Scope.NAMESPACE:
-            return self._newest.get(index_key(hint.kind, pool), _NEVER)
-        in_this_pool = ClusterEvent(hint.kind, pool)
-        in_all_pools = ClusterEvent(hint.kind, pool._replace(name=""))  # no name means every pool of the namespace
-        return max(self._events.get(in_this_pool, _NEVER), self._events.get(in_all_pools, _NEVER))
-
-    def _trim(self) -> None:
-        """Drop the events that every attempt in flight has already seen."""
-        seen_by_all = self._oldest_snapshot()
-        while self._events:
-            event, position = next(iter(self._events.items()))
-            if position > seen_by_all:
-                return
-            del self._events[event]
-            indexed_as = index_key(event.kind, event.pool)
-            if self._newest[indexed_as] == position:
-                del self._newest[indexed_as]
-
-    def _oldest_snapshot(self) -> int:
-        """Return the position of the oldest snapshot, or the end of the log if no attempt is in flight."""
-        head = self._snapshots.head()
-        if head is None:
-            return self._position
-        position, _attempt = head
-        return position

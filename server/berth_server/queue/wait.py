@@ -5,13 +5,9 @@ decides where the entry goes. Three sets of reasons are defined below: REJECTED,
 reason, the entry waits until `Wait.until` or until it is activated, for example because its item changed.
 
 docs/design/queue.md has a table of all reasons.
-
-The wait after a failed attempt has an exponential backoff: 1 s, 2 s, 4 s, 8 s, and then 10 s each time.
 """
 
-from collections.abc import Callable
 from enum import Enum
-from math import sqrt
 from typing import Final
 
 from berth_server.objects.frozen import Frozen
@@ -107,26 +103,3 @@ class Wait(Frozen):
 
 NOT_TRIED: Final = Wait(WaitReason.POSTPONED)
 """The placeholder for an entry that has no wait yet. Its reason is in IMMEDIATE, so listings do not show it."""
-
-Jitter = Callable[[], float]
-"""Returns a number in [0, 1)."""
-BASE: Final = 1.0
-"""The first backoff, in seconds."""
-LIMIT: Final = 10.0
-"""The longest backoff of a single item, in seconds."""
-PREEMPTOR_BACKOFF: Final = 5.0
-"""The backoff, in seconds, of an entry that waits for its victims to terminate."""
-_JITTER_SHARE: Final = 0.1
-_DOUBLINGS: Final = 9
-"""Caps the exponent, because 2.0**1024 overflows. Nine doublings are 512 s."""
-
-
-def backoff(failures: int, jitter: Jitter, limit: float = LIMIT) -> float:
-    """Return the seconds to wait after n consecutive failures: min(limit, 2^(n-1)), minus up to 10% of jitter."""
-    full = min(limit, BASE * 2.0 ** min(failures - 1, _DOUBLINGS))
-    return full * (1 - _JITTER_SHARE * jitter())
-
-
-def limit_of(size: int) -> float:
-    """Return the longest backoff for an entry of `size` items. Large groups wait longer, as they cost more to try."""
-    return LIMIT * sqrt(max(size, 1))

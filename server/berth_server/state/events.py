@@ -1,8 +1,11 @@
-"""The events that the state emits. `placement` passes them to the queue, which activates waiting Pods and Runs.
+"""Decides which events a change of the state emits. The queue gets them, and activates waiting Pods and Runs.
 
 An event names the affected pool, which is a set of Nodes or Runtime Pods. An update that cannot affect any decision
 emits no event. That holds for most updates: a Runtime Pod sends a heartbeat, or a controller writes its status. So
 `ClusterState` checks here whether a change matters, before it drops cached results or wakes waiting items.
+
+A *related object* is any object besides items, candidates and groups that affects placement, such as a claim. A
+*standing reservation* keeps freed capacity for an item that has waited long.
 """
 
 from dataclasses import replace

@@ -1,5 +1,7 @@
 """Indexes over the related objects, so that plugins need not scan them all.
 
+A *related object* is any object besides items, candidates and groups that affects placement, such as a claim.
+
 A plugin can define its own, such as the free volumes of each StorageClass, and asks `View.index` for it by its class.
 The first use builds the index, so a cluster that never needs it pays nothing. Building can take long, so
 `Indexes.build` can also do it ahead of time, in steps between which other work runs.

@@ -19,6 +19,8 @@ ignore kept places, and so does required affinity: the recipient may never come.
 
 A standing reservation may also be soft, and then no filter reads it. It only changes the order of the feasible
 candidates: see `framework.steering`. So does a `WaitingGang`, which names no candidate at all.
+
+The functions at the end give the records the form that filters need: the kept amounts on each row.
 """
 
 from collections.abc import Iterable, Mapping

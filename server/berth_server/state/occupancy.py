@@ -8,6 +8,9 @@ applies each difference to the ledger, the targets and the priorities, before it
 
 A Pod names its Node without a UID, and may be observed before that Node. Such an item counts on whichever candidate has
 the name, and `assigned_by_name` finds it again when that changes. Only `ClusterState` changes this data.
+
+A *target* is a placed item as its neighbours see it: its labels and its effects. An *effect* is something by which it
+restricts other items, such as an anti-affinity term or a host port.
 """
 
 from collections import defaultdict

@@ -7,6 +7,9 @@ cached, and updated from the log of changes in `Targets`. The cache is bounded, 
 
 A query has two forms that must agree: `by_candidate` gives all matches for a count from scratch, and `weight` gives the
 effect of one added or removed item.
+
+A *target* is a placed item as its neighbours see it: its labels and its effects. An *effect* is something by which it
+restricts other items, such as an anti-affinity term or a host port.
 """
 
 from collections import OrderedDict

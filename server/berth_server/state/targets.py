@@ -1,5 +1,8 @@
 """Indexes the placed items, for the rules that depend on a Pod's or Run's neighbours, such as affinity.
 
+A *target* is a placed item as its neighbours see it: its labels and its effects. An *effect* is something by which it
+restricts other items, such as an anti-affinity term or a host port.
+
 `Targets` has the items of one namespace, and `TargetCatalog` finds the namespaces to look in. They answer questions
 such as "which Nodes have a Pod with `app=web`?".
 
@@ -48,9 +51,13 @@ Change = tuple[Target, str, int]
 class Targets:
     """The targets of one namespace.
 
-    The queries come in two forms. `matching` and `with_effect` find the candidates that have a match. `selected`,
-    `leaving` and `having` give the number of matches on each candidate. `state.row_counts` caches sums of those
-    numbers, and keeps them current with `changes_since`.
+    The queries:
+
+                    which candidates have a match?    how many matches has each candidate?
+        by labels   `matching`                        `selected`, or `leaving` for the terminating items
+        by effect   `with_effect`                     `having`
+
+    `state.row_counts` caches sums of those numbers, and keeps them current with `changes_since`.
     """
 
     __slots__ = (

@@ -10,7 +10,7 @@ from berth_server.placement.binding.failure_records import MOST_STALLED_OF_WORKL
 from berth_server.placement.binding.health import MOST_FAILURES, PROBE_SECONDS
 from berth_server.placement.binding.retries import KEEP_SECONDS
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS
-from berth_server.queue.wait import LIMIT
+from berth_server.queue.backoff import LIMIT
 from testkit.machine.fault_rules import REFUSALS
 from testkit.machine.holds.world import HoldsWorld
 from testkit.machine.preemption.pods import is_terminating, node_of

@@ -28,7 +28,7 @@ from testkit.pods import stage
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the wait for a lagging watch, because the watches in these tests never deliver events."""
-    monkeypatch.setattr(leadership, "PATIENCE_SECONDS", 0.05)
+    monkeypatch.setattr("berth_server.app.catch_up.PATIENCE_SECONDS", 0.05)
 
 
 class Silent:
@@ -120,7 +120,7 @@ async def test_nothing_is_decided_on_a_view_that_is_behind() -> None:
 
 async def test_a_large_resource_is_listed_again_only_if_it_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
     """The write of the Lease raises the version of every list, also in a quiet cluster."""
-    monkeypatch.setattr(leadership, "_LISTED_PER_SECOND", 1)
+    monkeypatch.setattr("berth_server.app.catch_up._LISTED_PER_SECOND", 1)
     harness, store = await started()
     async with candidate(harness, FakeLease(), store) as (_, led):
         await _until_led(harness, led)

@@ -1,7 +1,4 @@
-"""Decoding of JSON into structs, and the error messages when it fails.
-
-Cutting off JSON at a nesting level, however deep it goes below that.
-"""
+"""Decoding of JSON into structs, also of JSON that is malformed or nested too deeply."""
 
 import gc
 import json
@@ -11,7 +8,8 @@ import msgspec
 import pytest
 
 from berth_server.kinds.run.objects import PersistentWorkspace, Run
-from berth_server.objects.decode import MAX_DEPTH, DecodeError, containers, version_of, without
+from berth_server.objects.decode import DecodeError, version_of
+from berth_server.objects.json_repair import MAX_DEPTH, containers, without
 from berth_server.objects.priority_classes import BasePriorityClass
 from berth_server.objects.resources import BaseNode, BasePod, Identity
 from testkit.builders import KINDS

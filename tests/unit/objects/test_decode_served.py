@@ -10,7 +10,7 @@ from berth_server.kinds.run.kind import run_kind
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.informer.pages import listings_of, page_of
 from berth_server.kube.informer.watchlines import event_of
-from berth_server.objects.decode import repaired, unfolded
+from berth_server.objects.json_repair import repaired, unfolded
 from testkit.builders import metadata
 from testkit.kinds import pod_kind
 from testkit.pods import SCHEDULING

@@ -7,9 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from berth_server.placement.context.attempts import CONFLICT, RESERVED_FOR_OTHER
+from berth_server.queue.backoff import LIMIT
 from berth_server.queue.entry import EntryState
 from berth_server.queue.pending import PendingQueue
-from berth_server.queue.wait import LIMIT, Wait
+from berth_server.queue.wait import Wait
 from testkit.queueing.queue_entries import FULL, HINTS, LONELY, NOW, RELEASED, entry
 from testkit.queueing.waits import delayed, failed, not_eligible, rejected
 

@@ -2,7 +2,7 @@
 
 from berth_server.objects.changes import ChangeKind
 from berth_server.placement.context.attempts import CONFLICT
-from berth_server.queue.subqueues import InFlightLog
+from berth_server.queue.in_flight import InFlightLog
 from testkit.queueing.queue_entries import FOREIGN, FULL, HINTS, NOW, RELEASED, entry, event, fail, queue_of
 
 ADDED = event(ChangeKind.TARGET_ADDED, "ns/js")

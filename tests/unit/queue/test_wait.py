@@ -6,9 +6,10 @@ from math import inf
 import pytest
 
 from berth_server.placement.context.attempts import CONFLICT, RESERVED_FOR_OTHER
+from berth_server.queue.backoff import backoff
 from berth_server.queue.entry import EntryState, PendingRow
 from berth_server.queue.pending import PendingQueue
-from berth_server.queue.wait import Wait, backoff
+from berth_server.queue.wait import Wait
 from testkit.queueing.queue_entries import FULL, LONG, NOW, RELEASED, attempt, entry, fail, queue_in, queue_of
 from testkit.queueing.waits import delayed, failed, not_eligible
 

@@ -23,10 +23,11 @@ from berth.manifests.limits import OUT_OF_MEMORY
 from berth.manifests.sources import File, files
 from berth_server.api.decisions import Result
 from berth_server.api.errors import PlacementError
-from berth_server.app.components import build_kinds, build_metrics, engines_of, groups_of, observe_plugins, reads_in
+from berth_server.app.components import build_kinds, engines_of, groups_of, reads_in
 from berth_server.app.dump_records import RECORDS
 from berth_server.app.embedded.hosting import read_config
 from berth_server.app.errors import StartError
+from berth_server.app.metrics import build_metrics, observe_plugins
 from berth_server.app.wiring import Parts
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import Config, PluginConfig, PreemptionConfig, ProfileConfig

@@ -4,6 +4,9 @@ The connection to the API server refuses writes. It stays open, because explanat
 
 This is how `berth why` answers without an installed server. `listing` decides which resources are listed, once and
 without a watch, and `gaps` reports those that could not be listed. The server's clock is stopped.
+
+If a Berth is installed and gets routed Pods, the snapshot takes over its settings (`with_routing`), so that both answer
+alike.
 """
 
 import time
@@ -39,13 +42,13 @@ from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.run.objects import RUN
 from berth_server.kube.client.connection import Connection, RetryingConnection
 from berth_server.kube.client.credentials import CredentialsError, Source
-from berth_server.kube.client.discovery import cluster_uid, serves, version_and_clock
+from berth_server.kube.client.discovery import serves, version_and_clock
 from berth_server.kube.informer.pages import page_of
 from berth_server.kube.lookup import ClusterLookup
 from berth_server.kube.scheme import Scheme
 from berth_server.kube.snapshot import Lister, SnapshotStore
-from berth_server.objects.decode import decode_served
 from berth_server.objects.followed import Absence, Api
+from berth_server.objects.json_repair import decode_served
 from berth_server.objects.related import CANDIDATES
 from berth_server.objects.template import at
 from berth_server.objects.timestamps import instant
@@ -304,27 +307,3 @@ def _routing_may_matter(question: Question, config: Config, state: ClusterState)
 
 class _UnknownRoutingError(Exception):
     """It cannot be found out whether the cluster routes Pods to Berth. The message says why."""
-
-
-# --- identifying the cluster --------------------------------------------------------------------------------------
-
-
-def namespace_of(kubeconfig: str, context: str) -> str:
-    """Return the namespace of a kubeconfig context; empty if it has none. Raises StartError."""
-    try:
-        return Source(kubeconfig, context, like_kubectl=True).context_namespace()
-    except CredentialsError as error:
-        raise StartError(str(error)) from None
-
-
-async def is_cluster_of(kubeconfig: str, context: str, api_server: str, uid: str) -> bool:
-    """Whether the context names that API server, or a cluster with that UID. False if it cannot be found out."""
-    try:
-        source = Source(kubeconfig, context, like_kubectl=True)
-        async with Connection(source, USER_AGENT, may_write=lambda _: False) as connection:
-            if connection.server == api_server:
-                return True
-            # Behind a port-forward, a server knows its API server by an address inside the cluster.
-            return bool(uid) and await cluster_uid(connection) == uid
-    except (CredentialsError, KubeError):
-        return False

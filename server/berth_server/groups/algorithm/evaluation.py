@@ -9,6 +9,9 @@ An evaluation has up to three phases:
 
 All phases record their tentative placements in the context's trial, and undo them. So the decision exists only in the
 returned Outcome.
+
+A *trial* is a what-if overlay on the cluster's state. A *leaf* is a PodGroup. A *region* is a topology domain in which
+a group is tried, such as rack b1 of zone b.
 """
 
 from collections.abc import Awaitable, Callable, Mapping

@@ -1,4 +1,7 @@
-"""Evaluates a leaf in all its regions at once, with arrays.
+"""Evaluates a PodGroup in all its topology domains at once, with arrays.
+
+The code calls the PodGroup a *leaf* of its tree, and each domain, such as a rack, a *region*. Members have the same
+*shape* if no plugin can tell them apart. A *refusal* is a member that fits nowhere in a region.
 
 Placing 1,000 members one by one in each of 100 racks would be too slow. So an evaluator first only counts the members
 that fit in each region (`outcomes`). The caller chooses a region, and gets the list of placements for that region alone
@@ -96,7 +99,7 @@ _ONLY_SHAPE: Final = 0
 """The index of the members' single shape."""
 _ANY_ROW: Final = 0
 """Stands for a member's row if the group does not fit. Then only the number of members matters."""
-# The last argument of `LeafInRegions.explain` says whether the member is the first that does not fit in its domain.
+# The last argument of `LeafInRegions.explain` says whether the member is the first that does not fit in its region.
 _FIRST_REFUSAL: Final = True
 _LATER_REFUSAL: Final = False
 
@@ -105,24 +108,24 @@ class CountingEvaluator(DomainEvaluator):
     """Evaluates a PodGroup of identical members by counting how many fit.
 
     Members are identical if they have the same shape, which means that no plugin can distinguish them. Each row
-    (candidate) fits a fixed number of such members, independent of other rows, so a topology domain fits the sum over
-    its rows. A few passes over all candidates give that sum for every domain. Members are placed only in the chosen
-    domain.
+    (candidate) fits a fixed number of such members, independent of other rows, so a region fits the sum over
+    its rows. A few passes over all candidates give that sum for every region. Members are placed only in the chosen
+    region.
 
     For example, members of 4 cpu meet a rack whose Nodes have 10, 8 and 3 cpu free. The rack takes 2 + 2 + 0 members.
 
     All this happens in the shapes' private view of the pool. `outcomes` fills every row of it, so that a refusal is
-    explained by a full domain. `completed` then clears the rows, and places the members of the chosen domain in order.
+    explained by a full region. `completed` then clears the rows, and places the members of the chosen region in order.
     """
 
     def __init__(self, subject: LeafInRegions) -> None:
-        """`subject` has the PodGroup (`leaf`), its shapes, and the rows of each domain to try (`regions`)."""
+        """`subject` has the PodGroup (`leaf`), its shapes, and the rows of each region to try (`regions`)."""
         self._subject = subject
         (self._shape,) = subject.shapes.distinct
 
     @override
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
-        """Return each domain's outcome, without placements, and the usage that the members would add there."""
+        """Return each region's outcome, without placements, and the usage that the members would add there."""
         members_per_row, codes_when_full = self._fill_all_rows()
         outcomes = []
         for region, rows in self._subject.regions.items():
@@ -149,14 +152,14 @@ class CountingEvaluator(DomainEvaluator):
         return members_per_row, codes_when_full
 
     def _rows_to_evaluate(self, pool_size: int) -> Rows | slice:
-        """Return the rows of the domains if they are few, as for a gang that is tied to one rack, or else all rows."""
-        rows_of_domains = np.concatenate(list(self._subject.regions.values()))
-        if len(rows_of_domains) * _COST_OF_INDEXING < pool_size:
-            return np.sort(rows_of_domains)
+        """Return the rows of the regions if they are few, as for a gang that is tied to one rack, or else all rows."""
+        rows_of_regions = np.concatenate(list(self._subject.regions.values()))
+        if len(rows_of_regions) * _COST_OF_INDEXING < pool_size:
+            return np.sort(rows_of_regions)
         return ALL
 
     def _outcome_of_domain(self, region: Region, fitting: int, codes_when_full: Codes) -> Outcome:
-        """Return the outcome of a domain that takes `fitting` members, with the refusal of the first one left over."""
+        """Return the outcome of a region that takes `fitting` members, with the refusal of the first one left over."""
         leaf = self._subject.leaf
         first_refusal: tuple[Refused, ...] = ()
         if fitting < len(leaf.pending):
@@ -167,7 +170,7 @@ class CountingEvaluator(DomainEvaluator):
 
     @override
     async def completed(self, outcome: Outcome) -> Outcome:
-        """Return the outcome of the chosen domain with all its placements and refusals."""
+        """Return the outcome of the chosen region with all its placements and refusals."""
         subject = self._subject
         cycle = self._shape.cycle
         rows = subject.regions[outcome.region]
@@ -187,13 +190,13 @@ class CountingEvaluator(DomainEvaluator):
         return await subject.complete_outcome(outcome, row_of_member, explanations={_ONLY_SHAPE: explanation})
 
     async def _place(self, rows: Rows, count: int) -> list[int]:
-        """Return the row of each of the first `count` members, if they are placed on these `rows` of one domain."""
+        """Return the row of each of the first `count` members, if they are placed on these `rows` of one region."""
         self._subject.shapes.clear_rows()
         placer = BatchPlacer(self._subject.context, [rows])
         chosen: list[int] = []
         for batch in placer.batches([_ONLY_SHAPE] * count):
-            (rows_in_domain,) = await placer.place(self._shape, batch.stop - batch.start)
-            chosen += rows_in_domain.tolist()
+            (rows_in_region,) = await placer.place(self._shape, batch.stop - batch.start)
+            chosen += rows_in_region.tolist()
         return chosen
 
     def _count_refusals(self, placed: int) -> int:

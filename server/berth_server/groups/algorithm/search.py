@@ -1,5 +1,7 @@
 """Searches for a placement of a tree's minimum after the greedy pass, in kube-scheduler's order, has failed.
 
+A *leaf* is a PodGroup. A *region* is a topology domain in which a group is tried, such as rack b1 of zone b.
+
 For example, Nodes have 4 and 2 cpu free. The greedy pass puts a member of 2 cpu on the larger Node, and the next
 member, of 4 cpu, fits nowhere. The search finds that they fit the other way round.
 

@@ -11,6 +11,9 @@ Several gang runs, such as two Jobs of a CronJob, can overlap in one PodGroup. A
 The `Roster` has the members, sorted by their state, and gives that run's *wave*: the members that must start together.
 
 Every traversal has a depth limit, so a cycle of parents cannot cause an endless loop.
+
+A member's *seat* is the candidate on which it is assigned or reserved. A member is *forgone* if nobody will create it,
+as after a scale-down.
 """
 
 from collections import defaultdict

@@ -8,6 +8,10 @@ The settings (minimum, topology key and disruption mode) come from the members a
 If Berth cannot honour them, the Group gets a *refusal*: a message that names the fix. The gang then waits, and is not
 placed in parts. The refusal is dropped if no member waits, or if all waiting members accept to be placed without their
 gang. That consent does not count while a PodGroup or a Job that the members name may still come.
+
+A *run* is a set of controllers whose Pods must start together, such as one Job of a CronJob. It is no Run of kruntimes.
+The gang's *source* is the way in which it is declared. With no object to copy them from, the Group's UID and name are
+derived here too.
 """
 
 import uuid

@@ -6,17 +6,17 @@ For example, a PodGroup with the minimum 4 has two running Pods, one reserved an
 A member that has succeeded counts as scheduled, unless it would stand in for a Pod that a Job will still run while
 some member is unassigned. A member that has failed does not count, and neither does one that is dropping out:
 terminating, cancelled, or on a candidate that is gone.
+
+Only the next *wave* is counted: the members that must start together, such as the Pods of tonight's Job of a CronJob.
+Of its members that have succeeded (`done`), the *excused* ones are those that stand in for no Pod that is yet to run.
+A member is *seated* if it is assigned or reserved.
 """
 
-from berth_server.framework.kinds import Kinds
-from berth_server.groups.model.assembly import members_below
-from berth_server.groups.model.faults import fault_of
-from berth_server.groups.model.seats import counted_seat, is_dropping_out
+from berth_server.groups.model.seats import is_dropping_out
 from berth_server.groups.model.waves import Wave, lacking_members_by_task, waves_of
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Stage
-from berth_server.queue.entry import Rank
 from berth_server.state.cluster import ClusterState
 
 
@@ -126,34 +126,3 @@ def _count_children(group: Group, children: list[Headcount]) -> Headcount:
         waiting=sum(child.waiting for child in children),
         forgone=len(shrunk),
     )
-
-
-def rank_of(state: ClusterState, kinds: Kinds, root: Group) -> Rank:
-    """Return the boost in the queue that a tree's headcount earns it.
-
-    For example, a crash has left 3 of 4 Pods bound. Their capacity is useless until the fourth has a Node, so the gang
-    goes before other work. No plugin runs for this.
-
-    A *scheduled* member is assigned or reserved. Only a tree that has some, but fewer than its minimum, gets a boost:
-
-    - PARTLY_BOUND goes before all other work. One of the scheduled members has not started yet.
-    - DEGRADED goes before new work of the same priority. All scheduled members have started.
-
-    Every other tree is FRESH, which means no boost.
-    """
-    if root.parent:
-        return Rank.FRESH  # the topmost group names a parent that does not exist, so the tree cannot be placed
-    if fault_of(state, root):
-        return Rank.FRESH  # the tree is invalid, and cannot be placed either
-    members = (state.items[uid] for uid in members_below(state, root))
-    # `counted_seat` is the member's candidate. It is None if the member waits, has ended or is being deleted.
-    scheduled = [item for item in members if counted_seat(state, item) is not None]
-    if not scheduled:
-        return Rank.FRESH
-    has_minimum_once_reservations_are_bound = headcount(state, root).has_minimum_soon
-    if has_minimum_once_reservations_are_bound:
-        return Rank.FRESH
-    has_unstarted_member = any(
-        item.uid in state.reserved or kinds.of(item).eligibility.is_unstarted(item) for item in scheduled
-    )
-    return Rank.PARTLY_BOUND if has_unstarted_member else Rank.DEGRADED

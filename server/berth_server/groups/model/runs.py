@@ -1,9 +1,12 @@
 """Divides the controllers that use the name of one gang into runs. Pure.
 
+A *run* is a set of controllers whose Pods must start together. A *start* is one execution of a workload, such as one
+Job of a CronJob, or a JobSet with all its Jobs. A run's *founder* is its first start, and identifies it.
+
 All Jobs of a CronJob come from one template, and so use one gang name. Yet each Job needs its own minimum: tonight's
 first Pod must not start alone because last night's Pods still exist. So Berth divides the controllers into runs.
 
-`runs_of` first describes each start as if it were a run by itself. It then takes these parts in order of age, and each
+`runs_of` first describes each start as if it were a run by itself. It then takes these *parts* by age, and each
 either joins the latest run or begins a new one, by the rules in `joins_run`. Above all, a part stays apart from the
 latest run if each has its minimum by itself, or if their Pods run in different topology domains.
 

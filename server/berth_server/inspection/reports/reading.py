@@ -26,9 +26,9 @@ from berth_server.api.errors import PlacementError
 from berth_server.api.explanation import MayList
 from berth_server.api.ports import Found, KubeError, Lookup, RefusedError
 from berth_server.inspection.reports.subjects import ReportSubject
-from berth_server.objects.decode import decode_served
 from berth_server.objects.followed import Api
 from berth_server.objects.frozen import Mutable
+from berth_server.objects.json_repair import decode_served
 from berth_server.objects.reports import CORE_EVENTS, KUEUE_VERSIONS, LIMITATIONS, Conditioned, Event, KueueWorkload
 from berth_server.objects.steps import ShortSteps
 

@@ -12,6 +12,8 @@ Three things can interrupt a request:
 - This process no longer leads. The *fence* checks that before each write, and raises FencedError.
 - The request times out. The other connections may be dead too, so new requests get new pools, and watches that have
   been silent for half of that timeout are aborted.
+
+A command that runs without a Berth server uses `RetryingConnection`, which also repeats reads and dry runs.
 """
 
 import asyncio
@@ -23,6 +25,7 @@ from typing import Any, Final, Self, TypeVar
 from urllib.parse import urlencode
 
 import aiohttp
+import msgspec
 from aiohttp.http import HttpProcessingError
 from typing_extensions import override
 from yarl import URL
@@ -34,6 +37,7 @@ from berth_server.kube.client.errors import DisconnectedError, UnavailableError,
 from berth_server.kube.client.exchange import Response, abort
 from berth_server.kube.client.sessions import HttpSession, SessionKeeper
 from berth_server.objects.frozen import Frozen, Mutable
+from berth_server.objects.json_repair import decode_served
 
 T = TypeVar("T")
 
@@ -60,6 +64,11 @@ _PAST_DEADLINE: Final = 0.0
 """A time of the event loop that has passed. A timeout that is moved there expires at once."""
 _UNAUTHORIZED: Final = HTTPStatus.UNAUTHORIZED.value
 _NETWORK_ERRORS: Final = (aiohttp.ClientError, HttpProcessingError, OSError)
+
+
+_RETRIES: Final = 10
+_RETRY_SECONDS: Final = 1.0
+"""The pause after a lost connection. This pause and the number of retries are the same as in client-go."""
 
 
 class _PreparedRequest(Frozen):
@@ -368,11 +377,6 @@ def _skip_fence() -> None:
     """Allow a request that needs no leadership."""
 
 
-_RETRIES: Final = 10
-_RETRY_SECONDS: Final = 1.0
-"""The pause after a lost connection. This pause and the number of retries are the same as in client-go."""
-
-
 class RetryingConnection(Connection):
     """Repeats a read or a dry run after a lost connection, and when a busy API server sends Retry-After.
 
@@ -417,3 +421,13 @@ def _requested_pause(response: Response) -> float | None:
     # `failure.retry_after` is 0 both without the header and for `Retry-After: 0`, which does ask for a retry.
     asks_for_retry = failure.retry_after > 0 or response.retry_after == "0"
     return failure.retry_after if asks_for_retry else None
+
+
+def decode_json_response(answer: Response) -> dict[str, Any]:
+    """Return the JSON body of a response, for a caller that expects success. Raises a KubeError otherwise."""
+    if answer.code not in {200, 201}:
+        raise read_failure(answer.code, answer.body, answer.retry_after)
+    try:
+        return decode_served(msgspec.json.Decoder(dict[str, Any]), answer.body)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise UnavailableError(f"the response is not from an API server: {error}") from None

@@ -16,8 +16,8 @@ from berth_server.kube.client.exchange import Response
 from berth_server.kube.election.election import LeaseRecord
 from berth_server.kube.informer.pages import page_of
 from berth_server.kube.memory.edits import merge_patch
-from berth_server.objects.decode import decode_served
 from berth_server.objects.followed import Api
+from berth_server.objects.json_repair import decode_served
 
 LEASES: Final = Api("Lease", "coordination.k8s.io", plural="leases")
 ADDRESS_ANNOTATION: Final = "berth.dev/leader-address"

@@ -14,7 +14,8 @@ import msgspec
 from berth_server.api.ports import Listing
 from berth_server.kube.client.errors import UnavailableError, read_failure
 from berth_server.kube.client.exchange import Response
-from berth_server.objects.decode import REJECTED, TOO_DEEP, Decoder, containers, with_valid_text, without
+from berth_server.objects.decode import TOO_DEEP, Decoder
+from berth_server.objects.json_repair import REJECTED, containers, with_valid_text, without
 from berth_server.objects.resources import is_version
 
 PART: Final = 100

@@ -12,17 +12,8 @@ import msgspec
 
 from berth_server.api.ports import EventType, GoneError, KubeError, WatchEvent
 from berth_server.kube.client.errors import UnavailableError, status_of
-from berth_server.objects.decode import (
-    MAX_DEPTH,
-    TOO_DEEP,
-    DecodeError,
-    Decoder,
-    containers,
-    is_too_deep,
-    version_of,
-    with_valid_text,
-    without,
-)
+from berth_server.objects.decode import TOO_DEEP, DecodeError, Decoder, version_of
+from berth_server.objects.json_repair import MAX_DEPTH, containers, is_too_deep, with_valid_text, without
 from berth_server.objects.resources import is_version
 
 MAX_LINE_BYTES: Final = 32 * 2**20

@@ -11,6 +11,7 @@ Volumes and devices, which must be ready before the bind:
 
 - `pre_bind`: has the claims written, and waits until they are ready.
 - `claim_writer`: sends the plugins' writes.
+- `changes`: wakes the tasks that wait for a claim or volume.
 - `releaser`: frees a claim whose allocation keeps its item from fitting.
 
 After a failed bind:

@@ -18,7 +18,7 @@ from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.placement.writes.requests import change_item, invalidate_bind, ref_of
-from berth_server.queue.wait import Jitter, backoff
+from berth_server.queue.backoff import Jitter, backoff
 from berth_server.state.reservation_records import End, Reservation, State
 from berth_server.state.reservations import Reservations
 

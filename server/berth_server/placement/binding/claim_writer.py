@@ -8,31 +8,29 @@ A reservation keeps these assumptions, but that is not enough:
 3. The GPU would now look free, and be given to a second claim.
 
 So each *batch*, which is a task that sends some writes in order, keeps the assumptions too.
+
+The *view* is this server's copy of the cluster, which the watches keep up to date.
 """
 
 import asyncio
 import contextlib
 import secrets
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
-from functools import partial
 from typing import Final, TypeVar
 
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError, OutcomeUnknownError
 from berth_server.objects.assumptions import Assumptions
-from berth_server.objects.changes import ChangeKind
-from berth_server.objects.clock import Clock
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.writes import ObjectWrite, StatusPatch
 from berth_server.observability.logging import Log
+from berth_server.placement.binding.changes import Changes
 from berth_server.placement.binding.failures import status_of
 from berth_server.placement.context.ingest import Ingest
-from berth_server.placement.context.timers import ring
-from berth_server.placement.context.updates import Update
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.placement.writes.requests import WriteRequest, change_item, change_object
-from berth_server.queue.wait import Jitter, backoff
+from berth_server.queue.backoff import Jitter, backoff
 
 T = TypeVar("T")
 POLL_SECONDS: Final = 1.0
@@ -89,7 +87,7 @@ class ClaimWriter:
     `send` starts a batch that prepares a bind. `undo` starts one that frees a claim, and has no assumptions.
     """
 
-    def __init__(self, ingest: Ingest, dispatcher: Dispatcher, changes: "Changes", log: Log, jitter: Jitter) -> None:
+    def __init__(self, ingest: Ingest, dispatcher: Dispatcher, changes: Changes, log: Log, jitter: Jitter) -> None:
         self._ingest = ingest
         self._dispatcher = dispatcher
         self._changes = changes
@@ -275,48 +273,3 @@ def _chained_to(earlier: _AfterWrite | None, write: ObjectWrite) -> ObjectWrite:
 
 def _id_of(write: ObjectWrite) -> _ObjectId:
     return write.kind, write.namespace, write.name
-
-
-class Changes:
-    """Lets a task wait until one of a few objects changes, without waking it for any other change.
-
-    PreBind uses this to wait for a claim. With thousands of such tasks, waking all of them at each event would be slow.
-
-    A key is the UID of an object, or any string that is passed to `notify`.
-    """
-
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
-        self._waiting: dict[str, set[asyncio.Future[None]]] = {}
-
-    def updated(self, update: Update) -> None:
-        """Wake the tasks that wait for a changed item or related object. Subscribe this to `Ingest`."""
-        if not self._waiting:
-            return
-        item = update.after or update.before
-        if item is not None:
-            self.notify(item.uid)
-        for event in update.events:
-            if event.change is ChangeKind.RELATED_CHANGED:
-                self.notify(event.subject)  # the UID of the related object
-
-    def notify(self, key: str) -> None:
-        """Wake the tasks that wait for `key`."""
-        for waiter in self._waiting.get(key, ()):
-            ring(waiter)  # resolves the future, unless it is done
-
-    async def wait(self, keys: Iterable[str], seconds: float) -> None:
-        """Wait until one of `keys` is notified, or for `seconds`."""
-        waiter = asyncio.get_running_loop().create_future()
-        wanted = set(keys)
-        for key in wanted:
-            self._waiting.setdefault(key, set()).add(waiter)
-        timer = self._clock.call_at(self._clock.monotonic() + seconds, partial(ring, waiter))
-        try:
-            await waiter
-        finally:
-            timer.cancel()
-            for key in wanted:
-                self._waiting[key].remove(waiter)
-                if not self._waiting[key]:
-                    del self._waiting[key]

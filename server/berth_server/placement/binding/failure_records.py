@@ -5,6 +5,8 @@ Each bind is recorded for its item, and in three *scopes*:
 - the item's workload, such as the Pods of one ReplicaSet;
 - its tenant, which is all items of its kind in its namespace. This catches many Jobs of one Pod each;
 - its kind, such as "Pod". This catches a right that Berth has lost.
+
+A bind has *stalled* if it is slow or its outcome is unknown. The *brake* pauses workloads whose binds keep failing.
 """
 
 from collections.abc import Callable

@@ -5,6 +5,8 @@ the rest of the API server's text, which may name objects of other tenants.
 
 An error for the client of Bind or BindGroup has the metadata KEPT if the reservation stays, so that the client may
 repeat the call.
+
+The *brake* pauses a workload whose binds keep failing: see `health`.
 """
 
 import re

@@ -1,5 +1,8 @@
 """The brake, which pauses the workloads whose binds keep failing.
 
+A bind has *stalled* if it is slow or its outcome is unknown. It is *refused* if the error is likely to repeat, as a 403
+is. A *tenant* is all items of one kind in one namespace.
+
 For example, a webhook denies every bind of a Deployment with 1,000 Pods. Trying them all again and again would only add
 load. But the API server does not say what else it would refuse, so only what has failed is held back.
 

@@ -4,7 +4,8 @@ from collections.abc import Awaitable, Callable
 
 from berth_server.placement.binding.assign import Settler
 from berth_server.placement.binding.binder import AssignmentWriter, Binder
-from berth_server.placement.binding.claim_writer import Changes, ClaimWriter
+from berth_server.placement.binding.changes import Changes
+from berth_server.placement.binding.claim_writer import ClaimWriter
 from berth_server.placement.binding.group_binder import GroupBinder, HoldBinder
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.binding.pre_bind import PreBinder, PreBindPlugins

@@ -31,13 +31,8 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.objects.tasks import Tasks
 from berth_server.objects.writes import ObjectWrite, PatchObject
 from berth_server.observability.logging import Log
-from berth_server.placement.binding.claim_writer import (
-    POLL_SECONDS,
-    Changes,
-    ClaimWriter,
-    ItemStatusWrite,
-    WriteRefusal,
-)
+from berth_server.placement.binding.changes import Changes
+from berth_server.placement.binding.claim_writer import POLL_SECONDS, ClaimWriter, ItemStatusWrite, WriteRefusal
 from berth_server.placement.binding.failures import is_transient
 from berth_server.placement.binding.refused_candidates import RefusedCandidates
 from berth_server.placement.context.attempts import Attempts, CycleResult

@@ -6,6 +6,8 @@ the driver's attempts treat that entry like any other, and reserve for the calle
 
 This module checks a call, and sleeps until an attempt has reserved or the time is up. `turns` keeps the turn between
 two calls.
+
+The *subject* of a call is the item or tree that it waits for.
 """
 
 from collections.abc import Sequence

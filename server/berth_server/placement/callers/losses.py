@@ -14,7 +14,7 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.groups.model.headcount import rank_of
+from berth_server.groups.model.rank import rank_of
 from berth_server.objects.item import is_waiting
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import unknown_reservation

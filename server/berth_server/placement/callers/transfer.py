@@ -260,9 +260,9 @@ def _requests_more(item: Item, *, than: Item) -> bool:
 class Lending:
     """Keeps a transfer from lending the priority of one item to another. Changes nothing.
 
-    A caller deletes the stand-in after the transfer. Kubernetes
-    limits the use of a PriorityClass with a ResourceQuota, and a deleted stand-in uses none. So without this check, one
-    permitted stand-in could win places for any number of Pods of low priority.
+    A caller deletes the stand-in after the transfer. Kubernetes limits the use of a PriorityClass with a
+    ResourceQuota, and a deleted stand-in uses none. So without this check, one permitted stand-in could win places for
+    any number of Pods of low priority.
 
     A transfer to a lower priority is refused if that priority could not have won the place:
 

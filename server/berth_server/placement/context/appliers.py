@@ -3,6 +3,9 @@
 `ObjectApplier` takes one added, updated or deleted object. `ListApplier` gives it the objects of a list, page by page.
 
 In this module, `resource` is the name of a watched type, such as "Node", and `observed` is an object of that type.
+
+A *related object* is any object besides items, candidates and groups that affects placement, such as a claim.
+`RelatedObjects` stores those.
 """
 
 from collections.abc import AsyncIterator, Callable, Container, Iterator, Mapping

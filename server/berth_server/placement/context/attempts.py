@@ -1,4 +1,4 @@
-"""Tracks each scheduling attempt from Pop to Done.
+"""Tracks each scheduling attempt from Pop to Done, with the result of its latest cycle (`CycleResult`).
 
 An attempt starts when a driver pops a queue entry (a Pod, a Run or a tree of groups). It ends when the driver
 calls Done or when its lease (its time limit) expires. Done carries no result, because the server has already recorded

@@ -23,10 +23,10 @@ from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.replica import Replica
 from berth_server.placement.context.timers import Timers
+from berth_server.queue.backoff import Jitter
 from berth_server.queue.events import QueueingHints
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.unschedulable import Signature
-from berth_server.queue.wait import Jitter
 from berth_server.state.cluster import ClusterState
 from berth_server.state.reservation_records import End, Reservation
 from berth_server.state.reservations import Reservations

@@ -12,8 +12,9 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.groups.model.headcount import headcount, rank_of
+from berth_server.groups.model.headcount import headcount
 from berth_server.groups.model.outcome import Placed
+from berth_server.groups.model.rank import rank_of
 from berth_server.objects.group import Group
 from berth_server.objects.item import PLACED_BY, Item
 from berth_server.placement.context.attempts import CycleResult, Done, put_back

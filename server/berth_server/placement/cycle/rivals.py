@@ -1,5 +1,7 @@
 """Keeps Berth from racing with the pending items of other schedulers for capacity that was just freed.
 
+Such an item is a *rival*. A *guard*, such as Berth's extender for kube-scheduler, keeps rivals out of a place.
+
 For example, a Pod ends and frees 4 cpu on a Node. One Pod of Berth and one of kube-scheduler each wait for 4 cpu. The
 same event wakes both schedulers, and the API server accepts both binds, so the Node is overcommitted.
 

@@ -159,8 +159,7 @@ def may_repel(item: Item, other: Item) -> bool:
     if item.kind != POD:
         return is_same_namespace and bool(item.effects or other.effects)  # for Runs, assume that any term may conflict
     shares_claim = is_same_namespace and not set(item.claim_names).isdisjoint(other.claim_names)
-    # `blocking_keys` returns the topology hold IDs of the anti-affinity terms and spread constraints between the two
-    # Pods.
+    # `blocking_keys` returns the topology keys of the anti-affinity terms and spread constraints between the two Pods.
     return shares_claim or bool(blocking_keys(item, other))
 
 

@@ -1,4 +1,4 @@
-"""Keeps the warm-ups of plugins from holding up the queue.
+"""Fills the plugins' caches ahead of the cycles, so that this slow work does not hold up the queue.
 
 A *warm-up* is slow work that a plugin does ahead of a cycle, in short steps, so that the cycle finds the results in a
 cache. For example, it evaluates a claim's CEL selector on thousands of devices. See `WarmsUp.warm_up`.

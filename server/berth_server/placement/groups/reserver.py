@@ -2,6 +2,8 @@
 
 The hold is the reservations of all placed members together. It usually belongs to the sender of the request. But if a
 driver finds a place for a tree whose caller waits in line, the hold is made in that caller's name.
+
+`GroupReserver` decides whose hold it is, and `GroupCommitter` then makes all its reservations, or none.
 """
 
 import asyncio
@@ -113,7 +115,7 @@ class GroupReserver:
 
     def _refuse_renewal(self, error: PlacementError, attempt: Attempt | None) -> GroupCycleResult:
         """Return the result for a hold that is somebody else's, or is being bound."""
-        # The attempt of a tree gets one part for each member that it reserves.
+        # The attempt of a tree gets one child attempt for each member that it reserves.
         has_attempt_reserved = attempt is not None and bool(attempt.children)
         if has_attempt_reserved:
             return CycleResult(Done.NOTHING, error)  # the attempt is binding its own hold, and keeps its result

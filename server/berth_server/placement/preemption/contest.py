@@ -1,5 +1,8 @@
 """Steers a preemption away from the capacity that another scheduler would take once it is freed.
 
+A *rival* is a pending Pod of another scheduler, and an *intruder* is a rival that would take the freed place. A *guard*
+keeps rivals away: Berth's extender, or a taint on the Node.
+
 kube-scheduler ignores Berth's nominations. For example, Berth evicts a Pod of a Deployment, and kube-scheduler binds
 its replacement to the freed place before the preemptor gets there. That eviction was in vain.
 

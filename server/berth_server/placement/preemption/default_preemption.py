@@ -56,7 +56,7 @@ from berth_server.placement.preemption.waits import (
 )
 from berth_server.placement.preemption.watcher import PreemptionWatcher
 from berth_server.placement.status.reporter import Reporter
-from berth_server.placement.status.wanted_status import VictimNote
+from berth_server.placement.status.victim_note import VictimNote
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.parts import WriteParts
 from berth_server.queue.wait import WaitReason

@@ -6,7 +6,7 @@ an item of priority 50, which could not have evicted those victims itself.
 
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.result import Preemption
-from berth_server.placement.status.wanted_status import note_in
+from berth_server.placement.status.victim_note import note_in
 from berth_server.state.cluster import ClusterState
 
 

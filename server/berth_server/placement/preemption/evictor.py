@@ -35,7 +35,7 @@ from berth_server.placement.preemption.ongoing import Eviction, EvictionCause
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane, for_each
 from berth_server.placement.writes.reconciler import RETRY_LIMIT
 from berth_server.placement.writes.requests import WriteRequest, change_item, is_forbidden, ref_of
-from berth_server.queue.wait import backoff
+from berth_server.queue.backoff import backoff
 
 PROTECTION_SECONDS: Final = 600.0
 """An item whose eviction the API server has refused is not chosen again for this long."""

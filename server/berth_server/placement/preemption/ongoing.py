@@ -6,6 +6,9 @@ preemption goes through three stages:
 1. Writing (`is_writing`): the nominations and `evictions` are sent, in one or more tries.
 2. Draining: the writes are over, and `awaited` shrinks as the victims go.
 3. Keeping: `awaited` is empty, and `waiting` shrinks as the members are scheduled.
+
+A *unit* is a set of victims that can only go together: one Pod, or a gang that is evicted whole. Each has its own
+`Eviction`.
 """
 
 import asyncio

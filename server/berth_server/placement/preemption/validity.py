@@ -10,6 +10,8 @@ deleted, or another Pod takes its place. `Validator` has a check for each stage 
    not be released yet.
 
 The first two return a reason in words, or "" if all is well.
+
+A *unit* is a set of victims that can only go together: one Pod, or a gang that is evicted whole.
 """
 
 from collections import Counter

@@ -8,6 +8,8 @@ An entry has the UID of the tree's top.
    cause one update.
 3. If a cheap check shows that the tree is incomplete, such as a gang with 3 of its 4 Pods, the entry waits without an
    attempt. Otherwise it is activated.
+
+A tree's *top* is its topmost group that exists, which is the root unless a parent is missing. A *leaf* is a PodGroup.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -16,7 +18,7 @@ from typing import Final
 
 from berth_server.groups.model.assembly import groups_below
 from berth_server.groups.model.faults import fault_of
-from berth_server.groups.model.headcount import rank_of
+from berth_server.groups.model.rank import rank_of
 from berth_server.groups.model.relatives import leaf_of_member, leaves_below, top_of
 from berth_server.groups.model.seats import seat_of
 from berth_server.groups.model.succeeded import has_succeeded, record_of

@@ -31,8 +31,9 @@ from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.placement.writes.requests import change_item
+from berth_server.queue.backoff import backoff
 from berth_server.queue.pending import PendingQueue
-from berth_server.queue.wait import FAILED, REJECTED, Wait, WaitReason, backoff
+from berth_server.queue.wait import FAILED, REJECTED, Wait, WaitReason
 from berth_server.state.reservation_records import End, State
 from berth_server.state.reservations import Reservations
 

@@ -16,7 +16,7 @@ from typing import Final
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.framework.kind import GROUP_BELOW_MIN_COUNT
 from berth_server.groups.model.assembly import members_below
-from berth_server.groups.model.headcount import rank_of
+from berth_server.groups.model.rank import rank_of
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.placement.context.parts import Telemetry

@@ -18,7 +18,8 @@ Who gets one, and for how long:
 
 Where it goes:
 
-- `planner`: chooses the candidates on which a recipient will fit soonest, or a part of a gang fits now.
+- `planner`: chooses the candidates on which a recipient will fit soonest.
+- `gathering`: finds where a part of a gang fits now.
 - `forecast`: predicts when the running items end.
 - `waiting_gangs`: records what each gang needs, so that new Nodes are used last without any planning.
 

@@ -33,13 +33,9 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.left_to_callers import keep_places
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.standing.forecast import OutdatedError
+from berth_server.placement.standing.gathering import gather_places
 from berth_server.placement.standing.maintainer import StandingMaintainer
-from berth_server.placement.standing.planner import (
-    StandingPlan,
-    StandingPlanner,
-    gather_places,
-    places_on_kept_capacity,
-)
+from berth_server.placement.standing.planner import StandingPlan, StandingPlanner, places_on_kept_capacity
 from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import StandingRecords
 from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules

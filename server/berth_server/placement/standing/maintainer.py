@@ -14,7 +14,8 @@ identity of that object tells whether the reservation is still the same.
 from dataclasses import replace
 
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.standing.planner import StandingPlan, StandingPlanner, gather_places
+from berth_server.placement.standing.gathering import gather_places
+from berth_server.placement.standing.planner import StandingPlan, StandingPlanner
 from berth_server.placement.standing.progress import REVIEW_SECONDS, StandingProgress
 from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import StandingRecords, build_standing

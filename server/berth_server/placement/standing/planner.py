@@ -12,7 +12,8 @@ For example, a Pod needs a whole Node. The Pods on Node a end in 1 and in 60 min
 
 The argument `closed` has the candidates that the keeper does not allow for this reservation.
 
-A gang's reservation also has the candidates on which some members fit right now, which `gather_places` finds.
+A *blocker* is a placed item that may keep the recipient away by more than its requests, as by anti-affinity. Plans are
+compared by their `Outlook`: how near their start is.
 """
 
 from collections import Counter
@@ -30,8 +31,8 @@ from berth_server.groups.algorithm.bounds import classify
 from berth_server.groups.algorithm.context import Pause, PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.algorithm.recheck import place_again, placed_leaves
-from berth_server.groups.model.outcome import Outcome, Placed, Region
-from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
+from berth_server.groups.model.outcome import Placed, Region
+from berth_server.groups.model.tree import Composite, Tree
 from berth_server.kinds.pod.model.neighbours import is_autoscaled, is_of_karpenter, runs_autoscaler
 from berth_server.kinds.pod.preemption import may_block
 from berth_server.objects.candidate import PoolKey
@@ -39,7 +40,6 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.groups.rejections import blocking_refusals
 from berth_server.placement.standing.forecast import (
     Blockers,
     Forecast,
@@ -395,75 +395,3 @@ def _passing_kept_capacity(tree: Tree) -> Tree:
     if isinstance(tree, Composite):
         return replace(tree, children=tuple(map(_passing_kept_capacity, tree.children)))
     return replace(tree, pending=tuple(replace(item, had_its_turn=True) for item in tree.pending))
-
-
-async def gather_places(reader: Reader, recipient: Recipient, pause: Pause) -> Sequence[Placed]:
-    """Return a placement of as many members of a gang as fit right now.
-
-    For example, a gang needs four whole Nodes, and an autoscaler has added the first. The gang gathers that Node, so
-    that other items use it last. To find such places, the gang is evaluated as if a single further member were enough.
-    """
-    if not recipient.is_gang:
-        return ()
-    # With the empty name of a profile, here and below, each member gets its own profile.
-    if await blocking_refusals(reader, recipient.tree, profile="", pause=pause):
-        return ()  # no Node could start this gang, for example because its launcher's claim is missing
-
-    context = PlacementContext(reader.state, reader.engines_of(""), reader.kinds, Trial(reader.state), pause)
-    tree = _with_lowest_minimums(recipient.tree, _relative_sizes(recipient.members))
-    outcome = await _place_greedily(context, tree)
-
-    # The scores prefer a domain with little capacity left, but the gang is closest to its start in the domain that
-    # takes most members. If that is another one, raise the minimum so that only such a domain fits.
-    count_in_chosen_domain = outcome.found
-    count_in_roomiest_domain = max((domain.placed for domain in outcome.tried), default=0)
-    if isinstance(tree, Leaf) and count_in_roomiest_domain > count_in_chosen_domain:
-        stricter_tree = replace(tree, minimum=_already_counted(tree) + count_in_roomiest_domain)
-        outcome = await _place_greedily(context, stricter_tree)
-    return outcome.placed
-
-
-async def _place_greedily(context: PlacementContext, tree: Tree) -> Outcome:
-    """Evaluate the tree in one greedy pass, without a search for another placement if that fails.
-
-    The pass skips the domains that cannot win, and does not steer away from the capacity that other gangs wait for.
-    """
-    return await evaluate(context, tree, search=False, skip=True, steer=False)
-
-
-def _with_lowest_minimums(tree: Tree, sizes: Mapping[Requests, float]) -> Tree:
-    """Return the tree with minimums that one more member meets, and with its large members first.
-
-    In another order, a small launcher could take the one new Node, and a worker would no longer fit there.
-    """
-    if isinstance(tree, Composite):
-        largest_first = sorted(tree.children, key=lambda child: _size_of_largest_member(child, sizes), reverse=True)
-        children = tuple(_with_lowest_minimums(child, sizes) for child in largest_first)
-        return replace(tree, minimum=1, children=children)
-    pending = sorted(tree.pending, key=lambda item: sizes[item.requests], reverse=True)
-    # Any member will do, so none stays `required`, as a master among workers otherwise is.
-    return replace(tree, minimum=_already_counted(tree) + 1, pending=tuple(pending), required=frozenset())
-
-
-def _already_counted(leaf: Leaf) -> int:
-    """Return how many members count toward the minimum already, because they are placed or have succeeded."""
-    return len(leaf.seats) + leaf.succeeded
-
-
-def _size_of_largest_member(tree: Tree, sizes: Mapping[Requests, float]) -> float:
-    members = (item for leaf in leaves(tree) for item in leaf.pending)
-    return max((sizes[item.requests] for item in members), default=0.0)
-
-
-def _relative_sizes(members: Sequence[Item]) -> dict[Requests, float]:
-    """Give each distinct request a size: the sum of its amounts, each relative to the largest among the members."""
-    distinct_requests = {item.requests for item in members}
-    largest: dict[str, int] = {}
-    for requests in distinct_requests:
-        for resource, amount in requests:
-            largest[resource] = max(amount, largest.get(resource, 1))
-
-    sizes: dict[Requests, float] = {}
-    for requests in distinct_requests:
-        sizes[requests] = sum(amount / largest[resource] for resource, amount in requests)
-    return sizes

@@ -3,9 +3,10 @@
 A change that other components act on is urgent, such as a new reason, which autoscalers read. `is_urgent` lists these
 changes. Any other message is written only if more than its numbers has changed. For example, "0/3 nodes: 3
 InsufficientCPU" is not replaced by "0/4 nodes: 4 InsufficientCPU".
+
+A *rejection* is a status which says that the filters found no place.
 """
 
-import re
 from typing import Final
 
 from berth_server.groups.model.assembly import IncompleteReason
@@ -17,6 +18,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
+from berth_server.placement.status.victim_note import note_in, without_note
 
 _, _CLAIM_NOT_FOUND, _ = WORDS[DeviceReason.NOT_FOUND]
 """The words with which a message says that a ResourceClaim was not found."""
@@ -136,35 +138,3 @@ def _will_show_rejection(item: Item, wanted: WantedStatus) -> bool:
 def same_reasons(written: str, message: str) -> bool:
     """Whether two messages are equal apart from their numbers."""
     return without_counts(written) == without_counts(message)
-
-
-_NOTE: Final = re.compile(r"; the highest priority evicted for it on (\S+) is (-?[0-9]{1,10})$")
-
-
-class VictimNote(Frozen):
-    """The end of a status message that says how high a priority was evicted for a caller's item on a candidate.
-
-    A caller can transfer its reservation to another item. But a place that was won by evicting priority 100 must not
-    pass to priority 50, so the transfer needs the victims' priority. The victims may be gone, and the leader may have
-    changed, before the caller has its reservation. The item's status outlasts both.
-
-    The note is written before the first victim is removed, and stays for as long as the caller has its turn in line.
-    """
-
-    candidate: str
-    priority: int
-
-    def __str__(self) -> str:
-        """Return the words that end the status message."""
-        return f"; the highest priority evicted for it on {self.candidate} is {self.priority}"
-
-
-def note_in(message: str) -> VictimNote | None:
-    """Return the note with which a status message ends, or None."""
-    found = _NOTE.search(message)
-    return VictimNote(found[1], int(found[2])) if found else None
-
-
-def without_note(message: str) -> str:
-    """Return a status message without its note."""
-    return _NOTE.sub("", message)

@@ -2,6 +2,9 @@
 
 The sender chooses a *lane* by the purpose of the write. Each lane allows a number of writes in flight, its slots. So
 when 10,000 Pods need a new status message, a bind does not wait behind them.
+
+Within a lane, `WriteSlots` also limits each *tenant*: the objects of one kind in one namespace. A sender of many writes
+uses `for_each`, which leaves slots to others.
 """
 
 import asyncio

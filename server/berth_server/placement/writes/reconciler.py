@@ -14,6 +14,8 @@ A try starts as a task, which may first have to wait for a slot of its lane. Thr
   retried.
 - `confirm` cannot wait behind thousands of status writes. It abandons a try that waits for a status slot, and gives the
   key a new record. If the write is already sent, it waits for the answer before it sends its own.
+
+A *lane* is a class of writes with one purpose, and its *slots* limit how many are in flight: see `dispatcher`.
 """
 
 import asyncio
@@ -34,7 +36,7 @@ from berth_server.observability.logging import Log
 from berth_server.placement.context.timers import Timed
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.placement.writes.requests import WriteRequest
-from berth_server.queue.wait import BASE, backoff
+from berth_server.queue.backoff import BASE, backoff
 
 RETRY_LIMIT: Final = 60.0
 """The longest backoff, in seconds."""
@@ -58,7 +60,16 @@ It is kube-scheduler's default for all its writes. An API server handles a few h
 
 
 class _KeyRecord(Mutable):
-    """The state of one key. Times are monotonic seconds."""
+    """The state of one key. Times are monotonic seconds.
+
+    `sending` and `awaits_slot` describe the current try:
+
+        no `sending`                  there is none, and the key waits in a heap
+        `sending` and `awaits_slot`   it waits for a slot for status, so `confirm` may abandon it
+        only `sending`                it has sent its write, or is in a lane that is not for status
+
+    `due` is about the next try. If it is set when the current try ends, the key returns to a heap, or else is dropped.
+    """
 
     desired: Desired
     lane: Lane

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from berth_server.queue.wait import LIMIT
+from berth_server.queue.backoff import LIMIT
 from testkit.pods import node_json, node_of, pod_json, stage
 
 

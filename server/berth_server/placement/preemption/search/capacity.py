@@ -1,5 +1,8 @@
 """Computes lower bounds on the victims of a search from the free capacity of one pool.
 
+The *admitted* items are those that the search allows as victims at present. A *unit* is a set of victims that can only
+go together: one Pod, or a gang that is evicted whole.
+
 The bounds assume that every victim is as large as the largest item of its candidate. For example, members request 2 cpu
 each, and a Node has 3 cpu free and four evictable Pods of 1 cpu. One member fits now, and at most three after
 evictions. Each member beyond the first costs at least one victim. `Prospects` has these three numbers.

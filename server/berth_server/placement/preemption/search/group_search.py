@@ -1,5 +1,8 @@
 """Searches for a group's victims and placement together, by branch and bound.
 
+A *unit* is a set of victims that can only go together: one Pod, or a gang that is evicted whole. A *cover* is a minimal
+set of units whose eviction makes an item fit on one row (candidate).
+
 The search takes the steps of its `Problem` in order. A step chooses a topology domain for a group, or a row and a cover
 for one member. A branch is cut off when its cost so far, plus a lower bound for the remaining members, cannot beat the
 best solution.
@@ -12,6 +15,8 @@ best solution.
 For example, two Pods of 4 cpu must share a rack, and all Nodes have 4 cpu and are full. In rack a each Node runs one
 Pod, and in rack b four Pods, all of priority 0. The bounds are 2 and 8 victims. The greedy pass finds a solution with 2
 victims in rack a, so rack b is never entered.
+
+A *round* allows victims up to one priority. *Work* counts the effort in place of time, so that results are repeatable.
 """
 
 from abc import ABC, abstractmethod

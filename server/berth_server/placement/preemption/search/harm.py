@@ -3,6 +3,10 @@
 A lower cost always wins. Between equal costs the lower `Harm` wins, but a uniform cluster has thousands of such ties.
 So a search spends only MAX_TIE_WORK on ties, and starts that count again whenever it finds a cheaper solution.
 The module `work` explains how the effort is counted.
+
+A *unit* is a set of victims that can only go together: one Pod, or a gang that is evicted whole.
+
+`HarmMeter` computes the harm. One of its criteria is the `Fullness` of a gang's topology domain.
 """
 
 from collections import Counter

@@ -264,7 +264,7 @@ class SpentBudgets:
     def __init__(self) -> None:
         self._budgets: dict[RelatedKey, Budget] = {}
         self._by_namespace: dict[str, BySelector[RelatedKey]] = {}
-        """The keys of `_budgets` again, to look them up by an item's labels. A budget's `target` is its namespace."""
+        """The keys of `_budgets` again, to look them up by an item's labels. `referred_name` is the namespace."""
 
     def protects(self, item: Item | None) -> bool:
         """Whether a spent budget covers an item."""

@@ -1,9 +1,13 @@
 """Chooses the candidate and the victims for an item without a group.
 
+A *unit* is a set of victims that can only go together: one Pod, or a gang that is evicted whole. A *cover* is a minimal
+set of units whose eviction makes an item fit on one row (candidate).
+
 A `Cost` is the tuple (evictions beyond a budget, highest priority of a victim, number of victims). The lowest is best.
 
-1. Arithmetic gives every row (candidate) a lower *bound* on its cost, and the rows are sorted by that bound.
-2. On each row in turn, the search lists the covers. The real filters check only a cover that would be the best so far.
+1. `rank_by_least_cost` gives every row a lower *bound* on its cost, by arithmetic, and sorts the rows by that bound.
+2. On each row in turn, the search lists the covers (`RowDeficit`). The real filters check only a cover that would be
+   the best so far.
 3. If no cover reaches the row's bound, kube-scheduler's victims are tried there too, so Berth is never worse on a row.
    It finds them by removing all units, and then sparing one by one those that can stay.
 4. The search stops at the first row whose bound cannot beat the best solution. `Harm` decides between equal costs.
@@ -228,10 +232,14 @@ class ItemSearch:
 
         `_offer` takes such victims, unless a filter rejects the item once they are gone.
         """
-        return self._best.can_win(cost) and self._best.is_beaten_by(cost)
+        is_cheaper_than_best = self._best.is_beaten_by(cost)
+        return is_cheaper_than_best and self._best.is_allowed(cost)
 
     async def _spare_with_filters(self, row: int, units: list[Unit]) -> bool:
-        """Offer the units that the filters do not let stay. Return False if the item does not fit even without all."""
+        """Remove all units, put back each one beside which the item passes the filters, and offer the rest as victims.
+
+        Return False if the item does not fit even when all units are gone.
+        """
         placed = (self._placed_on(row),)
         if not await self._scenario.all_fit(units, placed):
             return False

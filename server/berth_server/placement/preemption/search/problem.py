@@ -8,6 +8,8 @@ a region selects rows by the labels of nested domains, such as (("zone", "b"), (
 whole pool.
 
 A search makes one choice at a time: a `SearchScope` chooses its group's domain, and a `MemberStep` a member's row.
+
+A *unit* is a set of victims that can only go together: one Pod, or a gang that is evicted whole.
 """
 
 from collections.abc import Container, Sequence

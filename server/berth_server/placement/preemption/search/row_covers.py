@@ -9,6 +9,10 @@ items may block the member by something else, such as a host port or anti-affini
 Such a cover may still evict what the member has affinity to, so a search checks each cover that it uses.
 
 That is costly, so the search for a single item first asks `is_hopeless`, and skips the rows that no eviction opens.
+
+A *unit* is a set of victims that can only go together: one Pod, or a gang that is evicted whole.
+
+A row's *deficit* is the capacity that it lacks. `ConstraintChecker` runs the filters for all of these checks.
 """
 
 from collections.abc import Collection, Hashable, Iterable, Sequence

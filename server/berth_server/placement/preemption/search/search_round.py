@@ -1,9 +1,14 @@
 """Tracks one *round* of a group's search: the part that admits the victims up to a certain priority.
 
+A *unit* is a set of victims that can only go together: one Pod, or a gang that is evicted whole. A *cover* is a minimal
+set of units whose eviction makes an item fit on one row (candidate).
+
 The round decides when to give up. It cuts off a branch whose lower bound cannot beat the best solution, and it ends
 when its work is used up. On a large problem the result is therefore the best solution found, which may not be optimal.
 
 All work counts against two limits: the round's own, and the smaller one of `BestSoFar` for solutions that only tie.
+
+*Work* counts steps in place of time. A *branch* is the members that are placed so far, with their victims.
 """
 
 from math import inf

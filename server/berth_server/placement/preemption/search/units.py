@@ -11,9 +11,12 @@ An item that a caller has reserved is chosen as if it ran, but only loses its pl
 there is no unit. Terminating items are never victims, because their capacity becomes free without an eviction.
 
 `PreemptionPlanner` creates one `Units` for each search, with the `VictimRules` that follow from its settings.
+
+`Units.on` finds the units on a candidate, and `BlockerIndex` those that keep the preemptor off it from anywhere.
+`BudgetAllowances` says which PodDisruptionBudgets their eviction would break.
 """
 
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Callable, Container, Hashable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from math import inf
@@ -22,6 +25,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.model.assembly import members_below
 from berth_server.groups.model.faults import MAX_DEPTH
 from berth_server.groups.model.seats import seat_of
@@ -40,6 +44,9 @@ _BELOW_ALL_PRIORITIES: Final = -(2**63)
 ITEM_LEVEL: Final = 0
 POD_GROUP_LEVEL: Final = 1
 COMPOSITE_LEVEL: Final = 2
+
+
+EvictionsByBudget = dict[RelatedKey, int]
 
 
 class Unit(Struct, frozen=True, eq=False):
@@ -267,9 +274,6 @@ class VictimRules(Frozen):
     in_flight: InFlight = msgspec.field(default_factory=InFlight)
 
 
-EvictionsByBudget = dict[RelatedKey, int]
-
-
 class BudgetAllowances:
     """What the budgets allow during one search. The budgets of a namespace are read once, on first use.
 
@@ -358,3 +362,64 @@ class BudgetAllowances:
         allowed_by_status: int = budget.value.allowed
         not_shown_yet = self._recent_evictions.get((budget.uid, budget.version), 0)
         return max(allowed_by_status - not_shown_yet, 0)
+
+
+_BlockersByDomain = dict[str | None, set[Unit]]
+"""The blockers for each value of one topology key. None stands for the candidates that lack the label."""
+_BlockersByKey = dict[str, _BlockersByDomain]
+
+
+class BlockerIndex:
+    """Finds the victims that may keep an item off a candidate by anti-affinity or topology spread, wherever they run.
+
+    Freeing capacity on a Node is not always enough. For example, a Pod on another Node of the same zone may have an
+    anti-affinity term that selects the preemptor. Such a Pod blocks the preemptor on every Node of that zone.
+
+    The blockers are collected once for each template, on first use.
+    """
+
+    def __init__(self, context: PlacementContext, units: Units) -> None:
+        self._context = context
+        self._units = units
+        self._by_template: dict[Hashable, _BlockersByKey] = {}
+
+    async def find(self, item: Item, candidate: str) -> set[Unit]:
+        """Return the evictable units that may keep an item off a candidate."""
+        template = item.template
+        if template not in self._by_template:
+            self._by_template[template] = {}
+            await self._collect(item, self._by_template[template])
+
+        blockers: set[Unit] = set()
+        for topology_key, by_domain in self._by_template[template].items():
+            domain = self._domain_of(candidate, topology_key)
+            blockers.update(by_domain.get(domain, ()))
+        return blockers
+
+    async def _collect(self, item: Item, blockers: _BlockersByKey) -> None:
+        """Add the item's blockers in the whole pool to `blockers`."""
+        state = self._units.state
+        # The profile can add default spread constraints to the item.
+        pending = self._context.profile_of(item).with_defaults(item, state.view(item))
+        for candidate in self._units.rules.blocking_candidates(pending, state.view(pending)):
+            self._collect_on(candidate, pending, blockers)
+            await self._context.pause()
+
+    def _collect_on(self, candidate: str, pending: Item, blockers: _BlockersByKey) -> None:
+        for placed in items_on(self._units.state, candidate):
+            topology_keys = self._units.rules.blocking_keys(placed, pending)
+            if not topology_keys:
+                continue
+            unit = self._units.unit_of(placed)
+            if unit is None:
+                continue  # it may not be evicted
+            for topology_key in topology_keys:
+                by_domain = blockers.setdefault(topology_key, {})
+                domain = self._domain_of(candidate, topology_key)
+                by_domain.setdefault(domain, set()).add(unit)
+
+    def _domain_of(self, candidate_uid: str, topology_key: str) -> str | None:
+        candidate = self._units.state.candidates.get(candidate_uid)
+        if candidate is None or not candidate.labels:
+            return None
+        return candidate.labels.get(topology_key)

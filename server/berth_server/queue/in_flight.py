@@ -1,0 +1,100 @@
+"""Remembers the cluster events that an entry misses while it is being tried."""
+
+from collections import OrderedDict
+from typing import Final
+
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.heap import LazyHeap
+from berth_server.queue.entry import QueueEntry
+from berth_server.queue.events import ClusterEvent, EventIndexKey, QueueingHint, Scope, index_key
+
+_NEVER: Final = 0
+"""The position of an event that is not in the log. The first event has position 1."""
+
+
+class InFlightLog:
+    """Logs the events that happen during scheduling attempts, so that a requeued item does not miss its wake-up.
+
+    For example, a Plan finds no Node for a Pod, and another Pod ends before the driver calls Done. That event cannot
+    wake the first Pod, which is not yet among the waiting entries. So `PendingQueue.done` asks this log what the
+    attempt has missed.
+
+    Each attempt decides on a snapshot of the cluster. The log keeps only the events that are newer than the oldest such
+    snapshot, and stores equal events once. Its size is therefore bounded by the number of distinct events, and it is
+    empty while no attempt is in flight.
+
+    A position is a sequence number of events. Only `PendingQueue` changes the log.
+    """
+
+    __slots__ = ("_events", "_newest", "_position", "_snapshots")
+
+    def __init__(self) -> None:
+        self._position = 0
+        self._snapshots: LazyHeap[int, int] = LazyHeap()
+        """For each attempt in flight, the position at which it took its snapshot. The oldest is first."""
+        self._events: OrderedDict[ClusterEvent, int] = OrderedDict()
+        """The latest position of each event, in ascending order."""
+        self._newest: dict[EventIndexKey, int] = {}
+        """The latest position for each (type of change, kind of item, namespace)."""
+
+    def __len__(self) -> int:
+        return len(self._events)
+
+    def mark_snapshot(self, attempt: int) -> None:
+        """Record that an attempt starts or takes a new snapshot, and so has seen every event until now."""
+        self._snapshots.push(attempt, self._position)
+        self._trim()
+
+    def end(self, attempt: int) -> None:
+        """Forget an attempt."""
+        self._snapshots.discard(attempt)
+        self._trim()
+
+    def append(self, event: ClusterEvent) -> None:
+        """Keep `event` for the attempts in flight, if any."""
+        if not self._snapshots:
+            return
+        self._position += 1
+        self._events[event] = self._position
+        self._events.move_to_end(event)
+        self._newest[index_key(event.kind, event.pool)] = self._position
+
+    def has_missed_event(self, attempt: int, entry: QueueEntry, hints: frozenset[QueueingHint]) -> bool:
+        """Whether an event that matches `hints` for `entry` happened after the attempt's snapshot."""
+        snapshot = self._snapshots[attempt]
+        if snapshot == self._position:
+            return False
+        return any(self._last_match(hint, entry) > snapshot for hint in hints)
+
+    def _last_match(self, hint: QueueingHint, entry: QueueEntry) -> int:
+        """Return the position of the latest event that matches `hint` in any pool of `entry`."""
+        if not entry.others:
+            return self._last_match_in(hint, entry.pool)
+        return max(self._last_match_in(hint, pool) for pool in entry.all_pools)
+
+    def _last_match_in(self, hint: QueueingHint, pool: PoolKey) -> int:
+        if hint.scope is Scope.NAMESPACE:
+            return self._newest.get(index_key(hint.kind, pool), _NEVER)
+        in_this_pool = ClusterEvent(hint.kind, pool)
+        in_all_pools = ClusterEvent(hint.kind, pool._replace(name=""))  # no name means every pool of the namespace
+        return max(self._events.get(in_this_pool, _NEVER), self._events.get(in_all_pools, _NEVER))
+
+    def _trim(self) -> None:
+        """Drop the events that every attempt in flight has already seen."""
+        seen_by_all = self._oldest_snapshot()
+        while self._events:
+            event, position = next(iter(self._events.items()))
+            if position > seen_by_all:
+                return
+            del self._events[event]
+            indexed_as = index_key(event.kind, event.pool)
+            if self._newest[indexed_as] == position:
+                del self._newest[indexed_as]
+
+    def _oldest_snapshot(self) -> int:
+        """Return the position of the oldest snapshot, or the end of the log if no attempt is in flight."""
+        head = self._snapshots.head()
+        if head is None:
+            return self._position
+        position, _attempt = head
+        return position
