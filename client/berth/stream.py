@@ -5,6 +5,9 @@
 
 It has the methods, responses and errors of `Client`. A call is much cheaper than a unary call, and concurrent calls are
 cheaper still, because they share one message.
+
+`StreamClient` replaces its gRPC stubs by ones that call a `Pipe`. The Pipe has one `_Stream` at a time. A *verb* is the
+name of an RPC on the stream, such as `plan`.
 """
 
 import asyncio

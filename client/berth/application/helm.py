@@ -12,6 +12,8 @@ Step 3 leaves out what the API server refuses and what the upgrade deletes. Of t
   and none of them changes;
 - unchanged objects that others may refer to, such as a claim, or the runtime of a changed TrainJob;
 - unchanged workloads of the API group `apps` that are in no gang, because their last rollout may be unfinished.
+
+`awaits_pods` says for which of these workloads Helm waits.
 """
 
 import gzip
@@ -24,7 +26,7 @@ from typing import BinaryIO, Final
 import msgspec
 
 from berth.application import trainer
-from berth.application.helm_needs import warn_of_unmet_needs
+from berth.application.helm_needs import needs, warn_of_unmet_needs
 from berth.application.helm_objects import HOOK, TriedObject
 from berth.application.kinds import Rules, load
 from berth.application.model import Application, InputError
@@ -254,3 +256,22 @@ def _clear_caveats_of_unchanged(application: Application, simulated: Sequence[Tr
 def dropped_obstacles(tried: Sequence[TriedObject]) -> list[str]:
     """Name the workloads and limits that the upgrade deletes. A forecast still counts them."""
     return [each.title for each in tried if each.is_dropped and each.body["kind"] in _OBSTACLE_KINDS]
+
+
+def awaits_pods(workload: TriedObject, objects: Sequence[TriedObject], namespace: str) -> bool:
+    """Whether `helm upgrade --wait` may depend on the Pods of a workload. `objects` are those of the release."""
+    match api_group(workload.body), workload.body["kind"]:
+        case "batch", "CronJob":
+            return False
+        case "batch", "Job" if not workload.is_hook:
+            # Only --wait-for-jobs waits for such a Job. But Helm waits for a claim that the Job's Pod is to bind.
+            return any(each.is_unbound_claim and needs(workload.body, each.body, namespace) for each in objects)
+        case "apps", _:  # of hooks, Helm awaits only Jobs and Pods, but these may wait for a pre-upgrade hook
+            return workload.events != ["post-upgrade"]
+    return True
+
+
+def describe_unawaited(kind: str, problem: str) -> str:
+    """Return the warning about Pods that would not start, and for which Helm does not wait."""
+    condition = " without --wait-for-jobs" if kind == "Job" else ""
+    return f"Helm does not wait for its Pods{condition}, but {problem}"

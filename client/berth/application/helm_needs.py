@@ -4,6 +4,9 @@ For example, a pre-upgrade Job reads a ConfigMap that Helm creates only after it
 
 Helm applies the pre-upgrade hooks, then the ordinary resources, and then the post-upgrade hooks. The `events` of a hook
 say when it runs.
+
+A `TriedObject` is an object of the release after its dry run. It is *dropped* if the upgrade deletes it, and `live` is
+what the cluster has now.
 """
 
 from collections.abc import Iterator, Sequence
@@ -85,25 +88,6 @@ def _describe_missing_keys(workload: TriedObject, configuration: JSON) -> str | 
     if not keys:
         return None
     return shown(f"which has no key {', '.join(keys)}; add it, or correct the reference")
-
-
-def awaits_pods(workload: TriedObject, objects: Sequence[TriedObject], namespace: str) -> bool:
-    """Whether `helm upgrade --wait` may depend on the Pods of a workload. `objects` are those of the release."""
-    match api_group(workload.body), workload.body["kind"]:
-        case "batch", "CronJob":
-            return False
-        case "batch", "Job" if not workload.is_hook:
-            # Only --wait-for-jobs waits for such a Job. But Helm waits for a claim that the Job's Pod is to bind.
-            return any(each.is_unbound_claim and needs(workload.body, each.body, namespace) for each in objects)
-        case "apps", _:  # of hooks, Helm awaits only Jobs and Pods, but these may wait for a pre-upgrade hook
-            return workload.events != ["post-upgrade"]
-    return True
-
-
-def describe_unawaited(kind: str, problem: str) -> str:
-    """Return the warning about Pods that would not start, and for which Helm does not wait."""
-    condition = " without --wait-for-jobs" if kind == "Job" else ""
-    return f"Helm does not wait for its Pods{condition}, but {problem}"
 
 
 def needs(workload: JSON, dependency: JSON, default_namespace: str) -> bool:

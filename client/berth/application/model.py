@@ -130,7 +130,7 @@ class Workload:
     """One thing that fits or does not: an object that creates Pods or Runs, or a tree of groups with its members."""
 
     parts: list[list[Entry]]
-    """The manifests of each step."""
+    """The entries of each step. A part is one step."""
     owner: Origin | None = None
     """The object that gives the workload its name, or None if the server's name for the step is the right one."""
     translated: bool = False

@@ -5,6 +5,9 @@ domain, such as a rack, and their Jobs are collected into gangs. A Pod set can a
 
 - Kueue's annotation for a required topology puts the Pods into one domain.
 - An operator's exclusive topology also keeps all other replicas out of that domain.
+
+`SubstituteJobs` divides the Pods among the gangs. It gets the spec of each Job from the `Labeller`, which adds the
+labels that the operator would give the Pods.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""The findings of a lint run, as the user gets them.
+"""The findings of a lint run, and their formats.
 
 They are shown as text, JSON or GitHub workflow commands. Except in JSON, each finding is one line.
 """

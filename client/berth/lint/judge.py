@@ -1,6 +1,8 @@
 """Validates one object, and turns each error and warning into a finding with a line number.
 
 For a common mistake, the message also suggests the fix. Such a hint never creates a finding.
+
+The `target` stands in for the API server, with its release and feature gates.
 """
 
 import re

@@ -1,6 +1,9 @@
 """Parses a source into documents, which it splits as kubectl does. `sources` supplies the bytes.
 
 Each document is parsed separately. An unreadable one becomes a Fault, and the documents after it are still read.
+
+A *source* is a file, a folder, an archive or standard input. A `Fault` is an error with its file and line, which is
+yielded instead of raised.
 """
 
 import codecs

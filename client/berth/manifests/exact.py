@@ -1,7 +1,10 @@
-"""Normalizes decoded YAML, JSON or a protobuf Struct to plain JSON values, with exact numbers and string keys.
+"""Makes sure that decoded YAML, JSON or a protobuf Struct can be sent as JSON without a loss.
 
 A double of 2^53 or more is rejected in every field. It may differ from the integer that the user wrote, and a resource
 capacity must not be off by even a few bytes.
+
+`plain` converts a value. `find_lone_surrogate` and `is_deeper` find what could not be encoded: half of a UTF-16 pair,
+and too deep a nesting.
 """
 
 import math

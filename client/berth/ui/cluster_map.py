@@ -6,6 +6,8 @@ module calls no server.
 
 A `Map` has `Domain`s, and a Domain has `Tile`s. `map_of` fills them with the cluster as it is. A page that shows a plan
 or a simulation then changes the tiles: it marks where items would go, and which Nodes would be added or drained.
+
+A tile is narrow, so `shorten_names` cuts the names of the candidates to fit.
 """
 
 from collections import Counter, defaultdict

@@ -2,6 +2,9 @@
 
 No other module compares release numbers. To add a release, add an entry here, a corpus of its API server's answers, and
 code for any new behaviour.
+
+A `Release` has the feature gates that it knows, and the `Rules` that it enforces. The functions look up a release,
+gates and rules by the names that a caller gives. An *open* gate is an enabled one.
 """
 
 from collections.abc import Collection, Mapping

@@ -10,8 +10,7 @@ from typing import Final
 from berth_server.api.ports import KubeError
 from berth_server.kinds.run.objects import WORKSPACES
 from berth_server.kinds.run.workspace import BINDS_WORKSPACES, BoundWorkspaces
-from berth_server.kube.client.connection import Connection
-from berth_server.kube.client.discovery import decode_json_response
+from berth_server.kube.client.connection import Connection, decode_json_response
 from berth_server.objects.clock import sleep
 from berth_server.objects.template import at
 from berth_server.placement.service import PlacementService

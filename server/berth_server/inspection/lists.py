@@ -2,6 +2,8 @@
 
 A list scans the state in short steps, so that a large cluster does not block the scheduler. Its rows may therefore be a
 moment apart.
+
+A *row* here is one entry of a page. A *standing reservation* keeps freed capacity for an item that has waited long.
 """
 
 from collections.abc import AsyncIterator, Iterable, Sequence
@@ -179,7 +181,7 @@ class StateLister:
             if listed is None:  # the time of this step is used up
                 await pause()
                 continue
-            record, position, pool_position = listed
+            record, position, pool_position = listed  # `record` is what the queue keeps about an entry
             uid = record.entry.uid
             subject = state.groups.get(uid) if record.entry.is_group else state.items.get(uid)
             if subject is None or not query.selects(subject.namespace, subject.name, subject.labels):

@@ -18,8 +18,8 @@ from berth_server.kube.client.connection import (
     METADATA_ONLY,
     STRATEGIC_PATCH,
     Connection,
+    decode_json_response,
 )
-from berth_server.kube.client.discovery import decode_json_response
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.patches import JSON, StrategicPatcher, merge_patch
 

@@ -9,6 +9,7 @@ Starting the server:
 What every call passes through:
 
 - `middleware`: wraps each handler with the steps below, and with metrics and tracing.
+- `handlers`: rebuilds gRPC's handlers, so that the middleware gets the requests as bytes.
 - `callers`: reads the caller's certificate and token.
 - `method_rights`: the rights that each RPC needs, and which RPCs are reads.
 - `admission`: limits the calls in progress, under load and at shutdown.

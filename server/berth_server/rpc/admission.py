@@ -1,6 +1,9 @@
 """Limits the gRPC calls that are in progress, under load and at shutdown.
 
 This has nothing to do with the admission of Kubernetes.
+
+`CallLimiter` bounds the calls, `one_at_a_time` lines up a caller's expensive calls, and `LongLivedCalls` ends those
+that would delay a shutdown.
 """
 
 import asyncio

@@ -1,4 +1,7 @@
-"""Builds the gRPC server of one process. `app` starts it, and sets its health status."""
+"""Builds the gRPC server of one process. `app` starts it, and sets its health status.
+
+Besides Berth's four services, it has gRPC's standard services for health and reflection.
+"""
 
 import asyncio
 from collections.abc import Sequence

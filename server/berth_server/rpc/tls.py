@@ -2,6 +2,8 @@
 
 gRPC fetches the certificate before each handshake, in its own thread. If the files are unusable, for example half
 written or briefly missing, the previous certificate stays in use. gRPC supports TLS 1.2 and 1.3.
+
+Replicas share one certificate, so it also tells a standby how to verify the leader: see `peer_trust`.
 """
 
 import ssl

@@ -1,6 +1,6 @@
-"""Heartbeats of many candidates: each pulse changes on time, and the number of timers stays bounded.
+"""When a heartbeat counts as fresh, stale or skewed.
 
-Heartbeat freshness: the limits for a first timestamp and for one seen to change, including with clock skew.
+A *pulse* is the verdict on a candidate's heartbeat. It must change on time, with a bounded number of timers.
 """
 
 import math

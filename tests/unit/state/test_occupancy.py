@@ -1,6 +1,6 @@
 """Occupancy: an item counts where it is assigned and where it is reserved, on each candidate once.
 
-The ledger: exact sums by candidate UID, and nothing left behind.
+Its ledger keeps the exact sums by candidate UID, and leaves nothing behind.
 """
 
 from fractions import Fraction

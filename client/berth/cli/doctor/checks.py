@@ -2,6 +2,8 @@
 
 `check_health` reads what the server reports about itself, and makes no call. `check_access` finds out what the user may
 read, with one small call for each right.
+
+A *view* is the server's copy of the objects of one kind, such as Nodes.
 """
 
 import time

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 import click
 
 from berth.application import Application, InputError, helm
-from berth.application.helm_needs import awaits_pods, describe_unawaited
+from berth.application.helm import awaits_pods, describe_unawaited
 from berth.application.helm_objects import TriedObject
 from berth.application.values import text
 from berth.cli.arguments import inputs

@@ -16,6 +16,8 @@ The text has these parts:
    by one more line, which names the deciding object.
 
 The text for `--count max` ends after the third part.
+
+A *gate* is a run whose exit code says whether the change may go ahead, as with --helm, --exit-code or --strict.
 """
 
 from collections import Counter

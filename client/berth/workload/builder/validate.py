@@ -12,6 +12,9 @@ Checks 3 to 5 use the config after defaults and callbacks. An error in a value t
 the block's path.
 
 The rules that span the tree come next. If a new tree passes everything, its Workload is checked with `review`.
+
+The blocks are the policy, the constraints, the disruption mode and the resource claims. A *leaf* item becomes the
+template of a PodGroup, and a *composite* that of a CompositePodGroup. `Frozen` names a setting that may not change.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -35,11 +38,7 @@ from berth.workload.models import (
     Workload,
 )
 from berth.workload.review import review
-from berth.workload.validation import (
-    validate_constraints_block,
-    validate_disruption_mode_block,
-    validate_policy_block,
-)
+from berth.workload.validation import validate_constraints_block, validate_disruption_mode_block, validate_policy_block
 from berth.workload.validation.case import CREATION
 from berth.workload.validation.claims import resource_claim
 

@@ -5,6 +5,8 @@ constraints, because the API server treats a disabled feature gate differently f
 
 `old` is the stored value, and `case` says whether the request is an update. `case.same` is true for an update that
 leaves the value unchanged, and `frozen` is the error "field is immutable".
+
+A *leaf* is the template of a PodGroup, and a *composite* that of a CompositePodGroup.
 """
 
 from berth.workload.errors import FieldError, forbidden, frozen, invalid, not_supported, required, too_many

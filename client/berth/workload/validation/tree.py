@@ -6,6 +6,9 @@ templates that is too long, and on a policy with both `basic` and `gang`. They o
 Kubernetes v1.38 added most of the rules that compare fields (KEP-6012), so each of those has a switch in `case.rules`.
 A switch is on if the selected release enforces the rule, or if the caller asks for the rule early, as with
 `rules="documented"` on v1.37.
+
+A *leaf* is the template of a PodGroup, and a *composite* that of a CompositePodGroup. `case` describes the request:
+whether it is an update, and the release, gates and rules that apply.
 """
 
 from collections.abc import Container, Iterator, Sequence

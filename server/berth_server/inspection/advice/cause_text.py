@@ -8,6 +8,8 @@ the Pod:
 - the summary, which has no amounts: "insufficient cpu";
 - the facts, mostly about the example: "gpu-1 comes nearest, with 2 cpu free.";
 - a sentence for each earlier reason: "97 other Nodes have no GPUs."
+
+A *miss* (`Nearest`) is a filter's note on what a rejected Node lacks, such as a label.
 """
 
 from collections.abc import Iterator, Sequence

@@ -7,6 +7,9 @@ Each new Node is modelled on an existing one. A cluster has many equal Nodes, so
 3. Propose copies of the first Node, drop all Nodes that are like it, and repeat.
 
 A *node group* is a set of Nodes that a cloud or an autoscaler creates from one template.
+
+A `Ladder` is a series of ever larger proposals. The `Shortage` says how many Pods lack a Node and, for a gang, in which
+topology domain it comes nearest to fitting.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

@@ -2,6 +2,9 @@
 
 A `Ladder` is a series of ever larger proposals, such as to uncordon one, two and three Nodes. `inspection.remedies`
 simulates them, and reports the first that helps.
+
+`NodeRejections` has the reasons for which each Node rejects the Pod. The `Shortage` adds the state of the cluster, and
+how many Pods lack a Node.
 """
 
 import json

@@ -9,6 +9,8 @@ or stops those Pods, and reports each change with `observe`. When nothing more h
     sync: nothing             `is_complete` holds
 
 "Follows" names the function of Kubernetes that a rule follows.
+
+A forecast plays several times, and each play is a *rehearsal*. Its `Chance` breaks the ties.
 """
 
 from abc import ABC, abstractmethod

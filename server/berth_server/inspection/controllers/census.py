@@ -11,6 +11,9 @@ the kind of workload:
 - Any other: the UID of the Pod, because each Pod may have its own template.
 
 "Follows" names the function of Kubernetes that a rule follows.
+
+A *census* has the Pods of one workload and its *stored* controllers, which are what the state keeps of a ReplicaSet or
+the like. A *revision* names one version of the Pod template.
 """
 
 from collections import Counter

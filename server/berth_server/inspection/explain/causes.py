@@ -13,6 +13,10 @@ The search starts from an evaluation, so it works for the items of every schedul
 A member's cause depends on its whole tree, and evaluating a tree takes awaits. But an item's `Evaluation` is valid only
 until the next await. So the tree is evaluated first, by `cache_tree_of`, and the synchronous steps read it from the
 cache. `shared_cause` does both. Before `full_cause`, the caller must await `cache_tree_of` for an item of the cluster.
+
+The result is a `WaitCause`, named `wait`. Its `summary` serves to group items, and its `cause` has the *clause* that
+the user reads, such as "it needs 3 cpu". Items are of one *class* if the filters treat them alike. A *gang run* is the
+members that must start together.
 """
 
 from collections.abc import Hashable, Mapping

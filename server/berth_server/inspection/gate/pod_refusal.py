@@ -13,6 +13,9 @@ seen the Pod. `unchecked` reports that gap.
 3. The namespace does not exist yet: a gap, and a doubt if the Pod's ServiceAccount will be missing.
 4. The upgrade lifts the refusal: a note, and a gap.
 5. The refusal lasts. It is only a doubt if the real Pod may fare better, or if the upgrade needs no new Pod.
+
+A *gap* is a stage of admission whose result for the real Pod is unknown. The *forecast* is the simulation of the
+rollout, which follows the dry runs.
 """
 
 from collections.abc import Sequence
@@ -23,16 +26,8 @@ from berth.application.helm_needs import NAMED_BY, needs
 from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, get, mapping, pod_count, text
 from berth_server.inspection.gate import messages
-from berth_server.inspection.gate.changes import (
-    changes_among,
-    may_lift_refusal,
-)
-from berth_server.inspection.gate.pod_requests import (
-    dry_run_pod,
-    is_refusal,
-    titles_of_new_objects,
-    without_resources,
-)
+from berth_server.inspection.gate.changes import changes_among, may_lift_refusal
+from berth_server.inspection.gate.pod_requests import dry_run_pod, is_refusal, titles_of_new_objects, without_resources
 from berth_server.inspection.gate.quotas import RESOURCE_QUOTA
 from berth_server.inspection.gate.rules import AdmissionStage
 from berth_server.inspection.gate.unchecked import GapReporter

@@ -1,7 +1,9 @@
-"""The request with which `berth simulate --helm` tries one Pod of a workload as a dry run.
+"""Builds and sends the Pod with which `berth simulate --helm` tries a workload as a dry run.
 
 A release has workloads, but Pod Security, policies and webhooks look at Pods. So Berth builds one Pod of each workload,
 as the workload's controller would.
+
+Admission may also look at the Pod's owner, and at the Node of a DaemonSet's Pod. The last two sections supply those.
 """
 
 from collections.abc import Sequence

@@ -18,7 +18,8 @@ from dataclasses import replace
 from typing import Final
 from urllib.parse import quote
 
-from berth.application.helm_needs import awaits_pods, describe_unawaited, required_configuration
+from berth.application.helm import awaits_pods, describe_unawaited
+from berth.application.helm_needs import required_configuration
 from berth.application.helm_objects import TriedObject
 from berth.application.values import JSON, sequence, text
 from berth_server.inspection.gate import messages
@@ -42,7 +43,7 @@ from berth_server.inspection.gate.pod_requests import (
 )
 from berth_server.inspection.gate.rules import AdmissionStage
 from berth_server.inspection.gate.unchecked import GapReporter
-from berth_server.kube.client.discovery import decode_json_response
+from berth_server.kube.client.connection import decode_json_response
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects import admitted_pods

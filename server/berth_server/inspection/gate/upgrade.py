@@ -18,7 +18,7 @@ from berth.application.helm_objects import HOOK, TriedObject
 from berth.application.values import JSON, api_group, get, mapping, put, sequence, text
 from berth_server.inspection.gate import messages
 from berth_server.kinds.pod.model.revisions import RESTARTED
-from berth_server.kube.client.discovery import decode_json_response
+from berth_server.kube.client.connection import decode_json_response
 from berth_server.kube.client.errors import status_of
 from berth_server.kube.client.exchange import Response
 from berth_server.kube.dry_run import DryRunClient, warnings_of

@@ -1,4 +1,4 @@
-"""Finds the remedies for a pending item of Explain, such as "3 more Nodes like n1".
+"""Finds the advice for a pending item of Explain: remedies such as "3 more Nodes like n1", and facts about them.
 
 There are three searches: for terminating items to wait for (`find_waiting`), for changes to the item or the cluster
 (`find_changes`), and for a way to finish a rollout that a volume blocks (`find_end_of_rollout`). Each has three steps:
@@ -10,6 +10,9 @@ There are three searches: for terminating items to wait for (`find_waiting`), fo
 
 The finder also words two kinds of facts that go with the remedies: what the item's controller has to do with its wait,
 and what an autoscaler will do for a group with a topology key.
+
+A `Goal` is the item that needs a remedy. A `Ladder` is a series of ever larger proposals, and an `Effort` limits the
+work of a search. The *backlog* is the work that is ahead of the item in the queue.
 """
 
 from collections import Counter

@@ -8,6 +8,9 @@
 
 A *rehearsal* applies the change on a copy of the cluster, and then does what a user would do while the rollout is
 stuck. What that took becomes the remedy's steps.
+
+For a change that needs no rehearsal, the steps follow from the kind of the controller: see
+`add_steps_without_rehearsal`.
 """
 
 from collections.abc import Sequence

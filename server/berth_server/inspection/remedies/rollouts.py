@@ -3,6 +3,8 @@
 That the Pending Pods would fit after a change proves little if their controller then creates or deletes Pods. For
 example, lower requests start a rollout, in which new Pods must fit beside the old ones. For a change of that sort, the
 controller must be played on a copy of the cluster: see `CurrentRollout.needs_rehearsal`.
+
+Such a play is a *rehearsal*. A `Census` has a workload's Pods and templates, and the *model* imitates its controller.
 """
 
 from collections.abc import Iterator

@@ -14,5 +14,5 @@ In reading order:
 - `autoscalers`: what Karpenter and Cluster Autoscaler have decided.
 - `kueue`: why Kueue has not admitted a workload.
 - `workloads`: what a workload's own spec and status say.
-- `owners`: the workloads below a custom resource, for ExplainPending.
+- `owners`: the workloads below a custom resource, for ExplainPending and Simulate.
 """

@@ -6,10 +6,9 @@ note. Other modules that must list something get their `Reading` from here.
 """
 
 import asyncio
-from collections import defaultdict
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import replace
-from typing import Final, NamedTuple
+from typing import Final
 
 from berth_server.api.explanation import (
     ExplainPendingRequest,
@@ -24,18 +23,19 @@ from berth_server.api.explanation import (
 )
 from berth_server.api.ports import Lookup
 from berth_server.api.requests import ExistingItem, ReadOptions
-from berth_server.api.simulation import SimulateRequest, Step
+from berth_server.api.simulation import SimulateRequest
 from berth_server.api.verdict import Verdict
 from berth_server.inspection.controllers.census import OwnerKey
 from berth_server.inspection.reports import workloads
 from berth_server.inspection.reports.answers import NamespaceReports
+from berth_server.inspection.reports.owners import with_deployments
 from berth_server.inspection.reports.reading import NamespaceReading, Reading
 from berth_server.inspection.reports.subjects import subject_for_title
 from berth_server.kinds.pod.model.controllers import NOT_CREATED
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.advice import Cause
 from berth_server.objects.group import POD_GROUP
-from berth_server.objects.reports import DEPLOYMENTS, WORKLOAD_APIS, Conditioned
+from berth_server.objects.reports import WORKLOAD_APIS
 from berth_server.objects.selectors import EVERYTHING
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
@@ -241,47 +241,3 @@ def _updated_verdict(answer: ExplainPendingResult, completed: Sequence[Stalled])
         if before.verdict == answer.verdict:
             return after.verdict
     return answer.verdict
-
-
-class _ListedDeployments(NamedTuple):
-    """The Deployments of one namespace."""
-
-    names_by_controller: dict[str, list[str]]
-    """By the `Kind/name` of the object that controls them."""
-    is_incomplete: bool
-
-
-async def with_deployments(reading: Reading, steps: Sequence[Step]) -> list[Step]:
-    """Give each step that stands in for a custom resource the Deployments which that resource controls.
-
-    To simulate the update of a custom resource, Berth must find the Pods that it has now. The state shows who owns a
-    StatefulSet, a DaemonSet or a ReplicaSet. But Berth does not watch Deployments, so it lists them to read their
-    owners.
-    """
-    # A step's `owner` is the `Kind/name` of the custom resource that the step stands in for, or "".
-    namespaces = sorted({step.what.namespace for step in steps if step.owner})
-    by_namespace = {namespace: await _list_deployments(reading, namespace) for namespace in namespaces}
-
-    def add_deployments(step: Step) -> Step:
-        if not step.owner:
-            return step
-        listed = by_namespace[step.what.namespace]
-        names = tuple(listed.names_by_controller.get(step.owner, ()))
-        return replace(step, deployments=names, may_lack_deployments=listed.is_incomplete)
-
-    return [add_deployments(step) async for step in reading.pause.each(steps)]
-
-
-async def _list_deployments(reading: Reading, namespace: str) -> _ListedDeployments:
-    # `Conditioned` decodes any kind, and has the metadata with the owner references.
-    page = await reading.first_page([DEPLOYMENTS], Conditioned, namespace)
-    names_by_controller = defaultdict(list)
-    for name, (deployment, *_) in page.by_name.items():
-        for owner in deployment.metadata.owner_references or ():
-            if owner.controller:
-                names_by_controller[f"{owner.kind}/{owner.name}"].append(name)
-
-    has_more_pages = page.truncated_api is not None
-    # A failed list leaves a note. Files without any Deployment leave none, and count as read in full.
-    has_failed = bool(reading.notes) and not page.is_whole
-    return _ListedDeployments(names_by_controller, is_incomplete=has_more_pages or has_failed)

@@ -5,7 +5,8 @@
 - `kind`: joins the parts, and picks the translation for each watched object.
 - `model/`: decodes Pods and Nodes, and translates them to items and candidates.
 - `related`: translates the other objects, such as Namespaces, Jobs and volumes.
-- `eligibility`: which Pods this server schedules, when, and with which caveats.
+- `eligibility`: which Pods this server schedules, and when.
+- `caveats`: the constraints of a Pod that Berth cannot evaluate.
 - `router`: which new Pods the routing policy gives to this server.
 - `unmade_claims`: the claims that Kubernetes has yet to create for a new Pod.
 - `plugins/`: the filters and scores. They choose volumes with `volumes/`, and devices with `devices/`.

@@ -2,6 +2,9 @@
 
 Most parts have a module of their own. The decoding is here, and picks the translation for each watched object. A Pod
 becomes an `Item`, a Node a `Candidate`, and any other object a `Related`.
+
+If an object can be decoded only in part, the decoding gives a *substitute*, which keeps what the object may hold from
+other Pods.
 """
 
 from dataclasses import replace

@@ -12,10 +12,10 @@ from berth_server.kinds.pod.model.controllers import (
     creates_in_order,
     missing_daemons,
     missing_replicas,
-    template_gang,
     wanted_daemons,
     wanted_replicas,
 )
+from berth_server.kinds.pod.model.gangs import template_gang
 from berth_server.kinds.pod.model.jobs import Job, missing_of_job, progress_of_job
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.model.objects import Namespace

@@ -35,7 +35,7 @@ WeightedSelector = tuple[int, Selector]
 
 
 class Session(Frozen):
-    """Marks a placed session in `Item.effects`."""
+    """Tells other Runs, in `Item.effects`, that a Run of the mode `session` has its Runtime Pod to itself."""
 
 
 SESSION: Final = Session()
@@ -62,7 +62,7 @@ class ParsedSpec:
     """The number of required anti-affinity terms that do not compile and therefore repel no Run."""
     workspace_name: str | None
     cancel_requested: bool
-    """By `cancelRequested`, or by `termination`, which has replaced that field in kruntimes 0.0.5."""
+    """By `cancelRequested`, or since kruntimes 0.0.5 by `termination.mode: Immediate`. `Drain` does not cancel."""
     timeout_seconds: float | None
     """None if the Run has no timeout."""
     retry_backoff_seconds: float

@@ -1,6 +1,8 @@
 """Asks an API server about itself, such as whether it serves a resource.
 
-Every authenticated user may use API discovery. A request that fails raises a KubeError.
+By default, every authenticated user may use API discovery. Most failures raise a KubeError, but some are an answer: a
+404 for an API means that it is not served, and `absence` returns None if it cannot find out. A `Followed` describes a
+resource that Berth watches, with the API version that Berth *declares* for it and the older ones that it can read.
 """
 
 import re
@@ -8,15 +10,13 @@ from dataclasses import replace
 from email.utils import parsedate_to_datetime
 from enum import Enum, auto
 from http import HTTPStatus
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 import msgspec
 
 from berth_server.api.ports import KubeError, NotFoundError, RefusedError
-from berth_server.kube.client.connection import Connection
+from berth_server.kube.client.connection import Connection, decode_json_response
 from berth_server.kube.client.errors import UnavailableError, read_failure
-from berth_server.kube.client.exchange import Response
-from berth_server.objects.decode import decode_served
 from berth_server.objects.followed import Absence, Api, Followed, OlderApi
 from berth_server.objects.timestamps import micros
 
@@ -62,7 +62,7 @@ async def older_api(connection: Connection, followed: Followed) -> OlderApi | No
     """Return how an older cluster serves a resource. Raises a KubeError.
 
     The result is the API version to read and the cluster's minor version, such as `v1beta1` and 33. It is None if the
-    cluster serves the resource as `followed` declares it, or not at all.
+    cluster serves the resource as `followed` declares it, does not serve it, or refuses to list the versions.
     """
     # Most resources that Berth watches have only one API version.
     if not followed.older_versions:
@@ -184,13 +184,3 @@ async def _get(connection: Connection, path: str, struct: type[_T], what: str) -
         return msgspec.json.decode(answer.body, type=struct)
     except (msgspec.DecodeError, RecursionError) as error:
         raise UnavailableError(f"{path} is not {what}: {error}") from None
-
-
-def decode_json_response(answer: Response) -> dict[str, Any]:
-    """Return the body of a successful response."""
-    if answer.code not in {200, 201}:
-        raise read_failure(answer.code, answer.body, answer.retry_after)
-    try:
-        return decode_served(msgspec.json.Decoder(dict[str, Any]), answer.body)
-    except (msgspec.DecodeError, RecursionError) as error:
-        raise UnavailableError(f"the response is not from an API server: {error}") from None

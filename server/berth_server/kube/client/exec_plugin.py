@@ -2,6 +2,8 @@
 
 It is usually an exec plugin. The plugin gets an ExecCredential (client.authentication.k8s.io) in the variable
 KUBERNETES_EXEC_INFO. It prints another ExecCredential, whose `status` has the credentials.
+
+Older files name the command in the auth provider `gcp` instead, which `access_token` runs.
 """
 
 import asyncio

@@ -12,8 +12,7 @@ from kubernetes_asyncio.client import ApiClient, Configuration
 from kubernetes_asyncio.client.rest import RESTResponse
 from typing_extensions import override
 
-from berth_server.kube.client.connection import JSON_TYPE, Connection
-from berth_server.kube.client.discovery import decode_json_response
+from berth_server.kube.client.connection import JSON_TYPE, Connection, decode_json_response
 
 _SECONDS: Final = 30.0
 

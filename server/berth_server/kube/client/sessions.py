@@ -5,6 +5,8 @@ New TLS settings need new connections, but a watch may use an old connection for
 
 So a *session* has the connection pools for one TLS configuration. New requests use the current session. A session that
 was replaced is retired, and is closed once no request uses it.
+
+Each session creates and closes its own `Sockets`.
 """
 
 import asyncio

@@ -8,6 +8,8 @@ It loads all objects that Berth needs or fails, because a skipped object would c
 4. Warn of likely mistakes, such as an export of Nodes without their Pods.
 
 Specs are not validated here, and the store assigns new resource versions.
+
+A *heartbeat* is the timestamp with which a Runtime Pod shows that it is alive.
 """
 
 import re

@@ -8,6 +8,8 @@ Two arguments recur:
 
 - `where` is the file and document for messages, such as `pods.yaml: document 1, items[3]`.
 - `implied` has the apiVersion and kind for objects that omit them, as the items of a PodList do. It may be empty.
+
+A *store name* is the kind under which the store keeps an object. A *usual* type is one that may take the fast path.
 """
 
 import re

@@ -6,7 +6,8 @@ Decoding. A decoder records each invalid field in a `Violations`, named `check`,
 - `parts`: the messages that several requests share, such as an item.
 - `decode`, `decode_groups`, `decode_inspection`: the requests of the placement, group and inspection services.
 - `simulation`: the request of Simulate.
-- `manifest`, `inline_group`: the manifests inside a request.
+- `manifest`, `inline_group`: the manifests inside a request. `structs` converts them to JSON.
+- `label_selector`: the selector of a list call or of ExplainPending.
 
 Encoding:
 

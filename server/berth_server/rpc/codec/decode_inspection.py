@@ -1,8 +1,5 @@
 """Decodes the requests of InspectionService. Raises PlacementError INVALID_FIELD with all violations."""
 
-import re
-from typing import Final
-
 from berth.v1 import inspection_service_pb2 as pb
 from berth.v1.preemption_pb2 import PreviewPreemptionRequest
 from berth_server.api.explanation import ExplainPendingRequest, ExplainRequest
@@ -10,11 +7,11 @@ from berth_server.api.paging import DEFAULT_ROWS, ListQuery
 from berth_server.api.preemption import PreviewRequest
 from berth_server.api.requests import GroupRef, InlineGroup, ItemRef
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
-from berth_server.objects.selectors import EVERYTHING, Operator, Requirement, Selector
 from berth_server.objects.steps import ShortSteps
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.fields import Violations
 from berth_server.rpc.codec.inline_group import inline_group
+from berth_server.rpc.codec.label_selector import parse_label_selector
 from berth_server.rpc.codec.manifest import POD, RUN
 
 ListRequest = (
@@ -116,56 +113,3 @@ async def _preemptor(
             return await inline_group(request.inline_group, "inline_group", check, pause)
         case _:
             return parts.item_ref(request.item, "item", check)
-
-
-_FIELD: Final = "label_selector"
-_MAX_LENGTH: Final = 1024
-_MAX_QUOTED_LENGTH: Final = 64
-
-# `++` and `*+` are possessive: they never backtrack, so a malformed selector cannot make matching slow.
-_KEY: Final = r"(?P<key>[\w./-]++)"
-_VALUE: Final = r"\s*+[\w.-]*+\s*+"
-_EXISTS: Final = re.compile(_KEY, re.ASCII)
-_DOES_NOT_EXIST: Final = re.compile(rf"!\s*{_KEY}", re.ASCII)
-_EQUALITY: Final = re.compile(rf"{_KEY}\s*(?P<operator>==?|!=)(?P<values>{_VALUE})", re.ASCII)
-"""Matches `key=value`, `key==value` and `key!=value`."""
-_MEMBERSHIP: Final = re.compile(rf"{_KEY}\s+(?P<operator>in|notin)\s*\((?P<values>{_VALUE}(?:,{_VALUE})*)\)", re.ASCII)
-"""Matches `key in (a,b)` and `key notin (a,b)`."""
-_COMMA_OUTSIDE_PARENTHESES: Final = re.compile(r",(?![^()]*+\))")
-
-
-def parse_label_selector(text: str, check: Violations) -> Selector:
-    """Parse a request's selector. An empty text selects everything, and so does the placeholder for an invalid one.
-
-    The syntax is that of kubectl's -l, such as `app=web,tier in (a,b),!canary`.
-    """
-    selector = fields.bounded(text.strip(), _FIELD, check, most=_MAX_LENGTH)
-    if not selector or len(selector) > _MAX_LENGTH:  # `bounded` has recorded the violation of a long text
-        return EVERYTHING
-
-    requirements = []
-    for part in _COMMA_OUTSIDE_PARENTHESES.split(selector):
-        requirement = _parse_requirement(part.strip())
-        if requirement is None:
-            quoted = part.strip()[:_MAX_QUOTED_LENGTH]
-            check.add(_FIELD, f"{quoted!r} is not one of k=v, k!=v, k in (a,b), k notin (a,b), k, !k")
-            return EVERYTHING
-        requirements.append(requirement)
-    return Selector(tuple(requirements))
-
-
-def _parse_requirement(text: str) -> Requirement | None:
-    """Parse one requirement, or return None if it is malformed."""
-    if _EXISTS.fullmatch(text):
-        return Requirement(text, Operator.EXISTS)
-
-    negation = _DOES_NOT_EXIST.fullmatch(text)
-    if negation is not None:
-        return Requirement(negation["key"], Operator.DOES_NOT_EXIST)
-
-    comparison = _EQUALITY.fullmatch(text) or _MEMBERSHIP.fullmatch(text)
-    if comparison is None:
-        return None
-    operator = Operator.NOT_IN if comparison["operator"] in ("!=", "notin") else Operator.IN
-    values = frozenset(value.strip() for value in comparison["values"].split(","))
-    return Requirement(comparison["key"], operator, values)

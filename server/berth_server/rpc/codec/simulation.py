@@ -2,6 +2,8 @@
 
 A simulation places its steps, each an item or a group with a number of copies, on a copy of the cluster. Its changes,
 such as an added or a drained Node, alter that copy. Its objects are related objects, such as claims.
+
+`check` collects the violations, and `pause` lets other tasks run.
 """
 
 from collections.abc import Mapping, Sequence, Sized

@@ -13,7 +13,7 @@ from berth_server.api.requests import ExistingItem, PlanRequest
 from berth_server.app.dump_records import RECORDS
 from berth_server.inspection.replay.encoding import Encoder, decode
 from berth_server.inspection.replay.old_values import migrate
-from berth_server.kinds.pod.eligibility import blockers, caveats
+from berth_server.kinds.pod.caveats import blockers, caveats
 from berth_server.kinds.pod.model.objects import Node
 from berth_server.kube.memory.edits import merge_patch
 from berth_server.objects.followed import Absence

@@ -5,6 +5,9 @@ When a drain or an upgrade finds that a workload is not done, it calls the funct
 Pending, because no Node has enough cpu. The fix is then for the last link: add a Node.
 
 The texts about rollouts name no Node, because their caller may have no right to list Nodes.
+
+A *rehearsal* plays a rollout or a drain once, on a copy of the cluster (the *fork*). An `owner` is a workload in that
+rehearsal, with the model of its controller. The `Survey` has the fork, and the facts that all rehearsals share.
 """
 
 from collections import Counter

@@ -11,6 +11,9 @@
 For example, a Deployment with maxUnavailable 1 has one old Pod on each of two full Nodes. Its two new Pods are half as
 large, and may run only on the first Node. The controller may delete either old Pod first, and only one choice frees the
 right Node. So the answer is that it depends on ties.
+
+A *rehearsal* is one play of the drain and the upgrade. It is *tight* if a Pod had to wait or to preempt. A *doubt* is a
+fact that Berth cannot know, such as whether a Job ends.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -3,6 +3,10 @@
 Each change of a Pod has consequences. For example, a Pod that is gone frees its Node, its quota and its volumes, and
 its controller may want to replace it. This module applies the change to the fork (the simulation's copy of the
 cluster), and puts the work that follows on the agenda. `rehearsal` decides which change happens next.
+
+A *rehearsal* is one play of a rollout or a drain, and its *agenda* has what the controllers, the scheduler and the
+kubelets have yet to do. A Pod starts only once `ExclusiveVolumes` has attached its volumes. A *dead* Node does not
+respond.
 """
 
 from collections.abc import Container

@@ -3,6 +3,10 @@
 `upgrade` keeps a `ReleaseWorkload` for each Deployment, StatefulSet, DaemonSet, Job or hook of the release. It has what
 the manifest asks for, and what the rehearsal has found out so far. `apply_manifest` starts the rollout, as
 `kubectl apply` would, and `build_workload_result` reports how it has ended.
+
+A *rehearsal* plays a rollout or a drain once, on a copy of the cluster (the *fork*). An `owner` is a workload in that
+rehearsal, with the model of its controller. Its *census* has the Pods and templates from before the upgrade. A
+*revision* names one version of the template.
 """
 
 from collections import Counter

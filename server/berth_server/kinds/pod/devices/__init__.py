@@ -44,6 +44,7 @@ Evaluating CEL selectors:
 - `cel`: the adapter to the CEL library.
 - `cel_functions`: adds what Kubernetes' CEL has and the library lacks.
 - `cel_cost`, `cost_limit`: estimate the work of a selector, and decline those that would block the scheduler.
+- `cel_tree`: the syntax tree from which the work is estimated.
 - `cel_call_cost`, `cel_regex`: the parts of that estimate for calls and for regular expressions.
 - `warm_up`: evaluates selectors ahead of the cycle, in short steps.
 

@@ -8,6 +8,9 @@ This is kube-scheduler's order, and the first solution wins. The search therefor
 same selector errors. It leaves out only branches that have neither a solution nor an error, which `pruning` finds.
 
 The search limits its steps instead of its time, so that every replica and every replay gets the same result.
+
+An *option* is one way to satisfy a request: the request itself, or an entry of its `firstAvailable`. A *pick* is a
+device that the search has chosen for an option.
 """
 
 from collections.abc import Hashable, Mapping, Sequence

@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 
 from cel_expr_python import cel
 
-from berth_server.kinds.pod.devices.cel_cost import TooExpensiveError, steps_of, tree_of
+from berth_server.kinds.pod.devices.cel_cost import TooExpensiveError, steps_of
 from berth_server.kinds.pod.devices.cel_functions import (
     box_quantity,
     box_version,
@@ -27,6 +27,7 @@ from berth_server.kinds.pod.devices.cel_functions import (
     reword_error,
     runtime_environment,
 )
+from berth_server.kinds.pod.devices.cel_tree import tree_of
 from berth_server.kinds.pod.devices.inventory import AttributeValue, Extent, Properties, items_of
 from berth_server.kinds.pod.devices.semver import Version
 

@@ -9,14 +9,10 @@ The result is in steps. A step takes about 0.1 microseconds and allocates a few 
 bounds both time and memory.
 """
 
-from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import replace
 from math import inf
-from typing import Any, Final, NamedTuple
-
-from google.protobuf.empty_pb2 import Empty
-from google.protobuf.unknown_fields import UnknownFieldSet
+from typing import Final
 
 from berth_server.kinds.pod.devices.cel_call_cost import (
     MAP_INSERT,
@@ -30,6 +26,7 @@ from berth_server.kinds.pod.devices.cel_call_cost import (
     unknown_scalar,
 )
 from berth_server.kinds.pod.devices.cel_regex import count_instructions
+from berth_server.kinds.pod.devices.cel_tree import CallNode, Collection, Constant, Loop, Name, Node
 from berth_server.kinds.pod.devices.inventory import Extent
 
 MAX_STEPS: Final = 500_000
@@ -57,7 +54,7 @@ class TooExpensiveError(Exception):
     """An expression may exceed the limit for one evaluation."""
 
 
-def steps_of(tree: "Node", extent: Extent) -> int:
+def steps_of(tree: Node, extent: Extent) -> int:
     """Return the most steps on a device that is no larger than `extent`. Raises TooExpensiveError."""
     return _Estimate(extent).run(tree)
 
@@ -69,11 +66,11 @@ class _Estimate:
         self._device = _DeviceVariable(extent)
         self._meter = _WorkMeter()
 
-    def run(self, tree: "Node") -> int:
+    def run(self, tree: Node) -> int:
         self._visit(tree, scope={"device": self._device.size})
         return int(self._meter.steps)
 
-    def _visit(self, node: "Node", scope: _Scope) -> ValueSize:
+    def _visit(self, node: Node, scope: _Scope) -> ValueSize:
         self._meter.nodes += 1
         self._meter.charge(1)
         match node:
@@ -96,7 +93,7 @@ class _Estimate:
                 return self._visit_loop(node, scope)
         return NO_SIZE
 
-    def _visit_call(self, node: "CallNode", scope: _Scope) -> ValueSize:
+    def _visit_call(self, node: CallNode, scope: _Scope) -> ValueSize:
         function, arguments = _with_full_name(node, scope)
         sizes = [self._visit(argument, scope) for argument in arguments]
         if not sizes:
@@ -115,7 +112,7 @@ class _Estimate:
         self._meter.charge(cost.extra_steps + cost.result.weight)
         return cost.result
 
-    def _size_of_entry(self, container: ValueSize, key: "Node | None") -> ValueSize:
+    def _size_of_entry(self, container: ValueSize, key: Node | None) -> ValueSize:
         """Return the size of `container[key]`."""
         if container is self._device.size and isinstance(key, Constant):
             return self._device.size_of_field(key)
@@ -124,7 +121,7 @@ class _Estimate:
             return covering_size([container.item, unknown_scalar(container.text)])
         return container.item or NO_SIZE
 
-    def _visit_collection(self, node: "Collection", scope: _Scope) -> ValueSize:
+    def _visit_collection(self, node: Collection, scope: _Scope) -> ValueSize:
         keys = [key for key in node.keys if key is not None]
         is_message_literal = len(keys) < len(node.keys)
         if is_message_literal:
@@ -139,7 +136,7 @@ class _Estimate:
         largest_key = covering_size(key_sizes) if keys else None
         return ValueSize(count=len(item_sizes), key=largest_key, item=covering_size(item_sizes))
 
-    def _visit_loop(self, loop: "Loop", scope: _Scope) -> ValueSize:
+    def _visit_loop(self, loop: Loop, scope: _Scope) -> ValueSize:
         container = self._visit(loop.over, scope)
         accumulator = self._visit(loop.start, scope)
         if loop.variable == _LOOP_VARIABLE_OF_BIND:
@@ -160,7 +157,7 @@ class _Estimate:
         return self._visit(loop.result, {**scope, loop.accumulator: after_all_rounds})
 
 
-def _with_full_name(call: "CallNode", scope: _Scope) -> "CallNode":
+def _with_full_name(call: CallNode, scope: _Scope) -> CallNode:
     """Restore the name of a function such as `regex.extract`, which the parser reads as a method of `regex`."""
     full_name = f"regex.{call.function}"
     match call.arguments:
@@ -171,7 +168,7 @@ def _with_full_name(call: "CallNode", scope: _Scope) -> "CallNode":
     return call
 
 
-def _loop_variables(loop: "Loop", container: ValueSize) -> _Scope:
+def _loop_variables(loop: Loop, container: ValueSize) -> _Scope:
     """Return the sizes of a loop's one or two variables.
 
     A single variable is a map's key or a list's item. Two variables are a key and a value, or an index and an item.
@@ -235,148 +232,5 @@ class _DeviceVariable:
         # `device` has four fields, so 6 is a safe bound on their number.
         self.size = ValueSize(count=6, key=self._string, item=covering_size([self._string, self._attribute_domains]))
 
-    def size_of_field(self, name: "Constant") -> ValueSize:
+    def size_of_field(self, name: Constant) -> ValueSize:
         return self._string if name.value in _SCALAR_FIELDS_OF_DEVICE else self._attribute_domains
-
-
-# --- the syntax tree ----------------------------------------------------------------------------------------------
-
-# The field numbers of the message `Expr`, one for each kind of expression. Any other kind is a comprehension.
-_CONSTANT: Final = 3
-_IDENTIFIER: Final = 4
-_SELECTION: Final = 5
-_CALL: Final = 6
-_LIST: Final = 7
-_MAP_OR_MESSAGE: Final = 8
-
-
-class Constant(NamedTuple):
-    """A literal. The value is None unless it is a string, bytes, or an integer, which is read as unsigned."""
-
-    value: bytes | int | None
-
-
-class Name(NamedTuple):
-    """A variable, a type, or the namespace of a function."""
-
-    name: str
-
-
-class CallNode(NamedTuple):
-    """A function, operator or field selection. The receiver of a method is its first argument."""
-
-    function: str
-    arguments: tuple["Node", ...]
-
-
-class Collection(NamedTuple):
-    """A list, or a map if it has keys. The keys of a protobuf message are None."""
-
-    keys: tuple["Node | None", ...]
-    items: tuple["Node", ...]
-
-
-class Loop(NamedTuple):
-    """A comprehension. Macros such as `all` and `map` expand to one, and `cel.bind` to one over an empty list."""
-
-    variable: str
-    second_variable: str
-    accumulator: str
-    over: "Node"
-    """The list or map to loop over."""
-    start: "Node"
-    """The first value of the accumulator."""
-    condition: "Node"
-    step: "Node"
-    """Computes the next value of the accumulator in each round."""
-    result: "Node"
-
-
-Node = Constant | Name | CallNode | Collection | Loop
-
-
-def tree_of(serialized: bytes) -> Node:
-    """Decode a ParsedExpr that is wrapped in an Any.
-
-    The library offers the tree only as a serialized `cel.expr.ParsedExpr`, and has no Python class for that message. So
-    this function reads the raw protobuf fields. Their numbers are those of `cel/expr/syntax.proto`.
-    """
-    parsed_expression = _RawMessage(serialized).value(2)  # Any.value
-    root = _RawMessage(parsed_expression).value(2)  # ParsedExpr.expr
-    return _decode_node(root)
-
-
-def _decode_node(data: bytes) -> Node:
-    """Decode a serialized `Expr`."""
-    expression = _RawMessage(data)
-    kind = max(expression.fields)  # the only other field is the ID, which has a lower number
-    message = _RawMessage(expression.value(kind))
-    if kind == _CONSTANT:
-        return _decode_constant(message)
-    if kind == _IDENTIFIER:
-        return Name(name=message.text(1))
-    if kind == _SELECTION:
-        operand = _decode_node(message.value(1))
-        field_name = Constant(message.value(2))
-        return CallNode("_._", (operand, field_name))
-    if kind == _CALL:
-        receiver = message.fields[1]  # empty unless the function is a method
-        arguments = message.fields[3]
-        function = message.text(2).lstrip(".")
-        return CallNode(function, tuple(map(_decode_node, receiver + arguments)))
-    if kind == _LIST:
-        items = message.fields[1]
-        return Collection(keys=(), items=tuple(map(_decode_node, items)))
-    if kind == _MAP_OR_MESSAGE:
-        return _decode_map_or_message(message)
-    return _decode_loop(message)
-
-
-def _decode_constant(message: "_RawMessage") -> Constant:
-    for number in (3, 4, 6, 7):  # an int, a uint, a string, bytes
-        if message.fields[number]:
-            return Constant(message.value(number))
-    return Constant(None)
-
-
-def _decode_map_or_message(message: "_RawMessage") -> Collection:
-    keys: list[Node | None] = []
-    values = []
-    for raw_entry in message.fields[2]:
-        entry = _RawMessage(raw_entry)
-        map_key = entry.fields[3]  # empty in the entry of a message
-        keys.append(_decode_node(map_key[0]) if map_key else None)
-        values.append(_decode_node(entry.value(4)))
-    return Collection(tuple(keys), tuple(values))
-
-
-def _decode_loop(message: "_RawMessage") -> Loop:
-    return Loop(
-        variable=message.text(1),
-        second_variable=message.text(8),
-        accumulator=message.text(3),
-        over=_decode_node(message.value(2)),
-        start=_decode_node(message.value(4)),
-        condition=_decode_node(message.value(5)),
-        step=_decode_node(message.value(6)),
-        result=_decode_node(message.value(7)),
-    )
-
-
-class _RawMessage:
-    """Any protobuf message, with its undecoded values by field number."""
-
-    def __init__(self, data: bytes) -> None:
-        self.fields: defaultdict[int, list[Any]] = defaultdict(list)
-        # `Empty` declares no fields, so it keeps all of them as unknown fields.
-        unknown_fields: Any = UnknownFieldSet(Empty.FromString(data))  # its type stub lacks iteration
-        for field in unknown_fields:
-            self.fields[field.field_number].append(field.data)
-
-    def value(self, number: int) -> Any:
-        """Return the value of a field that must be set."""
-        return self.fields[number][0]
-
-    def text(self, number: int) -> str:
-        """Return a string field, or "" if it is not set."""
-        return b"".join(self.fields[number]).decode()

@@ -11,6 +11,9 @@ that advertises the resource serves it without a claim, and the other Nodes need
 A search reads which devices are in use from `index.usage`. All Demands share that one table, although they differ in
 what counts as in use: a what-if may have freed devices, and some may be kept for another Pod. So a method switches the
 table to its own Demand before it searches or builds a variant. The table stays so until anybody switches it again.
+
+A `Site` is the devices that a Node can reach. An `Assumption` has the devices that were chosen for a claim, until the
+watch shows its allocation.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence

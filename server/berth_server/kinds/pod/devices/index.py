@@ -8,6 +8,8 @@ of the Nodes cost more, so a change only marks them as outdated, and they are re
 The index also owns `usage`, the one table of the devices that are in use. Views differ in that, so each reader switches
 the table to its own view first. A change of the table makes the site map forget the cached searches of the device's
 pool.
+
+A *pool* here is a driver's set of devices, such as the GPUs of one Node, and not a pool of candidates.
 """
 
 from collections.abc import Iterable, Iterator, Mapping

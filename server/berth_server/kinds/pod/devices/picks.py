@@ -4,6 +4,9 @@ The search in `allocator` picks devices one by one, and puts the last one back a
 ones: it occupies its device, uses up shared counters, and counts for the constraints of its claim.
 
 Throughout, `claim` is the index of a claim among the claims of the search.
+
+An *option* is one way to satisfy a request: the request itself, or an entry of its `firstAvailable`. A *share* is what
+one allocation consumes of a device that several claims may use.
 """
 
 from collections.abc import Hashable, Iterator, Sequence

@@ -2,6 +2,8 @@
 
 A driver publishes a pool, such as the GPUs of one Node, in one or more slices. `index` calls `build_device_pool` after
 a slice or a rule has changed. The result is parsed and validated, so the search in `allocator` need not parse anything.
+
+A *counter* is an amount that several devices draw on, as the partitions of a GPU do on its memory.
 """
 
 from collections.abc import Iterable, Mapping, Sequence

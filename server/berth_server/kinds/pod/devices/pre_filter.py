@@ -10,12 +10,13 @@ So `demand_of` calls itself, one level deep:
 2. For each kept place, that calls `demand_of(recipient, assumed=...)` with the devices that are taken so far. A call
    with `assumed` does not look at the kept places again.
 3. `kept_devices` chooses the recipient's devices. They count as taken for the next recipient, and for the Pod.
+
+A *kept place* is capacity on a Node that is set aside for a waiting Pod, its *recipient*. Nominations and standing
+reservations are both kept places.
 """
 
 from berth_server.kinds.pod.devices import extended
-from berth_server.kinds.pod.devices.caveats import (
-    find_unevaluable_claims,
-)
+from berth_server.kinds.pod.devices.caveats import find_unevaluable_claims
 from berth_server.kinds.pod.devices.claims import Claim
 from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.index import DeviceIndex

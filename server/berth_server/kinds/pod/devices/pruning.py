@@ -6,6 +6,9 @@ Without this, the search in `allocator` would try every combination of devices b
 - Counting may prove that too few devices are left for the remaining requests.
 
 `claim` is a claim's index within the search.
+
+An *option* is one way to satisfy a request: the request itself, or an entry of its `firstAvailable`. A *pick* is a
+device that the search has chosen, and the `site` has all devices that the Node can reach.
 """
 
 from collections import defaultdict
@@ -213,7 +216,7 @@ class Stock(Frozen):
         """Whether the needs certainly cannot be satisfied together.
 
         For example, two requests for 5 GPUs each cannot be satisfied by 8 GPUs, whichever 5 the first request takes.
-        `BranchPruner` describes each open request as a `Need`, and asks `Stock.lacks`.
+        Each `Need` describes one of the requests that are still open.
 
         The counts are optimistic: they may miss that there is no solution, but they never rule out one that exists.
         """

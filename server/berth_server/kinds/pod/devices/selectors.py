@@ -9,6 +9,8 @@ evaluation, so 8,000 GPUs of two models need two.
 
 The CEL library is optional. Only `cel` and `cel_functions` import it, and they are loaded on first use. Nothing here
 limits the cost of an evaluation. Callers first ask `cost_limit` about a claim's selectors.
+
+An *option* is one way to satisfy a request: the request itself, or an entry of its `firstAvailable`.
 """
 
 import re

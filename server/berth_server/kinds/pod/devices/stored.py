@@ -9,6 +9,8 @@ Berth also makes three kinds of these objects itself: a substitute for a claim t
 
 Slices and claims may have the schema of v1beta1, or that of v1beta2 and v1. In v1beta1, the fields of a device are
 below `basic`, and those of `exactly` are in the request itself. The state stores only the current schema.
+
+A *related* object is one that affects placement, but is neither an item nor a candidate.
 """
 
 from collections.abc import Iterable, Iterator, Mapping

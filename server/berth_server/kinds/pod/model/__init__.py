@@ -23,7 +23,7 @@ The parts of a spec:
 Workloads:
 
 - `owners`: the workloads that a Pod belongs to.
-- `gangs`: the gang that a Pod declares by labels or annotations.
+- `gangs`: the gang that a Pod or a template declares by labels or annotations.
 - `pod_selectors`: the structs of Services and controllers.
 - `controllers`: the Pods that a controller has yet to create. `jobs`: the progress of a Job.
 - `stored`: what is kept of a controller's template. `revisions` computes a digest of it.

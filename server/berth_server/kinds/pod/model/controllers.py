@@ -1,31 +1,20 @@
-"""Reads from a controller, such as a ReplicaSet, whether it has created all its Pods, and which gang it declares.
+"""Reads from a controller, such as a ReplicaSet, whether it has created all its Pods.
 
 A ReplicaSet that wants 5 Pods and has 3, because a quota refuses the rest, has no pending Pod to explain. So the state
 stores the gap as a `MissingReplicas`. `jobs` does the same for Jobs.
 """
 
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from berth_server.kinds.pod.model.owners import owners_above
-from berth_server.kinds.pod.model.pod_selectors import (
-    PodMeta,
-    Replicating,
-    ReplicatingStatus,
-    StatefulSet,
-)
+from berth_server.kinds.pod.model.pod_selectors import PodMeta, Replicating, ReplicatingStatus, StatefulSet
 from berth_server.kinds.pod.model.reports import shortened
 from berth_server.objects.advice import REFUSED, MissingReplicas
 from berth_server.objects.conditions import TRUE
-from berth_server.objects.declarations import Declaration, declaration_of_pod
-from berth_server.objects.resources import ObjectMeta
-from berth_server.objects.template import at
 
 SUSPENDED: Final = "Suspended"
 NOT_CREATED: Final = "NotCreated"
-_REVISION: Final = "deployment.kubernetes.io/revision"
-_MAX_REVISION_DIGITS: Final = 18
-"""So many digits always fit into an int64."""
 
 
 def wanted_replicas(controller: Replicating) -> int:
@@ -80,28 +69,3 @@ def missing_daemons(controller: Replicating) -> MissingReplicas | None:
 def uncreated_pods(kind: str, metadata: PodMeta, created: int, wanted: int) -> MissingReplicas:
     """Describe a controller that has created fewer Pods than it wants, for no known reason."""
     return MissingReplicas(owners_above(kind, metadata), NOT_CREATED, created, wanted, metadata.labels or {})
-
-
-def template_gang(controller: Replicating) -> Declaration | None:
-    """Return the gang that a controller's template declares, or None if it declares none with a minimum."""
-    template = controller.spec.template if controller.spec else None
-    if not isinstance(template, dict):
-        return None
-    declaration = gang_declared_in(template.get("metadata"))
-    if declaration is None or not declaration.minimum:
-        return None
-    return replace(declaration, revision=_deployment_revision(controller.metadata))
-
-
-def _deployment_revision(metadata: PodMeta) -> int:
-    """Return the revision that a Deployment has given its ReplicaSet, or 0 if there is none."""
-    annotations = metadata.annotations or {}
-    digits = annotations.get(_REVISION, "")[:_MAX_REVISION_DIGITS]
-    return int(digits) if digits.isdecimal() else 0
-
-
-def gang_declared_in(metadata: Any) -> Declaration | None:
-    """Return the gang that a template's metadata declares. If the template comes from a file, it may be malformed."""
-    labels = {key: str(value) for key, value in at(metadata, "labels").items()}
-    annotations = {key: str(value) for key, value in at(metadata, "annotations").items()}
-    return declaration_of_pod(ObjectMeta(name="", labels=labels, annotations=annotations))

@@ -1,4 +1,4 @@
-"""Joins a Pod to the gang that it declares outside the Workload API, or keeps it from being placed alone.
+"""Reads the gang that a Pod, or the template of its controller, declares outside the Workload API.
 
 A Pod can declare a gang with a label or an annotation: see `objects.declarations`. If Berth cannot honour the
 declaration, placing the Pods one by one could start only a part of the gang. So they wait, unless the configuration
@@ -8,17 +8,23 @@ accepts a split.
 from collections.abc import Callable
 from dataclasses import replace
 from functools import lru_cache
-from typing import Final
+from typing import Any, Final
 
 from berth_server.kinds.pod.model.objects import Pod
 from berth_server.kinds.pod.model.owners import owner_uid_of
+from berth_server.kinds.pod.model.pod_selectors import PodMeta, Replicating
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.declarations import USE_THE_LABEL, Declaration, declaration_of_pod
 from berth_server.objects.item import Item
+from berth_server.objects.resources import ObjectMeta
+from berth_server.objects.template import at
 
 _UNSUPPORTED_WORKLOAD_REF: Final = Declaration(
     refusal=f"spec.workloadRef of Kubernetes 1.35 is not supported: {USE_THE_LABEL}"
 )
+_REVISION: Final = "deployment.kubernetes.io/revision"
+_MAX_REVISION_DIGITS: Final = 18
+"""So many digits always fit into an int64."""
 
 
 def with_gang(item: Item, pod: Pod, is_ours: Callable[[Item], bool], *, accepts_split: bool) -> Item:
@@ -63,3 +69,28 @@ def _blocked_by_caveat(item: Item, declaration: Declaration) -> Item:
 def _with_accepts_split(declaration: Declaration, *, accepts_split: bool) -> Declaration:
     """Return the declaration with `accepts_split` set. The result is cached, so that the members of a gang share it."""
     return replace(declaration, accepts_split=accepts_split)
+
+
+def template_gang(controller: Replicating) -> Declaration | None:
+    """Return the gang that a controller's template declares, or None if it declares none with a minimum."""
+    template = controller.spec.template if controller.spec else None
+    if not isinstance(template, dict):
+        return None
+    declaration = gang_declared_in(template.get("metadata"))
+    if declaration is None or not declaration.minimum:
+        return None
+    return replace(declaration, revision=_deployment_revision(controller.metadata))
+
+
+def _deployment_revision(metadata: PodMeta) -> int:
+    """Return the revision that a Deployment has given its ReplicaSet, or 0 if there is none."""
+    annotations = metadata.annotations or {}
+    digits = annotations.get(_REVISION, "")[:_MAX_REVISION_DIGITS]
+    return int(digits) if digits.isdecimal() else 0
+
+
+def gang_declared_in(metadata: Any) -> Declaration | None:
+    """Return the gang that a template's metadata declares. If the template comes from a file, it may be malformed."""
+    labels = {key: str(value) for key, value in at(metadata, "labels").items()}
+    annotations = {key: str(value) for key, value in at(metadata, "annotations").items()}
+    return declaration_of_pod(ObjectMeta(name="", labels=labels, annotations=annotations))

@@ -11,7 +11,8 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
-from berth_server.kinds.pod.model.controllers import SUSPENDED, gang_declared_in, uncreated_pods
+from berth_server.kinds.pod.model.controllers import SUSPENDED, uncreated_pods
+from berth_server.kinds.pod.model.gangs import gang_declared_in
 from berth_server.kinds.pod.model.owners import owners_above, owners_of
 from berth_server.kinds.pod.model.pod_selectors import ControllerCondition, PodMeta
 from berth_server.objects.advice import MissingReplicas

@@ -10,6 +10,8 @@ Its fields serve four purposes:
 - Devices: `made_claims`, `extended_claim`, `allocates` and `keeps_devices`.
 - What the Pod's controller will do: `failed_by_node` and `deletion_cost`.
 - What is wrong with the Pod: `stall`, `obstacles`, `restarts`, `deletion` and `defaulted`.
+
+A `Stall` is one such trouble, with its reason and message, such as ImagePullBackOff.
 """
 
 from collections.abc import Container, Iterable, Iterator

@@ -9,6 +9,8 @@ Thousands of Pods come from a few templates, and parsing each of them would slow
    is a `PodManifest`, encoded as JSON.
 2. The Pods of a DaemonSet still differ in their required node affinity, and those of a StatefulSet in their claims. For
    such *siblings* only that part is parsed. The second cache has what they have in common.
+
+*Points* measure how long a Pod's constraints take to evaluate. A Pod with too many gets a fault.
 """
 
 import json
@@ -330,7 +332,7 @@ def _parse_gate_names(raw: Any, faults: Faults) -> tuple[str, ...]:
 
 
 def _caveats_of_spec(spec: PodSpec) -> tuple[str, ...]:
-    """Return the caveats that follow from the spec alone. `kinds.pod.eligibility` adds the others."""
+    """Return the caveats that follow from the spec alone. `kinds.pod.caveats` adds the others."""
     # A claim without a name occurs in a manifest that has not been submitted yet.
     unnamed_claims = 0
     for volume in spec.volumes or ():

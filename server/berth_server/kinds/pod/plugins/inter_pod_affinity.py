@@ -14,6 +14,9 @@ The rules are those of kube-scheduler's InterPodAffinity:
 
 In `Affinities`, `required` is the required affinity, `repelled` is the required anti-affinity, and `preferred` has the
 preferred terms of both, with a negative weight for anti-affinity.
+
+A *kept place* is capacity on a Node that is set aside for a waiting Pod, its *recipient*. A *domain* is the Nodes with
+one value of a term's topology key. A Pod's `effects` are what it imposes on other Pods, such as its terms.
 """
 
 from collections.abc import Hashable, Mapping, Sequence

@@ -18,12 +18,12 @@ from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Word
 from berth_server.framework.fast_paths import RowScore
 from berth_server.kinds.pod.model.requests import CPU, MEMORY
 from berth_server.kinds.pod.plugins.arguments import WeightedResource, parse_argument
+from berth_server.kinds.pod.plugins.row_cache import cached_by_row
 from berth_server.kinds.pod.plugins.usage import (
     CPU_AND_MEMORY,
     Capacities,
     Float64s,
     ScoredResources,
-    cached_by_row,
     node_capacities,
     select_scored_resources,
     usage_on_row,

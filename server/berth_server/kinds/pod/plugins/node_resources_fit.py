@@ -3,6 +3,9 @@
 The plugin's class reads the profile's arguments and connects the extension points. `RequestCheck` is its filter, which
 compares the requests with the free capacity. `UtilizationScorer` is its score, which rates the utilization that a Node
 would have with the Pod.
+
+A request is *delegated* if the devices of a DeviceClass can serve it. A *shape* is kube-scheduler's curve from
+utilization to score.
 """
 
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
@@ -36,13 +39,13 @@ from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.arguments import ScoringStrategy, ShapePoint, parse_argument, score_table
 from berth_server.kinds.pod.plugins.base import MORE_CAPACITY, Flat
 from berth_server.kinds.pod.plugins.nodes import Mask
+from berth_server.kinds.pod.plugins.row_cache import cached_by_row
 from berth_server.kinds.pod.plugins.usage import (
     CPU_AND_MEMORY,
     NO_COLUMN,
     Capacities,
     Float64s,
     ScoredResources,
-    cached_by_row,
     node_capacities,
     select_scored_resources,
     usage_on_row,

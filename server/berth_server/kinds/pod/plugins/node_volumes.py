@@ -9,6 +9,9 @@ This plugin combines four of kube-scheduler's. A Node is rejected for the first 
 
 Before these, a claim that is missing or unusable rejects all Nodes. Berth's VolumeBinding plugin handles the claims
 that wait for their first consumer.
+
+A `use` names one of the Pod's claims. A *kept place* is capacity on a Node that is set aside for a waiting Pod, its
+*recipient*.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
@@ -248,7 +251,7 @@ def _nodes_ruled_out_by(use: ClaimUse, view: View) -> Mask:
     That is every Node if another Pod uses the claim, or if a Pod of Berth's that needs it has a kept place. The
     nomination of another scheduler's Pod rules out only its own Node.
     """
-    # A Pod's `terms` include the claims that it uses.
+    # A Pod's `effects` include the claims that it uses.
     kept_places = [(row, recipient) for row, recipient in view.kept_places if use in recipient.effects]
     users_per_node = view.having(use, use.namespace)
     is_used = users_per_node.any()

@@ -3,6 +3,9 @@
 A hard constraint (DoNotSchedule) rejects Nodes, which `spread_filter_codes` computes. A soft constraint
 (ScheduleAnyway) only ranks Nodes, which `SoftSpreads` computes. The plugin's class decides which constraints apply: a
 Pod without any of its own gets the profile's defaults, with the selector that `default_spread` finds.
+
+A *kept place* is capacity on a Node that is set aside for a waiting Pod, its *recipient*. `view.facet` caches a value
+that depends only on the Nodes.
 """
 
 import math
@@ -15,14 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 from typing_extensions import override
 
-from berth_server.framework.contracts import (
-    MAX_NODE_SCORE,
-    ArgumentError,
-    Codes,
-    Configurable,
-    Score,
-    WordedScore,
-)
+from berth_server.framework.contracts import MAX_NODE_SCORE, ArgumentError, Codes, Configurable, Score, WordedScore
 from berth_server.framework.fast_paths import Skippable
 from berth_server.kinds.pod.model.affinity import HOSTNAME, DeclaringPod
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of

@@ -8,7 +8,7 @@
 All methods return new objects, and none changes the state.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from itertools import chain
 from math import ceil
@@ -21,12 +21,12 @@ from berth_server.kinds.pod.devices.stored import replica_slices
 from berth_server.kinds.pod.eligibility import Ownership, with_routing
 from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.node import NodeFacts, facts_of
+from berth_server.kinds.pod.model.node_selectors import NodeOperator, NodeRequirement, NodeTerm
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import is_counted, parse_resource_list
 from berth_server.kinds.pod.model.taints import CONTROL_PLANE_KEYS, LASTING, UNSCHEDULABLE
 from berth_server.kinds.pod.simulation.admission.chain import admit, admit_group, admit_related
-from berth_server.kinds.pod.volumes.capacity import replica_reports
-from berth_server.kinds.pod.volumes.facts import CSI_NODE
+from berth_server.kinds.pod.volumes.facts import CSI_NODE, CapacityReport
 from berth_server.kinds.pod.volumes.templates import with_new_claims
 from berth_server.objects.admission import Admitted
 from berth_server.objects.candidate import Candidate
@@ -130,3 +130,25 @@ def _labels_with_name(labels: Mapping[str, str], node_name: str) -> dict[str, st
     """Return the labels whose value is the Node's name or host name."""
     names = (node_name, labels[HOSTNAME])
     return {key: value for key, value in labels.items() if key.endswith(NAME_LABELS) and value in names}
+
+
+def replica_reports(name_labels: Mapping[str, str], name: str, related: Iterable[Related]) -> Iterator[Related]:
+    """Yield copies of the CSIStorageCapacities that select a Node by name, for its simulated copy `name`.
+
+    `name_labels` has the labels whose value names the original Node, such as `kubernetes.io/hostname`.
+    """
+    renamed = {
+        NodeRequirement(key, NodeOperator.IN, (value,)): NodeRequirement(key, NodeOperator.IN, (name,))
+        for key, value in name_labels.items()
+    }
+    for original in related:
+        report = original.value
+        if not isinstance(report, CapacityReport) or not report.nodes:
+            continue
+        # A report's `nodeTopology` is a single term.
+        rules = report.nodes[0].requirements
+        if renamed.keys().isdisjoint(rules):
+            continue  # a new Node shares the report of its zone, and adds no capacity to it
+        selector = NodeTerm(tuple(renamed.get(rule, rule) for rule in rules))
+        copy = replace(report, nodes=(selector,))
+        yield replace(original, name=f"{name}/{original.name}", uid="", value=copy)

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from berth_server.kinds.pod.kept_places import Assumed
-from berth_server.kinds.pod.model.node_selectors import Mask, NodeOperator, NodeRequirement, NodeTerm
+from berth_server.kinds.pod.model.node_selectors import Mask
 from berth_server.kinds.pod.volumes.affinities import affinity_row_pairs, cached
 from berth_server.kinds.pod.volumes.choices import VolumeChoice
 from berth_server.kinds.pod.volumes.facts import CLAIM, CapacityReport, VolumeFacts
@@ -32,6 +32,17 @@ from berth_server.state.view import Rows, View
 NOT_STATED: Final = MAX_UNITS
 """The capacity of a report that states none. It is so large that it limits nothing."""
 _UNKNOWN_TIME: Final = 0
+
+
+NEW_VOLUME_SECONDS: Final = 120
+"""How long a new volume is subtracted from a report that has not been renewed.
+
+Drivers poll their capacity every minute, but write it only if it has changed, so a renewal may never come.
+"""
+
+
+NO_REPORT: Final = -1
+"""In place of a report's number, for a row that has fewer reports than another row."""
 
 
 class Unreported(NamedTuple):
@@ -114,12 +125,6 @@ class ClassCapacity:
 
 
 # --- storage that the reports still show as free ------------------------------------------------------------------
-
-NEW_VOLUME_SECONDS: Final = 120
-"""How long a new volume is subtracted from a report that has not been renewed.
-
-Drivers poll their capacity every minute, but write it only if it has changed, so a renewal may never come.
-"""
 
 
 def _unreported_storage(
@@ -214,9 +219,6 @@ def no_longer_new(related: Related) -> tuple[int, Related] | None:
 
 # --- the reports of each Node -------------------------------------------------------------------------------------
 
-NO_REPORT: Final = -1
-"""In place of a report's number, for a row that has fewer reports than another row."""
-
 
 class _Reports(Frozen):
     """The reports of one class as arrays, numbered in name order.
@@ -279,25 +281,3 @@ def _reports_by_row(view: View, reports: Iterable[CapacityReport]) -> Rows:
     of_row = np.full((most_reports_per_row, len(view.columns)), NO_REPORT, np.intp)
     of_row[place_in_row, rows] = report_numbers
     return of_row
-
-
-def replica_reports(name_labels: Mapping[str, str], name: str, related: Iterable[Related]) -> Iterator[Related]:
-    """Yield copies of the reports that select a Node by name, for its simulated copy `name`.
-
-    `name_labels` has the labels whose value names the original Node, such as `kubernetes.io/hostname`.
-    """
-    renamed = {
-        NodeRequirement(key, NodeOperator.IN, (value,)): NodeRequirement(key, NodeOperator.IN, (name,))
-        for key, value in name_labels.items()
-    }
-    for original in related:
-        report = original.value
-        if not isinstance(report, CapacityReport) or not report.nodes:
-            continue
-        # A report's `nodeTopology` is a single term.
-        rules = report.nodes[0].requirements
-        if renamed.keys().isdisjoint(rules):
-            continue  # a new Node shares the report of its zone, and adds no capacity to it
-        selector = NodeTerm(tuple(renamed.get(rule, rule) for rule in rules))
-        copy = replace(report, nodes=(selector,))
-        yield replace(original, name=f"{name}/{original.name}", uid="", value=copy)

@@ -6,6 +6,9 @@
 
 If a StorageClass has the binding mode WaitForFirstConsumer, its claims stay unbound until a Pod that uses them is
 scheduled. Such a claim is called *waiting* here.
+
+A `use` is the namespace and name of a claim that the Pod mounts. A *planned* claim does not exist yet, and would be
+created with the Pod.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

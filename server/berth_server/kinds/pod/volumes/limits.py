@@ -2,8 +2,8 @@
 
 Such a Node lacks the driver, or would exceed the driver's attach limit. The rules are those of kube-scheduler's
 NodeVolumeLimits. Each distinct volume on a Node counts once for its driver. The argument `wanted` maps each of the
-Pod's volumes to whether the volume is in-tree. A Pod's effects (`Item.effects`) include its claims and inline disks,
-from which `csi_volumes_of` finds its CSI volumes.
+Pod's volumes to whether the volume is in-tree. A Pod's *effects* (`Item.effects`) are all that limits other Pods once
+it is placed. Those that matter here are its claims and inline disks, from which `csi_volumes_of` finds its CSI volumes.
 
 Counting the volumes of every Node for every Pod would be slow. So the limit is checked in two steps:
 
@@ -11,6 +11,9 @@ Counting the volumes of every Node for every Pod would be slow. So the limit is 
    effect that a trial or a kept place adds. A Node whose bound is within the limit can take the Pod.
 2. Any other Node is counted exactly if its bound may be too high, and else rejected. For example, a Node has 25 of 25
    volumes, so its bound is 26. But if a Pod there already uses the wanted volume, the exact count is 25.
+
+A *kept place* is capacity on a Node that is set aside for a waiting Pod, its *recipient*. A *trial* is a what-if that
+adds or removes Pods.
 """
 
 from collections import Counter
@@ -23,14 +26,7 @@ from berth_server.kinds.pod.model.node_selectors import Mask
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.volumes.affinities import cached
 from berth_server.kinds.pod.volumes.csi_volumes import CsiVolume, attached_csi_volumes, csi_volumes_of
-from berth_server.kinds.pod.volumes.facts import (
-    CLAIM,
-    CSI_NODE,
-    VOLUME,
-    NodeDrivers,
-    driver_named,
-    drivers_on,
-)
+from berth_server.kinds.pod.volumes.facts import CLAIM, CSI_NODE, VOLUME, NodeDrivers, driver_named, drivers_on
 from berth_server.kinds.pod.volumes.index import StorageIndex
 from berth_server.kinds.pod.volumes.objects import CSIDriver, VolumeAttachment
 from berth_server.kinds.pod.volumes.volume_counts import VOLUME_EFFECTS, VolumeCounts

@@ -16,6 +16,8 @@ The first pass leaves a claim no free choice in three cases. The first that appl
 - A volume's `claimRef` names the claim.
 
 Both passes record in `VolumeRejections` the rows that they rule out. The rows that remain are feasible.
+
+The finished plan also scores those rows, and gives Reserve its choices for one of them.
 """
 
 from collections.abc import Iterable, Mapping, Sequence

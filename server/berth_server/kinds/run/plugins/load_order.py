@@ -1,5 +1,7 @@
 """Orders Runtime Pods exactly by their load, for the score LeastLoaded.
 
+A Pod's *load* is a pair: the largest utilization among its resources, and the sum of all its utilizations.
+
 A Pod that uses 1 of 2 `runs` and 1 of 3 GPUs has the load (1/2, 5/6). Floats could split equal loads or merge different
 ones, and Fractions are slow. So the rows are first ordered by their loads as numpy numbers, from `measure`. Only the
 rows that these measures cannot tell apart are then compared as Fractions.

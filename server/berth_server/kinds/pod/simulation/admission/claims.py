@@ -6,6 +6,9 @@ example, each Pod of a StatefulSet gets a claim of 100Gi, and a quota allows 250
 A claim's *usage* is a Counter whose keys are those of a quota's `spec.hard`. For example, a claim of 100Gi counts 1
 against `persistentvolumeclaims`, and 100Gi against `requests.storage`. A `Charge` is that amount for one key of one
 quota.
+
+A quota *covers* a claim if its scopes select the claim. If a quota has no status yet, `ClusterClaimUsage` supplies what
+is used so far.
 """
 
 from collections import Counter
