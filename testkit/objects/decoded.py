@@ -11,7 +11,7 @@ from berth_server.framework.profile import build
 from berth_server.kinds.pod.model.node import NODES, candidate_of
 from berth_server.kinds.pod.model.objects import CSINode, Node, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec
 from berth_server.kinds.pod.model.pod import Routing
-from berth_server.kinds.pod.model.spec_parser import parse_pod
+from berth_server.kinds.pod.model.spec_cache import parse_pod
 from berth_server.kinds.pod.plugins import PLUGINS
 from berth_server.kinds.pod.related import related_of
 from berth_server.objects.item import Item, Stage

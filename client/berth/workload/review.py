@@ -61,7 +61,8 @@ def review(
 
     Args:
         operation: "create" or "update"; "status" is short for an update with `subresource="status"`.
-        object: a Workload, PodGroup, CompositePodGroup, PriorityClass or Pod, as parsed JSON or a model. For a Pod,
+        object: a Workload, PodGroup, CompositePodGroup, PriorityClass or Pod, as parsed JSON. The first three may be
+            models. For a Pod,
             only the group and the priority are validated. `apiVersion` is optional, and `kind` is required.
         version: the version of scheduling.k8s.io, such as "v1beta1". A Pod and a PriorityClass are always v1.
         old: the stored object, or the manifest that it was created from. An update without it gets 404, and a create

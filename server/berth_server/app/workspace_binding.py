@@ -12,7 +12,7 @@ from berth_server.kinds.run.objects import WORKSPACES
 from berth_server.kinds.run.workspace import BINDS_WORKSPACES, BoundWorkspaces
 from berth_server.kube.client.connection import Connection, decode_json_response
 from berth_server.objects.clock import sleep
-from berth_server.objects.template import at
+from berth_server.objects.json_values import at
 from berth_server.placement.service import PlacementService
 
 CHECK_SECONDS: Final = 5.0

@@ -6,9 +6,9 @@ builds a `CachedTotals` once, and calls `patch` with the changed rows before eac
 - *Moving* filters and scores depend on resource usage, as NodeResourcesFit does. They run again on the changed rows.
 - *Fixed* filters and scores depend only on labels and status, as NodeAffinity does. They run once.
 
-Some scores are normalized by the smallest and the largest raw score among the feasible rows. If the only Node with the
+*Scaled* scores are normalized by the lowest and highest raw score among the feasible rows. If the only Node with the
 largest raw score becomes full, every other Node's score changes. So the totals of all rows are computed again when one
-of these bounds may have moved, and only then.
+of these bounds may have moved, and only then. For that, `RawScores` keeps each row's scores before normalization.
 
 A row's *code* is its filter result: 0 if it is feasible, or else the number of the reason.
 """

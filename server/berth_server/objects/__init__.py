@@ -31,6 +31,7 @@ Writing to the API server:
 
 Simulating manifests that were never submitted:
 
+- `json_values`: reads JSON that nobody has validated.
 - `template`: builds the Pods that a controller would create.
 - `updates`: reads a workload's update strategy and Helm hooks.
 - `admission`: the predicted result of admission. `priority_classes` resolves a PriorityClass as admission does.

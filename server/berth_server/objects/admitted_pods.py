@@ -12,7 +12,8 @@ from typing import Any, Final
 
 import msgspec
 
-from berth_server.objects.template import JSON, TEMPLATES, at
+from berth_server.objects.json_values import JSON, at
+from berth_server.objects.template import TEMPLATES
 
 ANNOTATION: Final = "simulation.berth.dev/admitted-pod"
 _POD_FIELDS: Final = (

@@ -1,18 +1,16 @@
 """Builds the Pods that a controller would create from its template, as plain JSON values.
 
 Controllers add labels, tolerations and claims that affect placement, so this module adds them too. It does not validate
-the spec: a value of the wrong type is left unchanged, and the Pod adapter reports it later.
+the spec: a value of the wrong type is left unchanged, and `kinds.pod` reports it later.
 """
 
-from collections.abc import Callable
 from hashlib import sha256
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
-JSON = dict[str, Any]
-Complain = Callable[[str, str], object]
-"""Reports an invalid field. It takes the field's path and the problem."""
+from berth_server.objects.json_values import JSON, Complain, at
+
 JOB_NAME_LABEL: Final = "batch.kubernetes.io/job-name"
 REVISION_LABEL: Final = "controller-revision-hash"
 TEMPLATES: Final = {
@@ -45,17 +43,6 @@ class ClaimRecipe(NamedTuple):
     name_pattern: str
     """The name of the claim, with the placeholders `{pod}` and `{volume}`."""
     template: Any
-
-
-def no_complaint(_path: str, _problem: str) -> None:
-    """Do nothing. This is the `Complain` for an object that an API server has already accepted."""
-
-
-def at(value: Any, *path: str) -> JSON:
-    """Return the object at a path, or a new empty one if there is none."""
-    for step in path:
-        value = value.get(step) if isinstance(value, dict) else None
-    return value if isinstance(value, dict) else {}
 
 
 def pod_of(owner: JSON, field: str, complain: Complain) -> JSON:

@@ -13,7 +13,7 @@ import msgspec
 
 from berth_server.objects.admitted_pods import admitted_spec
 from berth_server.objects.frozen import Frozen
-from berth_server.objects.template import JSON, Complain, at
+from berth_server.objects.json_values import JSON, Complain, at
 
 
 class Strategy(Enum):

@@ -49,8 +49,8 @@ from berth_server.kube.scheme import Scheme
 from berth_server.kube.snapshot import Lister, SnapshotStore
 from berth_server.objects.followed import Absence, Api
 from berth_server.objects.json_repair import decode_served
+from berth_server.objects.json_values import at
 from berth_server.objects.related import CANDIDATES
-from berth_server.objects.template import at
 from berth_server.objects.timestamps import instant
 from berth_server.observability.logging import StdlibLog
 from berth_server.placement.context.absence import mark_absence

@@ -30,8 +30,8 @@ from berth_server.kinds.pod.simulation.admission.policies import LimitRange, Pol
 from berth_server.kinds.pod.simulation.admission.values import objects_in_list, parse_quantities
 from berth_server.objects.advice import Remedy, RemedyKind
 from berth_server.objects.item import Item
+from berth_server.objects.json_values import at
 from berth_server.objects.quantity import parse_quantity
-from berth_server.objects.template import at
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View
 

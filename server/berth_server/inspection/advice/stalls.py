@@ -29,8 +29,8 @@ from berth_server.kinds.pod.volumes.claims import refusal, waiting_class
 from berth_server.kinds.pod.volumes.facts import ClaimFacts, claim_of
 from berth_server.objects.advice import REFUSED, Cause
 from berth_server.objects.item import Item
+from berth_server.objects.json_values import at
 from berth_server.objects.related import Related, RelatedKey
-from berth_server.objects.template import at
 from berth_server.state.view import View
 
 PROVISIONING: Final = "ClaimProvisioning"

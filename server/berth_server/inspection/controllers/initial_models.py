@@ -15,7 +15,7 @@ from berth_server.inspection.controllers.deployment import DeploymentModel, SetS
 from berth_server.inspection.controllers.plain import PlainModel
 from berth_server.inspection.controllers.stateful_set import StatefulSetModel
 from berth_server.kinds.pod.model.stored import StoredController
-from berth_server.objects.template import at, no_complaint
+from berth_server.objects.json_values import at, no_complaint
 from berth_server.objects.updates import REPLICA_SETS, IntOrPercent, Strategy, UpdatePolicy, read_update_policy
 
 MAX_REPLICAS: Final = 50_001

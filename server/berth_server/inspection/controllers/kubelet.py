@@ -22,7 +22,7 @@ from berth_server.kinds.pod.volumes.templates import existing_claims
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.faults import Faults
 from berth_server.objects.item import Item
-from berth_server.objects.template import at
+from berth_server.objects.json_values import at
 from berth_server.state.view import View
 
 VolumeUse = ClaimUse | InlineDisk

@@ -12,9 +12,9 @@ from berth_server.inspection.controllers.census import Census
 from berth_server.inspection.controllers.chance import Chance
 from berth_server.kinds.pod.model.stored import StoredController
 from berth_server.objects.faults import Faults
+from berth_server.objects.json_values import JSON, at
 from berth_server.objects.quantity import parse_quantity
 from berth_server.objects.selectors import Requirement, Selector, compile_selector
-from berth_server.objects.template import JSON, at
 from berth_server.objects.updates import Strategy, UpdatePolicy
 
 _STRATEGY_FIELDS: Final = {"Deployment": "strategy", "StatefulSet": "updateStrategy"}

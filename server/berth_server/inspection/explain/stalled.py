@@ -19,9 +19,9 @@ from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.stored import StoredController
 from berth_server.objects.advice import REFUSED, Cause, MissingReplicas
 from berth_server.objects.item import Item
+from berth_server.objects.json_values import no_complaint
 from berth_server.objects.related import Related
 from berth_server.objects.steps import ShortSteps
-from berth_server.objects.template import no_complaint
 from berth_server.objects.updates import read_update_policy
 from berth_server.objects.workload import top_owner
 from berth_server.placement.context.reader import Reader

@@ -13,8 +13,8 @@ from berth_server.inspection.reports.events import plain_text
 from berth_server.inspection.reports.reading import Reading
 from berth_server.kinds.pod.model.controllers import NOT_CREATED
 from berth_server.objects.advice import Cause
+from berth_server.objects.json_values import no_complaint
 from berth_server.objects.reports import WORKLOAD_APIS, WorkloadObject
-from berth_server.objects.template import no_complaint
 from berth_server.objects.updates import REPLICA_SETS, Strategy, UpdatePolicy, read_update_policy
 
 COMPLETE: Final = "Complete"

@@ -118,7 +118,8 @@ def merge_files(
 ) -> list[ManifestObject]:
     """Keep one copy of each object: the one with the highest resourceVersion, or else the last one.
 
-    `note` gets one line if the copies of any object differ. Raises ManifestError if one file has a name twice.
+    `note` gets one line if the copies of any object differ. Raises ManifestError if one file has two needed
+    objects of one name that are not copies.
 
     Files may overlap. For example, a user may give the output of `kubectl get pods -A` together with a newer export of
     one namespace.

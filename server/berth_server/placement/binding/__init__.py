@@ -20,7 +20,7 @@ After a failed bind:
 - `refused_candidates`: ranks a candidate last if binds to it keep failing.
 - `health`: the brake, which pauses a workload whose binds keep failing or hanging.
 - `failure_records`: counts such binds by item, by workload, by namespace and by kind.
-- `failures`: says why a bind has failed, in a status or in the client's error.
+- `failures`: says why a bind has failed, for a status. `bind_errors` builds the client's errors.
 
 A bind has *stalled* if it takes long, or if its outcome is unknown. A bind is *refused* if the API server answers with
 an error that is likely to repeat, such as a 403. The *brake* pauses a workload whose binds keep failing.

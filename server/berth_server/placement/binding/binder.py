@@ -33,16 +33,18 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
 from berth_server.placement.binding.assign import assign
+from berth_server.placement.binding.bind_errors import (
+    internal_bind_error,
+    outcome_unknown,
+    waiting_for_claims,
+    write_failed,
+)
 from berth_server.placement.binding.failures import (
     UNREACHABLE,
     BindFailure,
-    internal_bind_error,
     is_transient,
-    outcome_unknown,
     status_of,
     wait_after_refused_bind,
-    waiting_for_claims,
-    write_failed,
 )
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.binding.pre_bind import PreBinder

@@ -24,8 +24,8 @@ from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
+from berth_server.placement.binding.bind_errors import nothing_held, waiting_for_claims
 from berth_server.placement.binding.binder import Binder
-from berth_server.placement.binding.failures import nothing_held, waiting_for_claims
 from berth_server.placement.binding.pre_bind import PreBinder
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.reader import Reader

@@ -17,7 +17,7 @@ from berth_server.api.requests import (
 )
 from berth_server.objects.group import Group
 from berth_server.objects.item import is_waiting
-from berth_server.placement.binding.failures import nothing_held
+from berth_server.placement.binding.bind_errors import nothing_held
 from berth_server.placement.callers.losses import Losses
 from berth_server.placement.callers.turns import Turns
 from berth_server.placement.context.parts import ContextParts

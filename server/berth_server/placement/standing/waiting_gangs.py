@@ -3,6 +3,9 @@
 The record is stored before the members show that they are unschedulable, and so before an autoscaler adds a Node for
 them. A Node is *new* for a gang if it was created after the gang's first member, or was still starting at the gang's
 first attempt. It stays new for `giveUpAfter`, because a Node that has no GPUs by then will not get any.
+
+A `Recipient` is a waiting gang with its pending members. The record has a soft `Standing` without a plan: that is a
+standing reservation which keeps nothing, and only gives the gang its place in the order.
 """
 
 from collections.abc import Sequence

@@ -11,8 +11,9 @@ from berth.v1 import group_service_pb2 as pb
 from berth_server.api.requests import MAX_MEMBERS, InlineGroup, InlineObject
 from berth_server.objects.foreign_podgroups import FOREIGN_GROUPS, FOREIGN_KINDS
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
+from berth_server.objects.json_values import JSON, at
 from berth_server.objects.steps import ShortSteps
-from berth_server.objects.template import JSON, TEMPLATES, at
+from berth_server.objects.template import TEMPLATES
 from berth_server.rpc.codec.fields import Violations
 from berth_server.rpc.codec.manifest import (
     DEFAULT_NAMESPACE,

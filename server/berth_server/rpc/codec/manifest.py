@@ -14,7 +14,8 @@ from google.protobuf.struct_pb2 import Struct
 from berth.manifests.metadata import non_string_entries, with_nulls_as_empty_strings
 from berth_server.api.requests import HypotheticalItem
 from berth_server.objects import template
-from berth_server.objects.template import JSON, TEMPLATES, pod_of
+from berth_server.objects.json_values import JSON
+from berth_server.objects.template import TEMPLATES, pod_of
 from berth_server.rpc.codec.fields import MAX_NAME, MAX_NAMESPACE, Violations
 from berth_server.rpc.codec.structs import struct_to_json
 

@@ -1,4 +1,4 @@
-"""Decodes the request of Simulate. Raises PlacementError INVALID_FIELD with all violations.
+"""Decodes the request of Simulate. Raises PlacementError INVALID_FIELD with all violations, or at a size limit.
 
 A simulation places its steps, each an item or a group with a number of copies, on a copy of the cluster. Its changes,
 such as an added or a drained Node, alter that copy. Its objects are related objects, such as claims.
@@ -31,8 +31,9 @@ from berth_server.api.simulation import (
 )
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
+from berth_server.objects.json_values import JSON, at
 from berth_server.objects.steps import ShortSteps
-from berth_server.objects.template import JSON, TEMPLATES, at
+from berth_server.objects.template import TEMPLATES
 from berth_server.objects.updates import read_update_policy
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.fields import Violations

@@ -9,7 +9,7 @@ from berth_server.kinds.pod.model import spec_parser
 from berth_server.kinds.pod.model.objects import Pod, PodSpec, PodStatus
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.kinds.pod.model.spec import PodNeeds
-from berth_server.kinds.pod.model.spec_parser import parse_pod
+from berth_server.kinds.pod.model.spec_cache import parse_pod
 from testkit.objects.decoded import decoded_pod
 
 

@@ -16,6 +16,6 @@ In reading order:
 - `scheduler`: places those Pods, and preempts for them.
 - `drain`: plays `kubectl drain` in a rehearsal.
 - `upgrade`: plays a release, with its Helm hooks, in a rehearsal.
-- `release_workload`: one workload of that release, from its manifest to its result.
+- `release_workload`: applies one workload of that release. `upgrade_results` reports how it has ended.
 - `blockers`: words why a workload is stuck, and the fix.
 """

@@ -29,6 +29,7 @@ from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects import template
 from berth_server.objects.item import Item
+from berth_server.objects.json_values import JSON, at
 
 NEW: Final = "(new)"
 """The revision of a template that the cluster does not have."""
@@ -270,15 +271,15 @@ def _sets_node_name(made: Item) -> bool:
     return made.admitted is not None and bool(made.admitted.pinned_to)
 
 
-def pod_manifest(owner: template.JSON, revision: str) -> HypotheticalItem:
+def pod_manifest(owner: JSON, revision: str) -> HypotheticalItem:
     """Return the manifest of the Pods that a controller creates. `owner` is the controller's own manifest."""
     # The claim of an ephemeral volume ends with its Pod, so a new Pod must not find the old claim under its name.
     pod = template.with_unmade_claims(template.pod_of(owner, "", template.no_complaint), {})
-    labels = template.at(pod, "metadata", "labels")
+    labels = at(pod, "metadata", "labels")
     if template.REVISION_LABEL in labels:
         labels[template.REVISION_LABEL] = revision
 
-    def encoded(body: template.JSON) -> HypotheticalItem:
+    def encoded(body: JSON) -> HypotheticalItem:
         return HypotheticalItem(body["kind"], msgspec.json.encode(body), owner["metadata"]["namespace"])
 
     def numbered(index: int) -> list[HypotheticalItem]:

@@ -29,9 +29,9 @@ from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
 from berth_server.inspection.simulate.forecast.release_workload import (
     ReleaseWorkload,
     apply_manifest,
-    build_workload_result,
     manifest_after_dry_run,
 )
+from berth_server.inspection.simulate.forecast.upgrade_results import build_workload_result
 from berth_server.objects.updates import IntOrPercent, ReleasePhase, Strategy
 
 

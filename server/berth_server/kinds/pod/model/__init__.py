@@ -7,7 +7,7 @@ reports a malformed field to a `Faults` collector, with the field's path. In rea
 - `objects`: the structs of Pods, Nodes and volumes. `watches` lists the resources to watch.
 - `pod_item`, `node`: the two translations.
 - `pod`: the `Routing` of a Pod.
-- `spec`: the `PodNeeds` of a Pod. `spec_parser` builds it, once for all Pods of a template.
+- `spec`: the `PodNeeds` of a Pod. `spec_parser` builds it, and `spec_cache` shares it among the Pods of a template.
 
 The parts of a spec:
 

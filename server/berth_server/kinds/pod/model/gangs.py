@@ -16,8 +16,8 @@ from berth_server.kinds.pod.model.pod_selectors import PodMeta, Replicating
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.declarations import USE_THE_LABEL, Declaration, declaration_of_pod
 from berth_server.objects.item import Item
+from berth_server.objects.json_values import at
 from berth_server.objects.resources import ObjectMeta
-from berth_server.objects.template import at
 
 _UNSUPPORTED_WORKLOAD_REF: Final = Declaration(
     refusal=f"spec.workloadRef of Kubernetes 1.35 is not supported: {USE_THE_LABEL}"

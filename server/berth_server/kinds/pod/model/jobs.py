@@ -20,8 +20,8 @@ from berth_server.objects.conditions import TRUE
 from berth_server.objects.declarations import Declaration
 from berth_server.objects.followed import Api, Followed, Role
 from berth_server.objects.gang_owners import JOB, GangOwner, JobProgress, job_set_of
+from berth_server.objects.json_values import at
 from berth_server.objects.resources import Resource
-from berth_server.objects.template import at
 from berth_server.objects.timestamps import micros
 
 _SUCCESS_CONDITIONS: Final = frozenset({"Complete", "SuccessCriteriaMet"})

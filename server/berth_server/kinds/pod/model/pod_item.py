@@ -28,7 +28,7 @@ from berth_server.kinds.pod.model.pod import build_routing, is_unready
 from berth_server.kinds.pod.model.pod_requests import INFEASIBLE
 from berth_server.kinds.pod.model.pod_selectors import PodMeta
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.model.spec_parser import parse_pod
+from berth_server.kinds.pod.model.spec_cache import parse_pod
 from berth_server.objects.conditions import TRUE
 from berth_server.objects.gang_owners import JOB
 from berth_server.objects.item import Item, Requests, Stage

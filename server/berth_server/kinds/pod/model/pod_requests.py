@@ -43,9 +43,9 @@ from berth_server.kinds.pod.model.requests import (
 from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import read_only
 from berth_server.objects.item import Requests
+from berth_server.objects.json_values import at
 from berth_server.objects.quantity import MAX_REQUEST
 from berth_server.objects.sensitive import OMITTED
-from berth_server.objects.template import at
 
 INFEASIBLE: Final = "Infeasible"
 """The reason of the condition PodResizePending if the kubelet will never grant the resize."""

@@ -13,8 +13,8 @@ from typing import Any, Final
 import msgspec
 
 from berth_server.kinds.pod.model.owners import TEMPLATE_HASH
+from berth_server.objects.json_values import at
 from berth_server.objects.quantity import parse_quantity
-from berth_server.objects.template import at
 
 _EMPTY_BY_DEFAULT: Final = ("securityContext", "resources", "limits", "requests", "metadata")
 _FALSE_BY_DEFAULT: Final = ("hostNetwork", "hostPID", "hostIPC", "readOnly", "stdin", "stdinOnce", "tty")

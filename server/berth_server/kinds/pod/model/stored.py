@@ -11,7 +11,7 @@ import msgspec
 from berth_server.kinds.pod.model import objects
 from berth_server.kinds.pod.model.owners import owners_above
 from berth_server.kinds.pod.model.pod_selectors import Replicating, ReplicatingSpec, ReplicatingStatus
-from berth_server.objects.template import JSON, at
+from berth_server.objects.json_values import JSON, at
 from berth_server.objects.workload import direct_owner
 
 _ADMISSION_FIELDS: Final = ("priorityClassName", "runtimeClassName", "os")

@@ -29,8 +29,8 @@ from berth_server.kinds.pod.volumes.facts import CLAIM, UNSUBMITTED, ClaimFacts,
 from berth_server.kinds.pod.volumes.objects import StorageClass
 from berth_server.kinds.pod.volumes.translation import claim_facts
 from berth_server.objects.admission import APPLIED, Admitted, Charge
+from berth_server.objects.json_values import at
 from berth_server.objects.related import Related, RelatedKey
-from berth_server.objects.template import at
 from berth_server.state.indexes import Indexes
 
 STORAGE_KEY: Final = "requests.storage"

@@ -13,7 +13,7 @@ from berth_server.kinds.pod.simulation.admission.values import (
     format_amount,
     objects_in_list,
 )
-from berth_server.objects.template import at
+from berth_server.objects.json_values import at
 
 _GRACE_SECONDS: Final = 300
 _TOLERATED_KEYS: Final = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")

@@ -14,7 +14,7 @@ from berth_server.kinds.pod.simulation.admission import defaults, limits
 from berth_server.kinds.pod.simulation.admission.class_plugins import AdmissionNotes, add_runtime_class_fields
 from berth_server.kinds.pod.simulation.admission.values import fill_missing
 from berth_server.kinds.pod.volumes.translation import DEFAULT_CLASS_ANNOTATIONS
-from berth_server.objects.template import JSON, at
+from berth_server.objects.json_values import JSON, at
 
 _POD_FIELDS_WITH_DEFAULTS: Final = re.compile(rb'"(?:limits|hostNetwork|runtimeClassName)"')
 

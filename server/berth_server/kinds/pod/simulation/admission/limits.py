@@ -18,7 +18,7 @@ from berth_server.kinds.pod.simulation.admission.values import (
     parse_quantities,
     pod_amounts,
 )
-from berth_server.objects.template import at
+from berth_server.objects.json_values import at
 
 
 def apply_defaults(spec: JSON, ranges: Mapping[str, JSON]) -> None:

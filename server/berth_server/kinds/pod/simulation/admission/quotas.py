@@ -24,7 +24,7 @@ from berth_server.kinds.pod.simulation.admission.values import (
     pod_amounts,
 )
 from berth_server.objects.admission import Charge
-from berth_server.objects.template import at
+from berth_server.objects.json_values import at
 
 # --- which quotas cover an object ------------------------------------------------------------------------------------
 

@@ -22,9 +22,9 @@ from berth_server.kinds.pod.simulation.admission.values import (
     parse_quantities,
 )
 from berth_server.objects.faults import shown
+from berth_server.objects.json_values import at
 from berth_server.objects.quantity import parse_quantity
 from berth_server.objects.selectors import LABEL_KEY, LABEL_VALUE
-from berth_server.objects.template import at
 
 
 def violations(spec: JSON) -> Iterator[str]:

@@ -13,7 +13,7 @@ from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import Amount, Amounts, add_amounts, largest, parse_resource_list
 from berth_server.kinds.pod.simulation.admission.policies import JSON
 from berth_server.objects.faults import Faults
-from berth_server.objects.template import at
+from berth_server.objects.json_values import at
 
 
 def objects_in_list(value: Any) -> list[JSON]:
