@@ -12,6 +12,7 @@ from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.kinds.run.objects import PRIORITY_LABEL
 from testkit.builders import KINDS
+from testkit.chart.installed import PATIENT_LEASE
 from testkit.cluster.api import admin, connected, path_of
 from testkit.cluster.kruntimes import add_pod, beating, in_parallel, run_manifest
 from testkit.cluster.processes import CRDS, running
@@ -62,7 +63,9 @@ async def test_rights_without_priority_classes_keep_placing(cluster):
 
         await api.create(run_manifest(namespace, "a", labels={PRIORITY_LABEL: "urgent"}))
         async with beating(api, [await add_pod(api, namespace, "p", {"runs": 1})]):
-            replica = await start(cluster, "--lease-namespace", namespace, "--events", "on", user="nobody")
+            replica = await start(
+                cluster, "--lease-namespace", namespace, *PATIENT_LEASE, "--events", "on", user="nobody"
+            )
             try:
                 await until_status(api, namespace, "a", "assignedPod")
                 await eventually(is_warned)
@@ -115,7 +118,10 @@ async def test_a_second_team_and_an_urgent_run_pass_a_backlog(cluster, tmp_path)
             await api.delete(ObjectRef("Run", namespace, running_names.pop()))
             await until_status(api, namespace, name, "assignedPod")
 
-        async with beating(api, pods), Pair(cluster, "--config", str(config), "--lease-namespace", namespace) as pair:
+        async with (
+            beating(api, pods),
+            Pair(cluster, "--config", str(config), "--lease-namespace", namespace, *PATIENT_LEASE) as pair,
+        ):
             for name in running_names:
                 await submit(name)
                 await until_status(api, namespace, name, "assignedPod")

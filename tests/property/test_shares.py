@@ -1,11 +1,14 @@
 """The order in which Runs are placed equals that of a slow, plain model of priorities and fair shares."""
 
+from contextlib import suppress
 from dataclasses import dataclass
 from random import Random
 
 import pytest
 
-from berth_server.api.requests import ReleaseRequest
+from berth_server.api.errors import PlacementError
+from berth_server.api.requests import PlanRequest, ReleaseRequest
+from berth_server.config.file import QueueConfig
 from berth_server.kinds.run.objects import PRIORITY_LABEL
 from testkit.builders import KINDS, runtime_pod
 from testkit.harness import Harness
@@ -145,3 +148,40 @@ async def test_the_order_is_that_of_the_model(seed, kinds):
     await world.harness.drive()
     shares = world.harness.service.queue.shares
     assert (shares._slots, shares._heaps) == ({}, {})
+
+
+@pytest.mark.parametrize("seed", sampled(range(40), fast=4))
+async def test_a_slot_that_is_freed_in_the_middle_of_attempts_goes_to_the_smaller_share(seed):
+    """Standing reservations put old Runs into classes of their own, so that each freed slot wakes several Runs."""
+    rng, pod, config = Random(base_seed() * 1000 + seed), runtime_pod(capacity={"runs": 20}), QueueConfig(300)
+    running = [team_run(f"r{number}", "a", on=pod) for number in range(20)]
+    tried = {"status": {"message": "it waits"}}
+    waiting = [
+        team_run(f"{team}{n}", team, age=age - n, **tried) for team, age in (("a", 900), ("b", 800)) for n in range(9)
+    ]
+    harness = await Harness(pod, *running, *waiting, kinds=BY_TEAM, queue=config).start()
+    service, popped, planned, freed = harness.service, [], [], 0
+    await service.derive_standing_reservations()
+    for _ in range(2000):
+        step = rng.choices(("pop", "plan", "done", "free", "check"), (5, 5, 5, 2, 1))[0]
+        if step == "pop":
+            popped += await service.pop(max_items=32, wait=0)
+        elif step == "plan" and popped:
+            attempt = popped.pop(0)
+            with suppress(PlacementError):
+                plan = await service.plan(PlanRequest(attempt.item, "driver", attempt_id=attempt.attempt_id))
+                if plan.reservation_id:
+                    assert attempt.item.name.startswith("b")
+                    await harness.bind(plan.reservation_id, attempt_id=attempt.attempt_id)
+            planned.append(attempt)
+        elif step == "done" and planned:
+            await service.done(planned.pop(0).attempt_id)
+        elif step == "check":
+            await service.standing.check(config)
+        elif step == "free" and len(harness.placements()) == 20:
+            if freed == 5:
+                return
+            await harness.delete("Run", f"r{freed}")
+            freed += 1
+        harness.pump()
+    pytest.fail("a slot stays idle")

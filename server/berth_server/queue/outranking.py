@@ -4,7 +4,7 @@ Time passes between the Pop of an entry and its Plan. For example, a small Pod i
 which an urgent Pod waits. If the small Pod were planned now, it would take that Node. So its attempt is postponed.
 
 Only woken entries outrank others. Priorities are compared as `QueueEntry.level`, which includes a boost for some
-groups.
+groups. Within a level, a smaller share counts as a higher priority.
 
 Nothing is postponed while the queue's `allowance` for postponed and failed early attempts is spent. Otherwise urgent
 entries that never fit could keep all others waiting.
@@ -12,7 +12,7 @@ entries that never fit could keep all others waiting.
 
 from collections.abc import Callable
 
-from berth_server.queue.entry import EntryState, QueueEntry
+from berth_server.queue.entry import EntryState
 from berth_server.queue.record import EntryRecord
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import HintTable
@@ -31,7 +31,7 @@ class Outranking:
 
     def is_outranked(self, record: EntryRecord, now: float) -> bool:
         """Whether this in-flight entry must let a higher priority go first. Report it if the allowance forbids that."""
-        is_behind = self._is_behind_late_done(record.entry) or self._is_behind_woken_entry(record)
+        is_behind = self._is_behind_late_done(record) or self._is_behind_woken_entry(record)
         if not is_behind:
             return False
         if self._queues.precedence.allowance.is_spent(now):
@@ -41,16 +41,25 @@ class Outranking:
 
     def _is_behind_woken_entry(self, record: EntryRecord) -> bool:
         """Whether the first woken entry of higher priority in the entry's pools still waits, or was popped later."""
-        higher_uid = self._queues.precedence.above(record.entry)
-        if higher_uid is None:
+        first = self._queues.precedence.first_woken_in_pools_of(record.entry)
+        if first is None:
             return False
-        higher = self._queues.records[higher_uid]
+        higher = self._queues.records[first.uid]
+        if not self._outranks(higher, record):
+            return False
         if higher.state is not EntryState.IN_FLIGHT:
             return True
         # Attempts are numbered as they are popped. If the higher entry was popped first, it is planned first anyway.
         return higher.attempt > record.attempt
 
-    def _is_behind_late_done(self, entry: QueueEntry) -> bool:
+    def _outranks(self, other: EntryRecord, record: EntryRecord) -> bool:
+        if other.entry.level != record.entry.level:
+            return other.entry.level > record.entry.level
+        if other.entry.share == record.entry.share:
+            return False
+        return self._queues.slots_before(other) < self._queues.slots_before(record)
+
+    def _is_behind_late_done(self, record: EntryRecord) -> bool:
         """Whether an entry of higher priority would be woken by now, if its Done had arrived.
 
         For example, its Plan has found no Node, a Pod has ended since, and the driver's Done is still on its way.
@@ -60,10 +69,10 @@ class Outranking:
         if not coming_wait_by_attempt:
             return False
 
-        pools = set(entry.all_pools)
+        pools = set(record.entry.all_pools)
         for attempt, coming_wait in coming_wait_by_attempt.items():
             other = self._queues.in_flight[attempt]
-            is_higher_in_same_pool = other.entry.level > entry.level and not pools.isdisjoint(other.entry.all_pools)
+            is_higher_in_same_pool = self._outranks(other, record) and not pools.isdisjoint(other.entry.all_pools)
             if is_higher_in_same_pool and self._would_be_woken_at_done(other, coming_wait):
                 return True
         return False

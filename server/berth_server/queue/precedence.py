@@ -4,7 +4,8 @@ An entry is a Pod, a Run or a tree of groups. Suppose that a freed Node wakes a 
 left. If a younger Pod of the same pool were tried meanwhile, it could take that Node. Two things prevent that:
 
 - `ahead_of`: when an entry is about to be popped, a woken entry that is earlier in queue order ends its backoff early.
-- `above`: an attempt that was already popped is postponed, but only for a woken entry of a higher level.
+- `outranking`: an attempt that was already popped is postponed, but only for a woken entry of a higher level or
+  a smaller share.
 
 Early attempts that fail, and postponed attempts, are wasted work. `Allowance` limits that work.
 
@@ -75,20 +76,13 @@ class Precedence:
 
     def ahead_of(self, entry: QueueEntry, now: float) -> str | None:
         """Return the UID of the woken entry to try before `entry`. None if there is none, or too little allowance."""
-        first = self._first_woken_in_pools_of(entry)
+        first = self.first_woken_in_pools_of(entry)
         if first is None or self._shares.order_of(first) >= self._shares.order_of(entry):
             return None
         needed_work = 0 if first.level > entry.level else _KEPT_FOR_HIGHER_LEVELS
         return first.uid if self.allowance.work_left(now) > needed_work else None
 
-    def above(self, entry: QueueEntry) -> str | None:
-        """Return the UID of the first woken entry of a higher level than `entry`, or None."""
-        first = self._first_woken_in_pools_of(entry)
-        if first is None or first.level <= entry.level:
-            return None
-        return first.uid
-
-    def _first_woken_in_pools_of(self, entry: QueueEntry) -> QueueEntry | None:
+    def first_woken_in_pools_of(self, entry: QueueEntry) -> QueueEntry | None:
         """Return the first woken entry, in queue order, that shares a pool with `entry`."""
         if not self._woken:
             return None

@@ -138,6 +138,16 @@ class SubQueues:
             self._unplanned[record.attempt] = entry
             self.shares.add(entry.pool, entry.share, entry.slots)
 
+    def slots_before(self, record: EntryRecord) -> int:
+        """Return what the entry's share uses, without the entry's own attempt and those that were popped later."""
+        entry = record.entry
+        slots = self.shares.slots_of(entry)
+        if record.state is EntryState.IN_FLIGHT:
+            for attempt, other in self._unplanned.items():
+                if attempt >= record.attempt and (other.pool, other.share) == (entry.pool, entry.share):
+                    slots -= other.slots
+        return slots
+
     def note_planned(self, attempt: int) -> None:
         """Stop counting an attempt for its share. If it has made a reservation, that counts instead."""
         entry = self._unplanned.pop(attempt, None)
