@@ -193,6 +193,8 @@ def _results_by_pool(report: SimulationReport, drained_nodes: set[str]) -> dict[
     if drained_nodes or report.answer.added:  # changed Nodes get a map even if no Pod is placed
         results_by_pool[_NODES] = []
     for result in report.results():
+        if is_runs(result) and result.HasField("forecast"):
+            continue  # a Run on a drained Node ends or starts again, and has no new place to show
         results_by_pool.setdefault(_pool_of(result), []).append(result)
     return results_by_pool
 
