@@ -58,6 +58,16 @@ def restricted_to(expected, actual):
     return actual
 
 
+def mark_reserved(entries, lists):
+    """Correct the stored list: releases up to 0.4.0 showed a reserved item or group as if it still lacked a place."""
+    reservations, groups = (lists.get(what, {}).get(what, ()) for what in ("reservations", "groups"))
+    reserved_uids = {each["item"]["uid"] for each in reservations if each["state"] == "RESERVATION_STATE_HELD"}
+    reserved_uids |= {each["key"]["uid"] for each in groups if each["state"] == "GROUP_STATE_RESERVED"}
+    for entry in entries:
+        if entry["item"]["uid"] in reserved_uids:
+            entry["state"] = "PENDING_STATE_RESERVED"
+
+
 @pytest.mark.costly
 @pytest.mark.parametrize("name", FORMAT_1 + FORMAT_2)
 def test_a_dump_lists_the_same_objects_use_and_reservations(name):
@@ -70,6 +80,8 @@ def test_a_dump_lists_the_same_objects_use_and_reservations(name):
         if what == "pending" and name in FORMAT_1:
             # The queue is what the dump stores. The list now goes on with the items that are not in the queue.
             actual["items"] = [each for each in actual["items"] if each["state"] not in NOT_IN_THE_QUEUE]
+        if what == "pending":
+            mark_reserved(expected.get("items", ()), json.loads(lists))
         assert restricted_to(expected, actual) == expected, what
         # JSON omits a use of zero, so a new `used` is a difference and not a new field.
         assert result.stdout.count('"used"') == json.dumps(expected).count('"used"'), what

@@ -20,6 +20,7 @@ from berth_server.kube.client.exchange import Response
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects import template
 from berth_server.objects.faults import Faults
+from berth_server.objects.json_values import no_complaint
 
 _REFUSAL_CODES: Final = (400, 403, 404, 409, 413, 422, 500)
 """The status codes of a refused Pod. A webhook that cannot be reached gives 500."""
@@ -46,7 +47,7 @@ def build_first_pod(workload: JSON, namespace: str) -> JSON:
 
     owner = deepcopy(workload) | {"metadata": {"name": name, "namespace": namespace}}
     # `pod_of` gives what all Pods of the workload share, and `numbered` makes the first of them, such as `db-0`.
-    shared = template.pod_of(owner, field="", complain=template.no_complaint)
+    shared = template.pod_of(owner, field="", complain=no_complaint)
     first, *_claims = template.numbered(shared, owner, index=0)
     controller_name = text(shared, "metadata", "ownerReferences", 0, "name")
 

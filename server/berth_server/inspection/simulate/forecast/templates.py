@@ -29,7 +29,7 @@ from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects import template
 from berth_server.objects.item import Item
-from berth_server.objects.json_values import JSON, at
+from berth_server.objects.json_values import JSON, at, no_complaint
 
 NEW: Final = "(new)"
 """The revision of a template that the cluster does not have."""
@@ -274,7 +274,7 @@ def _sets_node_name(made: Item) -> bool:
 def pod_manifest(owner: JSON, revision: str) -> HypotheticalItem:
     """Return the manifest of the Pods that a controller creates. `owner` is the controller's own manifest."""
     # The claim of an ephemeral volume ends with its Pod, so a new Pod must not find the old claim under its name.
-    pod = template.with_unmade_claims(template.pod_of(owner, "", template.no_complaint), {})
+    pod = template.with_unmade_claims(template.pod_of(owner, "", no_complaint), {})
     labels = at(pod, "metadata", "labels")
     if template.REVISION_LABEL in labels:
         labels[template.REVISION_LABEL] = revision
