@@ -134,8 +134,9 @@ def _start_of(status: RunStatus, spec: ParsedSpec) -> int | None:
 
 def _retry_state(raw_conditions: bytes, attempt: int, monotonic: float, before: Item | None) -> Retry | None:
     """Return when the Run began to wait for a retry, or None if it has neither failed nor been reset."""
-    scheduled = _last_condition(raw_conditions, "Scheduled")
-    running = _last_condition(raw_conditions, "Running")
+    conditions = _conditions_by_type(raw_conditions)
+    scheduled = conditions.get("Scheduled", Condition())
+    running = conditions.get("Running", Condition())
     # Each assignment makes the condition Scheduled true, so a reset is later than any failed attempt.
     is_reset = scheduled.status == "False" and scheduled.reason in RESETS_FROM_LIVE_POD
     has_failed = running.status == "False" and attempt > 1
@@ -157,16 +158,14 @@ def _retry_state(raw_conditions: bytes, attempt: int, monotonic: float, before: 
 
 def assigned_at(item: Item) -> int | None:
     """Return when an assigned Run got its Runtime Pod, in wall microseconds, or None if its status does not say."""
-    return micros(_last_condition(item.conditions, "Scheduled").last_transition_time)
+    scheduled = _conditions_by_type(item.conditions).get("Scheduled", Condition())
+    return micros(scheduled.last_transition_time)
 
 
-def _last_condition(raw_conditions: bytes, condition_type: str) -> Condition:
-    """Return the last condition of a type, or an empty one if there is none or the JSON is malformed."""
+def _conditions_by_type(raw_conditions: bytes) -> dict[str, Condition]:
+    """Return the last condition of each type, or nothing if the JSON is malformed."""
     try:
         conditions = _CONDITIONS_DECODER.decode(raw_conditions or b"[]")
     except msgspec.DecodeError:
-        return Condition()
-    for condition in reversed(conditions):
-        if condition.type == condition_type:
-            return condition
-    return Condition()
+        return {}
+    return {condition.type: condition for condition in conditions}

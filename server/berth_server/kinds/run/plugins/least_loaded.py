@@ -26,6 +26,7 @@ from typing_extensions import override
 from berth.amounts import amount
 from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE, WordedScore
 from berth_server.framework.fast_paths import Comparable, RowArgmaxScore
+from berth_server.kinds.run.objects import RUNS
 from berth_server.kinds.run.plugins.integer_loads import IntegerLoadOrder, load_scale
 from berth_server.kinds.run.plugins.load_order import FloatLoadOrder, LoadOrder, Measures
 from berth_server.objects.frozen import Frozen
@@ -89,7 +90,7 @@ class LeastLoaded(Comparable, RowArgmaxScore, WordedScore):
         phrases = []
         for name in sorted(names, key=lambda name: (-Fraction(*use_by_name[name]), name)):
             units, capacity = use_by_name[name]
-            phrases.append(f"{amount(units)} of {amount(capacity)} {'slots' if name == 'runs' else name}")
+            phrases.append(f"{amount(units)} of {amount(capacity)} {'slots' if name == RUNS else name}")
         return ", ".join(phrases)
 
     @override
