@@ -40,7 +40,7 @@ async def table(cluster: Cluster, world: LivedIn) -> Iterator[str]:
     """Measure every setup with the same Pods, and return the lines of the table."""
     count = len(world.nodes) // 2
     objects, pods = left_to_callers(world, 2 * count)
-    rows: dict[str, list[str]] = {}
+    lines = ["| connection | call | median, ms | 99th percentile, ms | calls a second |", "|---|---|---|---|---|"]
     for setup in SETUPS:
         async with _connected(cluster, world, setup) as (track, calls):
             await track.add(objects)
@@ -51,9 +51,8 @@ async def table(cluster: Cluster, world: LivedIn) -> Iterator[str]:
         for name, timing in alone.items():
             middle, high = median(timing.calls), quantiles(timing.calls, n=100, method="inclusive")[-1]
             rate = count / sum(together[name].turns)
-            rows.setdefault(name, []).append(f"{middle * 1e3:.1f} / {high * 1e3:.1f} / {rate:,.0f}")
-    lines = [["call", *SETUPS], ["---"] * (len(SETUPS) + 1), *([name, *cells] for name, cells in rows.items())]
-    return (f"| {' | '.join(cells)} |" for cells in lines)
+            lines.append(f"| {setup} | {name} | {middle * 1e3:.1f} | {high * 1e3:.1f} | {rate:,.0f} |")
+    return iter(lines)
 
 
 async def _time(calls: dict[str, Call], pods: Sequence[Json], *, callers: int) -> dict[str, Timing]:

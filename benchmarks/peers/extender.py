@@ -1,23 +1,26 @@
-"""kube-scheduler with Berth's extender, beside kube-scheduler alone. The CPU and memory are those of both processes.
+"""kube-scheduler with Berth's extender, beside kube-scheduler alone and with `least_extender`.
+
+The CPU and memory are those of both processes.
 
 `python -m benchmarks.peers.extender` measures how soon rejected Pods are bound after a reservation is released.
 """
 
 import subprocess
+import sys
 import tempfile
 import time
 import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
 import uvloop
 import yaml
 
+from benchmarks.peers import schedulers
 from benchmarks.peers.case import Case
 from benchmarks.peers.pods import plain
-from benchmarks.peers.schedulers import berth, kube_scheduler
 from testkit.cluster.api import admin
 from testkit.cluster.binaries import require
 from testkit.cluster.extender import GROUPS, flood
@@ -30,13 +33,30 @@ from testkit.programs.ports import free_port
 @contextmanager
 def extended(cluster: Cluster, config: Mapping[str, Any], *flags: str) -> Iterator[Sequence[int]]:
     """Run Berth, and once its extender answers, kube-scheduler with the configuration that Berth prints."""
-    flag = f"--extender-listen=127.0.0.1:{free_port()}"
-    printed = subprocess.run([COMMAND, "extender-config", flag], capture_output=True, check=True).stdout  # noqa: S603
+    port = free_port()
+    with (
+        schedulers.berth(cluster, {**GROUPS, **config}, f"--extender-listen=127.0.0.1:{port}", *flags) as ours,
+        _kube_scheduler_calling(cluster, port) as theirs,
+    ):
+        yield [*ours, *theirs]
+
+
+@contextmanager
+def _least_extended(cluster: Cluster, _: Mapping[str, Any]) -> Iterator[Sequence[int]]:
+    port = free_port()
+    command = [sys.executable, "-m", "benchmarks.peers.least_extender", str(cluster.kubeconfig()), str(port)]
+    with (
+        schedulers.running(command, cluster.folder / "least.log") as least,
+        _kube_scheduler_calling(cluster, port) as theirs,
+    ):
+        yield [least, *theirs]
+
+
+def _kube_scheduler_calling(cluster: Cluster, port: int) -> AbstractContextManager[Sequence[int]]:
+    printed = subprocess.check_output([COMMAND, "extender-config", f"--extender-listen=127.0.0.1:{port}"])  # noqa: S603
     extenders = yaml.safe_load(printed)["extenders"]
-    with berth(cluster, {**GROUPS, **config}, flag, *flags) as ours:
-        _until_ready(extenders[0]["urlPrefix"])
-        with kube_scheduler(cluster, config, extenders=extenders) as theirs:
-            yield [*ours, *theirs]
+    _until_ready(extenders[0]["urlPrefix"])
+    return schedulers.kube_scheduler(cluster, {}, extenders=extenders)
 
 
 def _until_ready(url: str) -> None:
@@ -55,6 +75,13 @@ CASES: Final = (
         "2,000 plain Pods on 1,000 Nodes, kube-scheduler with the extender",
         plain(1000),
         ours=extended,
+    ),
+    Case(
+        "least-extender",
+        "Berth's extender, against one that decides nothing",
+        plain(1000),
+        ours=extended,
+        theirs=_least_extended,
     ),
 )
 

@@ -19,7 +19,7 @@ from testkit.cluster.rate import assign
 
 @asynccontextmanager
 async def run_events(api: Api, namespace: str) -> AsyncIterator[AsyncIterator[JSON]]:
-    """Watch the Runs of a namespace. Unlike an informer it never pauses to batch events, so they can be timed."""
+    """Watch the Runs of a namespace."""
     path = path_of("Run", namespace)
     async with api.connection.stream(path, params={"watch": "1"}, accept=JSON_TYPE, silence=PATIENCE) as response:
         yield (msgspec.json.decode(line) async for line in response.content)

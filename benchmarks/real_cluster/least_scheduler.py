@@ -1,6 +1,6 @@
 """A scheduler of Runs that decides nothing: it watches what Berth watches, and assigns each new Run to one name.
 
-A Run's wait under it is the limit for any scheduler in Python. Its argument is a kubeconfig with a token.
+Its rate and its waits are the limit for any scheduler in Python. Its argument is a kubeconfig with a token.
 """
 
 import asyncio
@@ -15,23 +15,28 @@ import uvloop
 import yaml
 
 from testkit.cluster.api import JSON
-from testkit.cluster.rate import assignment_of
+from testkit.cluster.rate import AT_ONCE, assignment_of
 
 _API: Final = "/apis/kruntimes.io/v1alpha1"
 
 
-async def _schedule(kubeconfig: JSON) -> None:
-    session = aiohttp.ClientSession(
-        kubeconfig["clusters"][0]["cluster"]["server"],
-        headers={"Authorization": f"Bearer {kubeconfig['users'][0]['user']['token']}"},
-        connector=aiohttp.TCPConnector(ssl=False),
-        timeout=aiohttp.ClientTimeout(),
-    )
-    async with session, asyncio.TaskGroup() as tasks:
+async def _schedule(kubeconfig: Path) -> None:
+    async with session_for(kubeconfig) as session, asyncio.TaskGroup() as tasks:
         tasks.create_task(_read_heartbeats(session))
         async for event in _events(session, f"{_API}/runs"):
             if event["type"] == "ADDED":
                 tasks.create_task(_assign(session, event["object"]))
+
+
+def session_for(kubeconfig: Path) -> aiohttp.ClientSession:
+    """Return a plain session for a test cluster, so that a baseline pays nothing for Berth's own client."""
+    config = yaml.safe_load(kubeconfig.read_bytes())
+    return aiohttp.ClientSession(
+        config["clusters"][0]["cluster"]["server"],
+        headers={"Authorization": f"Bearer {config['users'][0]['user']['token']}"},
+        connector=aiohttp.TCPConnector(ssl=False, limit=AT_ONCE),
+        timeout=aiohttp.ClientTimeout(),
+    )
 
 
 async def _read_heartbeats(session: aiohttp.ClientSession) -> None:
@@ -54,4 +59,4 @@ async def _assign(session: aiohttp.ClientSession, run: JSON) -> None:
 
 
 if __name__ == "__main__":
-    uvloop.run(_schedule(yaml.safe_load(Path(sys.argv[1]).read_text())))
+    uvloop.run(_schedule(Path(sys.argv[1])))

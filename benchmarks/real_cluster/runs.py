@@ -1,9 +1,9 @@
-"""`make bench NAME=runs`: times Runs on a real API server, beside a loop that only writes assignments.
+"""`make bench NAME=runs`: times Runs on a real API server, beside `least_scheduler`, which decides nothing.
 
 Each scheduler is a process with its defaults, and gets a new API server. The Runs of a burst exist before the scheduler
 starts, and one watch times them from the first assignment to the last. All Runtime Pods send heartbeats.
 
-In the case `stream`, Runs arrive at random, and their wait is compared with that under `least_scheduler`.
+In the case `stream`, Runs arrive at random, and their waits are compared.
 """
 
 import argparse
@@ -31,6 +31,7 @@ from testkit.cluster.processes import Cluster
 from testkit.cluster.rate import AT_ONCE, PODS, RUNS, assign
 
 BARE: Final = "bare loop"
+"""This program itself, which writes the assignments without watching anything."""
 BERTH: Final = "Berth"
 LIMIT_SECONDS: Final = 120
 """A slower scheduler is stopped, and gets the rate that it has had so far."""
@@ -112,7 +113,7 @@ class Assignments:
 
 
 async def _race(case: Case, who: str, cluster: Cluster) -> list[Figure]:
-    """Time one burst. `who` is BARE, BERTH, or the program of kruntimes' scheduler."""
+    """Time one burst. `who` is BARE, LEAST, BERTH, or the program of kruntimes' scheduler."""
     async with admin(cluster) as api:
         namespaces = [await api.new_namespace() for _ in range(case.namespaces)]
         runs = await in_parallel(
@@ -124,7 +125,8 @@ async def _race(case: Case, who: str, cluster: Cluster) -> list[Figure]:
             for number in range(PODS)
         )
         async with beating(api, pods), asyncio.TaskGroup() as tasks:
-            seen = Assignments(api, case.capacity, tasks, ends_runs=case.capacity * PODS < RUNS)
+            capacity = RUNS + SINGLES if who == LEAST else case.capacity  # it puts all Runs on one name
+            seen = Assignments(api, capacity, tasks, ends_runs=case.capacity * PODS < RUNS)
             following = tasks.create_task(seen.follow(cluster, cluster.revision()))
             with ExitStack() as stack:
                 pids = _start(who, cluster, stack)
@@ -242,6 +244,7 @@ def _race_bursts(names: Sequence[str], kruntimes: str | None) -> bool:
         rate = _measure(name, BERTH)
         ratios[name] = rate / bare_rate
         print(f"  Berth is {ratios[name]:.2f} times as fast as the bare loop")
+        print(f"  Berth is {rate / _measure(name, LEAST):.2f} times as fast as the least scheduler")
         if kruntimes:
             print(f"  Berth is {rate / _measure(name, kruntimes):.1f} times as fast as kruntimes")
     return ratios.get("one-pool", GOAL) >= GOAL
