@@ -11,7 +11,7 @@
 //	}
 //	return hold.Bind(ctx)
 //
-// Every error of a call is either passing or final; see [Error]. The client repeats a call after a passing error, so a
+// Every error of a call is either transient or final; see [Error]. The client repeats a call after a transient error, so a
 // controller needs no retries of its own for a failover or an outage of the API server.
 package berth
 
@@ -164,7 +164,7 @@ func (c *Client) toLeader(redirect *Error) (*grpc.ClientConn, error) {
 		return nil, err
 	}
 	if c.leader != nil {
-		c.leader.Close() // its calls fail with a passing error, and are repeated
+		c.leader.Close() // its calls fail with a transient error, and are repeated
 	}
 	c.leader = leader
 	return leader, nil
@@ -213,7 +213,7 @@ func hostOf(target string) string {
 type tokenFile string
 
 func (path tokenFile) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
-	// Both errors are passing, because a sidecar may be writing the file.
+	// Both errors are transient, because a sidecar may be writing the file.
 	content, err := os.ReadFile(string(path))
 	if err != nil {
 		return nil, status.Errorf(codes.Unavailable, "cannot read the token file: %v", err)

@@ -107,7 +107,7 @@ func isPassing(code codes.Code, reason string, metadata map[string]string) bool 
 	if metadata["passing"] == "true" {
 		return true
 	}
-	// A server of 0.2.0 does not mark its passing errors.
+	// A server of 0.2.0 does not mark its transient errors.
 	return code == codes.Unavailable || reason == "OVER_LIMIT" || metadata["kept"] != "" || metadata["leader_address"] != ""
 }
 

@@ -101,7 +101,7 @@ func (s *groupSubject) reserve(ctx context.Context, h *Hold) ([]*berthv1.Reserva
 	return nil, notPlaced(verdict.GetReason(), answer.GetPlan().GetMessage())
 }
 
-// bind repeats BindGroup while a member's error is passing, and while each answer shows further members as bound.
+// bind repeats BindGroup while a member's error is transient, and while each answer shows further members as bound.
 func (s *groupSubject) bind(ctx context.Context, h *Hold) error {
 	s.hasTriedBind = true
 	request := &berthv1.BindGroupRequest{OwnerToken: h.options.OwnerToken}
@@ -131,7 +131,7 @@ func (s *groupSubject) bind(ctx context.Context, h *Hold) error {
 	})
 }
 
-// noteMembers marks the members that are bound, and returns the first passing and the first final error of the others.
+// noteMembers marks the members that are bound, and returns the first transient and the first final error of the others.
 func noteMembers(h *Hold, answer *berthv1.BindGroupResponse) (passing, final error) {
 	for _, member := range answer.GetMembers() {
 		if member.GetFailure() == nil {

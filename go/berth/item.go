@@ -63,7 +63,7 @@ func itemOf(reservation *berthv1.Reservation) *berthv1.Item {
 }
 
 // Transfer gives the place to another item, which Bind then assigns. If that item does not fit there, the first one
-// keeps the place. After a passing error, or if ctx ends, either may have it: call Transfer again before Bind.
+// keeps the place. After a transient error, or if ctx ends, either may have it: call Transfer again before Bind.
 func (h *Hold) Transfer(ctx context.Context, to *berthv1.Item) error {
 	err := h.change(ctx, func(ctx context.Context) error {
 		item, ok := h.subject.(*itemSubject)

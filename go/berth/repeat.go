@@ -26,7 +26,7 @@ type eachTry struct {
 	timeout time.Duration
 }
 
-// Invoke makes a unary call, and repeats it after each passing error. Every call of Berth can safely be repeated.
+// Invoke makes a unary call, and repeats it after each transient error. Every call of Berth can safely be repeated.
 func (c *Client) Invoke(ctx context.Context, method string, request, reply any, options ...grpc.CallOption) error {
 	ctx, cancel := c.withDeadline(ctx)
 	defer cancel()
@@ -147,7 +147,7 @@ func repeatUntilSeen(ctx context.Context, call func() error) error {
 	}
 }
 
-// gaveUp returns the error of a call whose context has ended. After a deadline, it also wraps the last passing error.
+// gaveUp returns the error of a call whose context has ended. After a deadline, it also wraps the last transient error.
 func gaveUp(ctx context.Context, last *Error) error {
 	cause := context.Cause(ctx)
 	if errors.Is(cause, context.DeadlineExceeded) {

@@ -1956,7 +1956,7 @@ func (x *RenewReservationsRequest) GetRenewals() []*Renewal {
 	return nil
 }
 
-// Reservations that have the same term and owner token.
+// Reservations that have the same time to live and owner token.
 type Renewal struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The `id` of each reservation. That of any member stands for its group.

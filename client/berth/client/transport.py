@@ -5,7 +5,7 @@ The other files of this package build a request, and pass it to one of three met
 - `_call` follows a redirect to the leader, and repeats the request during a failover. It raises every other error,
   because the caller of a read may want to know that the server is busy or behind.
 - `_write` is for a call that reserves, waits, renews, transfers, binds or releases. It repeats the request after every
-  *passing* error. That is a transient error (`BerthError.passing`), such as a lost connection or a rate limit.
+  transient error (`BerthError.passing`), such as a lost connection or a rate limit.
 - `_stream` is like `_call`, for an RPC that returns a stream.
 
 All tries of one call share one deadline. The address that the user gave as `target` may lead to any replica.
@@ -97,7 +97,7 @@ class Transport:
     """The connection behind `berth.Client`."""
 
     waits_for_leader = True
-    """Whether a call is repeated after a passing error. The CLI turns this off, to report an outage at once."""
+    """Whether a call is repeated after a transient error. The CLI turns this off, to report an outage at once."""
 
     def __init__(
         self,
@@ -210,12 +210,12 @@ class Transport:
         return await self._call(method, request, until - time.monotonic() - self._deadline)
 
     async def _write(self, method: "_Method[Request, Response]", request: Request, wait: float = 0.0) -> Response:
-        """Like `_call`, for a call that changes a reservation. It is repeated after every passing error."""
+        """Like `_call`, for a call that changes a reservation. It is repeated after every transient error."""
         until = time.monotonic() + self._deadline + wait
         return await self._repeat(lambda: self._call_until(method, request, until), until)
 
     async def _repeat(self, call: Callable[[], Awaitable[Response]], until: float | None = None) -> Response:
-        """Repeat `call` while it fails with a passing error, until the monotonic time `until` or for one deadline."""
+        """Repeat `call` while it fails with a transient error, until the monotonic time `until` or for one deadline."""
         if until is None:
             until = time.monotonic() + self._deadline
         tries = count(1)

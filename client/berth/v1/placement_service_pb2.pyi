@@ -963,7 +963,7 @@ Global___RenewReservationsRequest: _TypeAlias = RenewReservationsRequest  # noqa
 
 @_typing.final
 class Renewal(_message.Message):
-    """Reservations that have the same term and owner token."""
+    """Reservations that have the same time to live and owner token."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -2,7 +2,7 @@
 
 "Nothing fits" is a result, not an error.
 
-Each error is either passing or final. After a passing error, such as NO_LEADER, the same call may succeed a moment
+Each error is either transient or final. After a transient error, such as NO_LEADER, the same call may succeed a moment
 later, so a client repeats it. After a final error, such as UNKNOWN_ITEM, the caller has to change something first.
 """
 
@@ -17,7 +17,7 @@ POSTPONED: Final = "Postponed"
 KEPT: Final = "kept"
 """The key in the metadata of a failed bind whose reservation stays, so that the caller can repeat the call."""
 PASSING: Final = "passing"
-"""The key that is "true" in the metadata of every passing error that a client receives."""
+"""The key that is "true" in the metadata of every transient error that a client receives."""
 
 
 class Reason(Enum):
@@ -64,15 +64,15 @@ ALWAYS_PASSING: Final = frozenset(
         Reason.ACCESS_UNKNOWN,
     }
 )
-"""The reasons whose errors are all passing. TOO_MANY_HELD is final, because the caller has to bind or release first."""
+"""The reasons whose errors are transient. TOO_MANY_HELD is final, because the caller has to bind or release first."""
 _SIGNS_OF_PASSING: Final = (PASSING, KEPT, "leader_address")
-"""An error whose metadata has one of these keys is passing, whatever its reason."""
+"""An error whose metadata has one of these keys is transient, whatever its reason."""
 
 
 def is_passing(reason: Reason, metadata: Mapping[str, str]) -> bool:
     """Whether the same call may succeed later.
 
-    An error whose reason is not in ALWAYS_PASSING is passing in three cases: it was marked so, it is a failed bind
+    An error whose reason is not in ALWAYS_PASSING is transient in three cases: it was marked so, it is a failed bind
     whose reservation stays, or it names the leader at which to repeat the call.
     """
     return reason in ALWAYS_PASSING or any(key in metadata for key in _SIGNS_OF_PASSING)
