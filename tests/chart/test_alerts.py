@@ -17,7 +17,7 @@ HEALTHY: Final = {
     'grpc_server_handled_total{grpc_code="OK"}': "0+60x60",
     'grpc_server_handled_total{grpc_code="INTERNAL"}': "0x60",
     "berth_snapshot_age_seconds": "5x60",
-    "berth_assumed_oldest_age_seconds": "1x60",
+    "berth_binding_oldest_age_seconds": "1x60",
     'berth_queue_activations_total{cause="sweep"}': "0x60",
     'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le="0.005"}': "0+60x60",
     'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le="0.25"}': "0+60x60",
@@ -65,8 +65,10 @@ SLOW: Final = 'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le=
         pytest.param({'grpc_server_handled_total{grpc_code="INTERNAL"}': "0+1x60"}, {"BerthFails"}, id="bugs"),
         pytest.param({"berth_snapshot_age_seconds": "0+60x60"}, {"BerthViewIsOld"}, id="an old view"),
         pytest.param(
-            {"berth_assumed_oldest_age_seconds": "0+60x60"}, {"BerthReservationIsStuck"}, id="an old reservation"
+            {"berth_binding_oldest_age_seconds": "0+60x60"}, {"BerthReservationIsStuck"}, id="an old reservation"
         ),
+        pytest.param({"berth_assumed_oldest_age_seconds": "0+60x60"}, set(), id="a long hold"),
+        pytest.param({"berth_binding_oldest_age_seconds": "0x59 3600"}, set(), id="the bind of a long hold"),
         pytest.param(
             {'berth_queue_activations_total{cause="sweep"}': "0x55 1x5"}, {"BerthMissedAWakeUp"}, id="one rescued"
         ),

@@ -47,12 +47,12 @@ groups:
           summary: A Berth replica has received nothing from the API server for a minute.
           description: The replica's view of the cluster is stale. Check that its Node can reach the API server.
       - alert: BerthReservationIsStuck
-        expr: max(berth_assumed_oldest_age_seconds{job="berth-metrics",namespace="berth"}) > 300
+        expr: max(berth_binding_oldest_age_seconds{job="berth-metrics",namespace="berth"}) > 300
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: A Berth reservation is older than five minutes.
-          description: A write of unknown outcome is not settled, or a caller keeps renewing a reservation. `berth get reservations -A` names the owner.
+          summary: Berth has been binding a reservation for at least five minutes.
+          description: A write of unknown outcome is not settled, or a volume or device is not ready. `berth get reservations -A` shows the state.
       - alert: BerthMissedAWakeUp
         expr: sum(increase(berth_queue_activations_total{cause="sweep",job="berth-metrics",namespace="berth"}[10m])) > 0
         labels: {severity: warning}

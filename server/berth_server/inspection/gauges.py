@@ -3,6 +3,7 @@
 They are set from the event loop instead of at scrape time, because scrapes run on another thread.
 """
 
+from collections.abc import Iterable
 from typing import Final
 
 from berth_server.objects.clock import SECOND
@@ -11,6 +12,7 @@ from berth_server.observability.memory import memory_limit
 from berth_server.placement.recovery import rescue
 from berth_server.placement.service import PlacementService
 from berth_server.queue.wait import WaitReason
+from berth_server.state.reservation_records import Reservation, State
 
 PERIOD_SECONDS: Final = 5.0
 
@@ -51,14 +53,17 @@ def _refresh_reservations(service: PlacementService) -> None:
     metrics = service.metrics
     metrics.standing.set(len(service.state.kept_places.standings))
     metrics.assumed.set(len(service.reservations))
-    metrics.assumed_oldest_age.set(_age_of_oldest_reservation(service))
+    metrics.assumed_oldest_age.set(_age_of_oldest(service, service.reservations))
+    # A caller may hold a place for hours on purpose. Only the other reservations can be stuck.
+    binding = (each for each in service.reservations if not (each.is_callers and each.state is State.HELD))
+    metrics.binding_oldest_age.set(_age_of_oldest(service, binding))
 
     post_filter = service.preemption.post_filter  # None if preemption is off
     metrics.preemptions_ongoing.set(0 if post_filter is None else len(post_filter.actuator.ongoing))
 
 
-def _age_of_oldest_reservation(service: PlacementService) -> float:
-    oldest = next(iter(service.reservations), None)  # reservations are kept in the order of their creation
+def _age_of_oldest(service: PlacementService, reservations: Iterable[Reservation]) -> float:
+    oldest = next(iter(reservations), None)  # reservations are kept in the order of their creation
     if oldest is None:
         return 0.0
     seconds = (service.clock.wall() - oldest.created_at) / SECOND

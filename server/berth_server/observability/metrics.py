@@ -283,6 +283,10 @@ class Metrics:
         self.assumed_oldest_age = self._gauge(
             "berth_assumed_oldest_age_seconds", "Age of the oldest reservation, in seconds."
         )
+        self.binding_oldest_age = self._gauge(
+            "berth_binding_oldest_age_seconds",
+            "Age of the oldest reservation, in seconds, without those that a caller holds and has not asked to bind.",
+        )
         self.snapshot_age = self._gauge(
             "berth_snapshot_age_seconds", "Seconds since the view of the cluster was last known to be up to date."
         )

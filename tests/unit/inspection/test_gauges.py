@@ -1,6 +1,9 @@
 """Gauges that are periodically computed from the state."""
 
+import asyncio
 from dataclasses import replace
+
+import pytest
 
 from berth_server.api.requests import ReleaseRequest
 from berth_server.driver.loop import OWNER
@@ -64,6 +67,28 @@ async def test_what_a_list_shows_in_the_wrong_order_is_not_counted() -> None:
     harness.service.ingest.replace(replace(whole, resources=[ended], first=False))
     refresh(harness.service)
     assert harness.metric("berth_overcommits_total") == 0
+
+
+@pytest.mark.parametrize(
+    ("binder", "want_age"),
+    [
+        pytest.param(None, 0, id="only-a-hold"),
+        pytest.param("caller", 7, id="the-holder-binds"),
+        pytest.param("driver", 2, id="a-younger-bind-beside-the-hold"),
+    ],
+)
+async def test_only_a_bind_can_look_stuck(binder, want_age):
+    harness = await Harness(runtime_pod(), run("a"), run("b")).start()
+    reservation = await harness.reserve("a", hold=60, owner="me")
+    await harness.advance(5)
+    harness.store.held = True
+    binds = {None: harness.rest, "caller": lambda: harness.bind(reservation.id, owner="me"), "driver": harness.drive}
+    binding = asyncio.create_task(binds[binder]())
+    await harness.rest()
+    await harness.advance(2)
+    refresh(harness.service)
+    binding.cancel()
+    assert harness.metric("berth_binding_oldest_age_seconds") == want_age
 
 
 async def test_the_oldest_reservation_has_an_age() -> None:

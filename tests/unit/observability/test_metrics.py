@@ -26,6 +26,7 @@ WANT_FAMILIES = {
     "berth_waiting": "gauge",
     "berth_assumed": "gauge",
     "berth_assumed_oldest_age_seconds": "gauge",
+    "berth_binding_oldest_age_seconds": "gauge",
     "berth_snapshot_age_seconds": "gauge",
     "berth_history_entries": "gauge",
     "berth_inflight_events": "gauge",
