@@ -6,6 +6,8 @@ import re
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -43,6 +45,17 @@ class Terminal:
         done = await self.run(script)
         assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
         return done.stdout
+
+    @contextmanager
+    def running(self, command: str) -> Iterator[None]:
+        """Keep a command running during the block, as in a second terminal."""
+        with subprocess.Popen(
+            ["/bin/bash", "-c", f"exec {command}"], cwd=self._folder, env=self.environment
+        ) as started:
+            try:
+                yield
+            finally:
+                started.kill()
 
     async def follow(self, page: Path) -> None:
         """Run the `console` blocks of a page. A `get` is repeated until the cluster has got that far."""

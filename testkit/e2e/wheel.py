@@ -1,6 +1,7 @@
 """Tests installs of the wheel, of a git URL and by the lines of the docs: `make test-wheel`. Needs a package index."""
 
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -13,8 +14,9 @@ from berth.extras import missing
 from testkit.chart.binaries import obtain
 from testkit.e2e import install_lines
 from testkit.e2e.process import DEADLINE, environment, serving, short_directory
-from testkit.files.markdown import blocks
+from testkit.files.markdown import examples
 from testkit.paths import ROOT
+from testkit.plugins.installing import EXAMPLE
 from testkit.ui.browser import ui
 
 OF_THE_SERVER = {"numpy", "aiohttp", "uvloop"}
@@ -22,7 +24,7 @@ OF_THE_SERVER = {"numpy", "aiohttp", "uvloop"}
 
 def main() -> None:
     """Go from `pip install` to a score in three lines of Python, and from the `cli` extra to `berth why`."""
-    program = next(iter(blocks((ROOT / "docs" / "reference" / "sdk.md").read_text(encoding="utf-8"), "python")))
+    program = examples("reference/sdk", "python")[0]
     assert len([line for line in program.splitlines() if line]) == 3
     with short_directory() as home, serving() as (_, address):
         _run(ROOT, sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", home)
@@ -60,6 +62,16 @@ def main() -> None:
     assert any(".whl" in line for line in lines), lines
     for line in lines:
         sys.stdout.write(f"{line}\n  kubectl berth why -A: {install_lines.install_and_ask(line).splitlines()[0]}\n")
+    sys.stdout.write(f"the example plugin, pytest:\n{_install_and_test_plugin()}")
+
+
+def _install_and_test_plugin() -> str:
+    """Follow "Write a plugin" in a new folder."""
+    install = examples("tasks/write-a-plugin", "sh")[0].replace("python3", shlex.quote(sys.executable))
+    with short_directory() as home:
+        folder = shutil.copytree(EXAMPLE, home / "plugin")
+        _run(folder, "sh", "-ec", install.replace("PATH/TO/berth", str(install_lines.clone(home))))
+        return _run(folder, ".venv/bin/pytest", "-q")
 
 
 def _git_requirement(home: Path) -> str:

@@ -40,6 +40,11 @@ def blocks(text: str, *languages: str) -> list[str]:
     return [body for found, body in _FENCE.findall(text) if found in languages]
 
 
+def examples(page: str, *languages: str) -> list[str]:
+    """Return the `blocks` of a page of the manual, such as `tasks/install`."""
+    return blocks((ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8"), *languages)
+
+
 def transcript(block: str) -> list[tuple[str, str]]:
     """Split a `console` block into its commands, each with the output that it shows."""
     parts = (part.partition("\n") for part in re.split(r"^\$ ", block, flags=re.MULTILINE)[1:])

@@ -7,6 +7,7 @@ import pytest
 import yaml
 
 from testkit.chart.rendering import CHART
+from testkit.files.markdown import examples
 
 KRUNTIMES = ("kruntimes.io/v1alpha1", "kruntimes.io/v1alpha1/Run")
 OPENSHIFT = ("security.openshift.io/v1",)
@@ -70,7 +71,8 @@ def test_the_flow_schema_has_a_served_version(chart, version, want):
 def test_as_a_subchart(chart, tmp_path, alias):
     """It accepts the parent's `global`, and `enabled` switches it off."""
     shutil.copytree(CHART, tmp_path / "charts" / "berth")
-    dependency = {"name": "berth", "version": "*", "alias": alias, "condition": f"{alias}.enabled"}
+    (printed,) = yaml.safe_load(*examples("tasks/install", "yaml"))["dependencies"]
+    dependency = printed | {"alias": alias, "condition": printed["condition"].replace("berth", alias)}
     parent = {"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]}
     (tmp_path / "Chart.yaml").write_text(yaml.safe_dump(parent))
     rendered = chart.render({"global": {"team": "a"}, alias: {"enabled": True, "replicaCount": 3}}, folder=tmp_path)

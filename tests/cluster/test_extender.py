@@ -1,6 +1,7 @@
 """The real kube-scheduler calls the extender of a server process, configured by `berth-server extender-config`."""
 
 import asyncio
+import re
 import subprocess
 from collections import Counter
 from contextlib import asynccontextmanager
@@ -10,12 +11,14 @@ import trustme
 import yaml
 
 import berth
+from berth_server.placement.extender.guard import RESERVED
 from testkit.cluster.api import admin
 from testkit.cluster.extender import GROUPS, all_pods, create, deletable_pod, flood, message, reserve_gang, until_pods
 from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.kube_scheduler import scheduling
 from testkit.cluster.processes import running
 from testkit.e2e.process import ANY_PORT, COMMAND, process
+from testkit.files.markdown import examples
 from testkit.objects.manifests import node_manifest
 from testkit.plugins.installing import install_example
 from testkit.programs.ports import free_port
@@ -82,6 +85,9 @@ async def test_the_example_plugin_keeps_pods_off_a_node(binaries, cluster, api, 
 
         pods = await until_pods(api, decided)
         assert Counter(each["spec"].get("nodeName") for each in pods) == {"open": 2, None: 1}
+        by_plugin, by_reservation = re.findall(r"node\(s\)[^,.]+", *examples("tasks/extend-kube-scheduler", "text"))
+        assert by_plugin in "".join(map(message, pods))
+        assert by_reservation == RESERVED  # which `flood` finds in the messages
 
 
 async def test_a_flood_takes_no_reserved_capacity_and_is_bound_after_its_release(

@@ -7,11 +7,14 @@ import sys
 
 import pytest
 import trustme
+import yaml
 
 from berth_server.config.file import Config, GroupsConfig, PodsConfig
+from testkit.cluster.api import admin as admin_api
 from testkit.cluster.berth import serving
 from testkit.cluster.controllers import controlling
 from testkit.cluster.gates import admission_flags, workload_flags
+from testkit.cluster.kruntimes import add_pod, run_manifest
 from testkit.cluster.kubelet import fake_kubelet
 from testkit.cluster.processes import CRDS, install_crd
 from testkit.cluster.realistic.objects import eventually
@@ -19,10 +22,13 @@ from testkit.cluster.terminal import Terminal
 from testkit.e2e.process import ANY_PORT, process
 from testkit.files import markdown
 from testkit.groups.declared_gangs import COSCHEDULING, crd_of
+from testkit.objects.manifests import node_manifest, pod_manifest
+from testkit.programs.ports import free_port
 
 pytestmark = pytest.mark.cluster
 TASKS = markdown.ROOT / "docs" / "tasks"
 FLAGS = (*admission_flags("ServiceAccount"), "--advertise-address=127.0.0.1")
+PODS = "/api/v1/namespaces/default/pods"
 FULL_QUOTA = {"status": {"hard": {"pods": "2"}, "used": {"pods": "2"}}}
 
 
@@ -70,14 +76,101 @@ async def test_the_commands_for_kruntimes(bare_cluster_of, tmp_path):
     assert "hello" in await terminal.output("berth get runs -A --cluster cluster.json")
 
 
+def choose_ports(terminal):
+    """Keep a server that a page starts off the default ports, and point the command line at that server."""
+    address = f"127.0.0.1:{free_port()}"
+    terminal.environment |= {"BERTH_LISTEN": address, "BERTH_SERVER": address, "BERTH_METRICS_LISTEN": "off"}
+
+
+async def until_prints(terminal, command, pattern):
+    async def has_printed():
+        return re.search(pattern, (await terminal.run(command)).stdout)
+
+    await eventually(f"{pattern} from {command}", has_printed)
+
+
+async def test_a_trial_places_runs_only_in_memory(bare_cluster_of, tmp_path):
+    cluster = bare_cluster_of("1.38", flags=FLAGS)
+    terminal = Terminal(cluster, tmp_path)
+    choose_ports(terminal)
+    await terminal.output(f"kubectl apply -f {CRDS}; kubectl wait crd --all --for condition=Established")
+    async with admin_api(cluster) as api:
+        await api.create(run_manifest("default", "first"))
+        await api.create(run_manifest("default", "second"))
+        await add_pod(api, "default", "py-0", {"runs": 1})
+    (copy, _), (serve, _) = markdown.transcript(markdown.examples("tasks/migrating", "console")[0])
+
+    await terminal.output(copy)
+    with terminal.running(serve):
+        await until_prints(terminal, "berth get runs -A", "first .*Scheduled .*py-0")
+        assert "second" in await terminal.output("berth why -A")
+    assert await terminal.output("kubectl get runs -o jsonpath={..assignedPod}") == ""
+
+
+async def test_the_extender_on_one_machine(binaries, bare_cluster_of, tmp_path):
+    cluster = bare_cluster_of("1.38", flags=FLAGS)
+    terminal = Terminal(cluster, tmp_path)
+    choose_ports(terminal)
+    terminal.environment["PATH"] = f"{binaries.scheduler.parent}:{terminal.environment['PATH']}"
+    await terminal.output('mkdir .kube; cp "$KUBECONFIG" .kube/config')
+    page = (TASKS / "extend-kube-scheduler.md").read_text().replace("8888", str(free_port()))
+    serve, configure, schedule = "".join(markdown.blocks(page, "sh")[:2]).splitlines()
+    (want_config,) = markdown.blocks(page.replace("/home/you", str(tmp_path)), "yaml")
+    cluster.call("POST", "/api/v1/nodes", node_manifest("n1", 4))
+    cluster.call("POST", PODS, pod_manifest("web", 1))
+
+    await terminal.output(configure)
+    assert (tmp_path / "scheduler.yaml").read_text() == want_config
+    with terminal.running(serve), terminal.running(f"{schedule} --secure-port=0"):
+        await until_prints(terminal, "kubectl get pod web -o jsonpath={.spec.nodeName}", "n1")
+
+
+async def test_the_questions_about_your_own_objects(bare_cluster_of, tmp_path):
+    """A Pod and a Job of higher priority want the only Node, which is full. No controller runs."""
+    cluster = bare_cluster_of("1.38", flags=FLAGS)
+    terminal = Terminal(cluster, tmp_path)
+    choose_ports(terminal)
+    await terminal.output("""
+        kubectl create priorityclass urgent --value 1000
+        kubectl create deployment shop --image shop
+        mkdir app
+        sed '/berth.dev/d; s/schedulerName: berth/priorityClassName: urgent/; s/metadata:$/metadata: {}/' \
+            examples/gangs/job.yaml > job.yaml
+        cp job.yaml app
+        echo 'kinds: {pod: {mode: schedule}}' > berth.yaml
+    """)
+    cluster.call("POST", "/api/v1/nodes", node_manifest("n1", 4))
+    cluster.call("POST", PODS, pod_manifest("victim", 4, nodeName="n1"))
+    cluster.call("POST", PODS, pod_manifest("web", 1))
+    of_pod, of_workload, of_all = (
+        markdown.examples("tasks/pending-pod", "text")[0].replace("NAMESPACE", "default").splitlines()
+    )
+    preempt, simulate = markdown.examples("tasks/preview-preemption", "text")[0].splitlines()
+
+    with terminal.running("berth-server serve --leader-elect off --config berth.yaml"):
+        await until_prints(terminal, simulate, "4 of 4")
+    del terminal.environment["BERTH_SERVER"]
+    assert "pod/web is Pending" in await terminal.output(of_pod.replace("NAME", "web"))
+    assert "deployment/shop has no Pods" in await terminal.output(of_workload.replace("NAME", "shop"))
+    assert "web" in await terminal.output(of_all)
+    assert re.search("default +victim +n1", await terminal.output(preempt))
+
+
 async def test_the_commands_that_change_a_release(bare_cluster_of, tmp_path):
-    """The extender's `kubectl exec` is left out, because it needs a kubelet."""
+    """No container runs here, so the command of `kubectl exec` runs in the test, on the release's configuration."""
     terminal = Terminal(bare_cluster_of("1.38", flags=FLAGS), tmp_path)
     (tmp_path / "charts").symlink_to(markdown.ROOT / "charts")
-    install, save_ca, _ = commands_of("extend-kube-scheduler.md")
+    install, save_ca, print_config = commands_of("extend-kube-scheduler.md")
     for command in (install, save_ca, *commands_of("upgrading.md"), *commands_of("../concepts/preemption.md")):
         await terminal.output(command.removesuffix(" | grep UID"))
     assert "BEGIN CERTIFICATE" in (tmp_path / "berth-ca.crt").read_text()
+
+    await terminal.output(r"kubectl -n berth get configmap berth -o 'jsonpath={.data.berth\.yaml}' > berth.yaml")
+    (find_address,) = re.findall(r"^address=.*", (TASKS / "extend-kube-scheduler.md").read_text(), re.MULTILINE)
+    in_container = print_config.partition(" -- ")[2].replace("/etc/berth/config/", "")
+    extender = yaml.safe_load(await terminal.output(f"{find_address}; {in_container}"))["extenders"][0]
+    assert re.fullmatch(r"https://[\d.]+:8888", extender["urlPrefix"])
+    assert extender["tlsConfig"]["serverName"] == "berth.berth.svc"
 
 
 async def test_the_gate_stops_only_an_upgrade_that_gets_stuck(bare_cluster_of, tmp_path):

@@ -1,11 +1,13 @@
 """Preemption by the running service: the writes, the held capacity, and the rules of kube-scheduler 1.38."""
 
 import pytest
+import yaml
 
 from berth_server.api.requests import GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.run.kind import run_kind
 from testkit.builders import ago, run, runtime_pod
+from testkit.files.markdown import examples
 from testkit.groups.group_objects import composite, member_pod, member_run, pod_group
 from testkit.kinds import pod_kind
 from testkit.pods import SCHEDULING, budget_json, named, node_json, node_of, pod_json
@@ -24,6 +26,7 @@ async def test_a_pod_evicts_the_cheapest_victim_and_is_bound_when_it_has_gone():
     )
     assert (target["status"], target["reason"]) == ("True", "PreemptionByScheduler")
     assert target["message"] == "berth: preempting to accommodate a higher priority pod"
+    assert yaml.safe_load(examples("concepts/preemption", "text")[0]).items() <= target.items()
     assert h.events.preempted == [("v1", "Preempted by pod ns/high on node n1", "")]
     await h.terminate("v1")
     assert (h.evicted, h.nominated("high"), node_of(h, "high")) == (["v1"], "", "n1")
