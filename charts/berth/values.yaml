@@ -87,7 +87,7 @@ groups:
   # -- API version of CompositePodGroups: `off`, `v1beta1` or `v1alpha3`.
   compositePodGroup: "off"
 preemption:
-  # -- Evict Pods of lower priority for Pods and groups that fit nowhere. With `kinds.pod.mode: schedule`, it grants `delete` on Pods. The other settings go under `config.file`.
+  # -- Evict Pods of lower priority for Pods and groups that fit nowhere. With `kinds.pod.mode: schedule`, it grants `delete` on Pods. The other settings go under `config.preemption`.
   enabled: false
   # -- Keep other schedulers off the Nodes of a preemption with a taint. It grants `patch` on Nodes.
   taintNodes: false

@@ -215,6 +215,14 @@ def test_every_key_that_the_server_accepts_is_described() -> None:
     assert [key for key in keys if not re.search(rf"`{re.escape(key)}\W", page)] == []
 
 
+def test_every_key_named_below_the_charts_value_config_exists():
+    text = "".join(map(_read, [*MANUAL, ROOT / "charts" / "berth" / "README.md"]))
+    named = set(re.findall(r"`config\.(?!yaml)([\w.]+)", text))
+    page = _read(reference.KEYS)
+    assert named
+    assert [key for key in named if not re.search(rf"`{re.escape(key)}\W", page)] == []
+
+
 def test_every_metric_named_exists() -> None:
     """The manual names only metrics of the generated list."""
     known = {row[0] for row in markdown.table(_read(reference.FOLDER / "metrics.md"), "metric", "type")}
