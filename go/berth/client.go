@@ -11,8 +11,8 @@
 //	}
 //	return hold.Bind(ctx)
 //
-// Every error of a call is either transient or final; see [Error]. The client repeats a call after a transient error, so a
-// controller needs no retries of its own for a failover or an outage of the API server.
+// Every error of a call is either transient or final; see [Error]. The client repeats a call after a transient error,
+// so a controller needs no retries of its own for a failover or an outage of the API server.
 package berth
 
 import (

@@ -131,7 +131,7 @@ func (s *groupSubject) bind(ctx context.Context, h *Hold) error {
 	})
 }
 
-// noteMembers marks the members that are bound, and returns the first transient and the first final error of the others.
+// noteMembers marks the bound members, and returns the first transient and the first final error of the others.
 func noteMembers(h *Hold, answer *berthv1.BindGroupResponse) (passing, final error) {
 	for _, member := range answer.GetMembers() {
 		if member.GetFailure() == nil {

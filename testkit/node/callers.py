@@ -5,6 +5,7 @@ from typing import Final
 import yaml
 
 from testkit.cluster.api import JSON
+from testkit.files.markdown import examples
 from testkit.node.commands import sh, until_prints
 from testkit.node.launch import ASK_IMAGE, VERSION
 from testkit.node.release import idle_pod
@@ -64,10 +65,13 @@ with berth.SyncClient.in_cluster("berth") as client:
 
 
 async def ask_without_mounts(account: str) -> list[str]:
-    """Score the Run load/asked from Pods that have only their ordinary token. Return the logs of Go and of Python."""
+    """Score the Run load/asked from Pods that have only their ordinary token. Return the logs of Go, Python and sh."""
+    line = examples("tasks/ask-from-a-pod", "text")[-1]
+    line = line.replace("train-vision-1 -n data", "asked -n load").replace("kruntimes-system", "berth")
     containers = {
         "ask-go": {"image": ASK_IMAGE, "args": ["berth", "load", "asked"]},
         "ask-python": {"image": _IMAGE, "command": ["python", "-c", _ASKER]},
+        "ask-shell": {"image": _IMAGE, "command": ["sh", "-c", line]},
     }
     logs = []
     for name, container in containers.items():

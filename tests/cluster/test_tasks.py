@@ -54,7 +54,7 @@ async def test_the_commands_for_kruntimes(bare_cluster_of, tmp_path):
     """Objects stand in for kruntimes, whose programs the tests cannot build."""
     terminal = Terminal(bare_cluster_of("1.38", flags=FLAGS), tmp_path)
     (tmp_path / "charts").symlink_to(markdown.ROOT / "charts")
-    (tmp_path / "askers.yaml").write_text(*markdown.blocks((TASKS / "ask-from-a-pod.md").read_text(), "yaml"))
+    (tmp_path / "askers.yaml").write_text(*markdown.examples("tasks/ask-from-a-pod", "yaml"))
     await terminal.output(f"""
         kubectl apply -f {CRDS}
         kubectl wait crd --all --for condition=Established
@@ -177,8 +177,8 @@ async def test_the_gate_stops_only_an_upgrade_that_gets_stuck(bare_cluster_of, t
     cluster = bare_cluster_of("1.38", flags=FLAGS)
     terminal = Terminal(cluster, tmp_path)
     terminal.environment |= {"RELEASE": "web", "CHART": "./chart", "NAMESPACE": "default"}
-    grant, gate, read_only_gate = markdown.blocks((TASKS / "forecast.md").read_text(), "sh", "bash")
-    (role,) = markdown.blocks((TASKS.parent / "reference" / "permissions.md").read_text(), "yaml")
+    grant, gate, read_only_gate = markdown.examples("tasks/forecast", "sh", "bash")
+    (role,) = markdown.examples("reference/permissions", "yaml")
     (tmp_path / "role.yaml").write_text(role)
     config = Config(pods=PodsConfig(mode="schedule", scheduler_names=("default-scheduler",)))
     with controlling(cluster, "deployment", "replicaset"):
@@ -232,7 +232,7 @@ async def test_the_controller_holds_and_binds(bare_cluster_of, tmp_path):
     """No container runs here, so the test starts the Pod's command, with the Pod's files and account."""
     cluster = bare_cluster_of("1.38", flags=FLAGS)
     terminal = Terminal(cluster, tmp_path)
-    set_up, session = markdown.blocks((TASKS / "hold-capacity.md").read_text(), "sh", "console")
+    set_up, session = markdown.examples("tasks/hold-capacity", "sh", "console")
     (apply, want_created), (wait, want_met), (_, want_log) = markdown.transcript(session)
     with process(*await install_berth(terminal, tmp_path)) as server:
         address = server.until_serving()

@@ -445,7 +445,7 @@ async def test_callers_beside_a_reader_reach_the_leader(release: Release) -> Non
 
 
 async def test_a_runtimed_asks_with_its_ordinary_token(release: Release) -> None:
-    """Both SDKs need the setting and the listed account, and name the one that is missing. An asker cannot reserve."""
+    """Each client needs the setting and the listed account, and names the missing one. An asker cannot reserve."""
     await release.api.create(marked(run_manifest("load", "asked")))
     await sh("kubectl -n load create serviceaccount runtimed")
     upgrade = f"helm upgrade berth ~/berth-{NEXT_VERSION}.tgz -n berth --reuse-values {WAIT}"
@@ -458,9 +458,10 @@ async def test_a_runtimed_asks_with_its_ordinary_token(release: Release) -> None
 
     await sh(f"{upgrade} --set ordinaryTokens=true")
     await release.leader()
-    in_go, in_python = await ask_without_mounts("runtimed")
+    in_go, in_python, in_shell = await ask_without_mounts("runtimed")
     for log in (in_go, in_python):
         assert sorted(re.findall(r"^(py-\d) scores \d+$", log, re.MULTILINE)) == ["py-0", "py-1"], log
+    assert set(re.findall(r"\bpy-\d\b", in_shell)) == {"py-0", "py-1"}, in_shell
     assert 'User "system:serviceaccount:load:runtimed" cannot create' in in_python
 
 

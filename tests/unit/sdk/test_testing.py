@@ -13,12 +13,12 @@ import berth
 from berth.channel import DEFAULT_TARGET, SERVICE_CONFIG
 from berth.embedded import EmbeddedError
 from berth.testing import Cluster
-from testkit.files.markdown import blocks
+from testkit.files.markdown import examples
 from testkit.groups.group_objects import RACK, member_pod, pod_group
 from testkit.paths import QUICKSTART, ROOT
 
 RUN = {"kind": "Run", "metadata": {"name": "a"}, "spec": {"runtime": "py"}}
-*PROGRAMS, TEST = blocks((ROOT / "docs" / "reference" / "sdk.md").read_text(encoding="utf-8"), "python")
+*PROGRAMS, TEST = examples("reference/sdk", "python")
 
 
 def python(*arguments: str, folder: Path) -> str:
@@ -40,7 +40,7 @@ def test_the_programs_of_the_page_work(tmp_path: Path) -> None:
         "3\n",
         "True\n",
     ]
-    simulations = blocks((ROOT / "docs" / "tasks" / "simulate.md").read_text(encoding="utf-8"), "python")
+    simulations = examples("tasks/simulate", "python")
     outputs = []
     for programs, driver in ((PROGRAMS, False), (simulations, True)):
         with Cluster(QUICKSTART, driver=driver) as cluster:
