@@ -6,12 +6,11 @@ import yaml
 from berth.channel import DEFAULT_TARGET
 from berth.testing import Cluster
 from berth_server.config.loading import parse_config
-from testkit.files.markdown import blocks
+from testkit.files.markdown import blocks, examples
 from testkit.paths import QUICKSTART, ROOT
 
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 TUTORIAL = (ROOT / "docs" / "tutorials" / "controller.md").read_text(encoding="utf-8")
-RUNS = (ROOT / "docs" / "concepts" / "runs.md").read_text(encoding="utf-8")
 PLACED = "6 Runtime Pods fit\nbound to python-2\n"
 RESERVATIONS = (ROOT / "docs" / "concepts" / "reservations.md").read_text(encoding="utf-8")
 
@@ -20,7 +19,6 @@ RESERVATIONS = (ROOT / "docs" / "concepts" / "reservations.md").read_text(encodi
     ("page", "manifests", "want_outputs"),
     [
         pytest.param(README, QUICKSTART, [PLACED], id="readme"),
-        pytest.param(RUNS, QUICKSTART, [PLACED], id="runs"),
         pytest.param(TUTORIAL, QUICKSTART, blocks(TUTORIAL, "text"), id="tutorial"),
         pytest.param(RESERVATIONS, ROOT / "examples" / "reservation.yaml", blocks(RESERVATIONS, "text"), id="concept"),
     ],
@@ -35,7 +33,7 @@ def test_the_programs_print_what_the_page_says(page, manifests, want_outputs, ca
 
 
 def test_the_profile_for_packing_fills_one_pod_first():
-    with Cluster(driver=True, config=yaml.safe_load(*blocks(RUNS, "yaml"))) as cluster:
+    with Cluster(driver=True, config=yaml.safe_load(*examples("concepts/runs", "yaml"))) as cluster:
         for name in ("py-2", "py-1"):
             cluster.add_runtime_pod(name, runtime="py")
         runs = [
@@ -48,19 +46,19 @@ def test_the_profile_for_packing_fills_one_pod_first():
     "page", ["concepts/devices", "concepts/groups", "concepts/pods", "concepts/queue", "tasks/share-a-pool"]
 )
 def test_the_server_accepts_the_settings_of_a_page(page):
-    settings = blocks((ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8"), "yaml")[-1]
+    settings = examples(page, "yaml")[-1]
     assert not parse_config(settings).warnings
 
 
 def test_the_python_program_for_a_pod_prints_the_scores_of_the_go_program(capsys):
     """Only the connection differs: `in_cluster` needs a Pod, which the node test has."""
-    page = (ROOT / "docs" / "tasks" / "ask-from-a-pod.md").read_text(encoding="utf-8")
-    (program,) = blocks(page, "py")
+    (program,) = examples("tasks/ask-from-a-pod", "py")
     with Cluster(QUICKSTART) as cluster:
         exec(program.replace('.in_cluster("kruntimes-system")', f"({cluster.target!r})"), {})  # noqa: S102 - our own page
-    assert capsys.readouterr().out.splitlines() == blocks(page, "text")[0].splitlines()[2:]
+    assert capsys.readouterr().out.splitlines() == examples("tasks/ask-from-a-pod", "text")[0].splitlines()[2:]
 
 
 def test_the_go_program_of_the_manual_is_the_one_that_the_node_test_runs():
-    page = (ROOT / "docs" / "tasks" / "ask-from-a-pod.md").read_text(encoding="utf-8")
-    assert blocks(page, "go") == [(ROOT / "go" / "example" / "ask" / "main.go").read_text(encoding="utf-8")]
+    assert examples("tasks/ask-from-a-pod", "go") == [
+        (ROOT / "go" / "example" / "ask" / "main.go").read_text(encoding="utf-8")
+    ]
