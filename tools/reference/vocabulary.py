@@ -21,8 +21,8 @@ from tools.reference.markdown import code, table
 _SETTINGS: Final = Settings(cluster="-")
 _KINDS: Final = Kinds(build_kinds(_SETTINGS, Config()), groups_of(_SETTINGS, Config()))
 _ENGINES: Final = engines_of(Config(), _KINDS)
-_UNLISTED: Final = ("grpc_", "berth_build_info", "kruntimes_scheduler_filter_rejections")
-"""Families whose label values depend on the calls or the build, or have a page of their own."""
+_UNLISTED: Final = ("grpc_", "berth_build_info", "berth_pool_", "kruntimes_scheduler_filter_rejections")
+"""Families whose label values depend on the calls, the cluster or the build, or have a page of their own."""
 
 
 def reasons() -> Iterator[str]:
@@ -73,6 +73,8 @@ def metrics() -> Iterator[str]:
     built.create_all_series()
     built.set_build("")
     built.call_observer("", "")("OK", 0.0)
+    for gauge in (built.pool_slots, built.pool_used_slots, built.pool_waiting, built.pool_oldest_wait):
+        gauge.set_all({("", ""): 0})
     yield "[Observability](../reference/observability.md#metrics) explains how to scrape and read them."
     rows = (
         [code(each.name + ("_total" if each.type == "counter" else "")), each.type, each.documentation, _labels(each)]
