@@ -18,6 +18,7 @@ from testkit.cluster.api import JSON
 from testkit.cluster.rate import AT_ONCE, assignment_of
 
 _API: Final = "/apis/kruntimes.io/v1alpha1"
+_WATCHES: Final = 2
 
 
 async def _schedule(kubeconfig: Path) -> None:
@@ -34,7 +35,7 @@ def session_for(kubeconfig: Path) -> aiohttp.ClientSession:
     return aiohttp.ClientSession(
         config["clusters"][0]["cluster"]["server"],
         headers={"Authorization": f"Bearer {config['users'][0]['user']['token']}"},
-        connector=aiohttp.TCPConnector(ssl=False, limit=AT_ONCE),
+        connector=aiohttp.TCPConnector(ssl=False, limit=AT_ONCE + _WATCHES),
         timeout=aiohttp.ClientTimeout(),
     )
 
@@ -45,7 +46,14 @@ async def _read_heartbeats(session: aiohttp.ClientSession) -> None:
 
 
 async def _events(session: aiohttp.ClientSession, path: str) -> AsyncIterator[JSON]:
-    async with session.get(path, params={"watch": "1", "resourceVersion": "0"}) as response:
+    # List first, as Berth does. A watch would still send the old Runs after the first assignment starts the clock.
+    async with session.get(path, raise_for_status=True) as response:
+        listed = msgspec.json.decode(await response.read())
+    for each in listed["items"]:
+        yield {"type": "ADDED", "object": each}
+
+    query = {"watch": "1", "resourceVersion": listed["metadata"]["resourceVersion"]}
+    async with session.get(path, params=query, read_bufsize=2**22) as response:
         async for line in response.content:
             yield msgspec.json.decode(line)
 

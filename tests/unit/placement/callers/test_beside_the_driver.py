@@ -42,6 +42,15 @@ async def test_the_driver_waits_until_the_mark_is_removed(things):
     assert h.service.reader.find(item).assigned
 
 
+async def test_a_later_mark_pauses_a_waiting_run():
+    h = await Preempting(runtime_pod("py", capacity={"runs": "0"}), run("a"), run("b")).start()
+    await h.run_for(2)
+    await h.change("Run", "a", marked({}))
+    await h.change("Pod", "py", {"metadata": {"annotations": {"kruntimes.io/capacity.runs": "2"}}})
+    await h.run_for(4)
+    assert [name for name in "ab" if h.service.reader.find(ExistingItem("Run", "ns", name)).assigned] == ["b"]
+
+
 @pytest.mark.parametrize("things", MARKS.values(), ids=MARKS)
 async def test_what_waits_for_a_caller_has_lost_no_wake_up(things):
     first, *rest = things
