@@ -1,6 +1,6 @@
 """An extender that decides nothing: it accepts every Node, and sends each binding.
 
-The rate of kube-scheduler with it is the limit for any extender in Python. Its arguments are a kubeconfig and a port.
+The rate of kube-scheduler with it shows what the protocol itself costs. Its arguments are a kubeconfig and a port.
 """
 
 import sys

@@ -1,6 +1,6 @@
 """A scheduler of Runs that decides nothing: it watches what Berth watches, and assigns each new Run to one name.
 
-Its rate and its waits are the limit for any scheduler in Python. Its argument is a kubeconfig with a token.
+Its rate and its waits show what the API server and aiohttp allow. Its argument is a kubeconfig with a token.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ async def _schedule(kubeconfig: Path) -> None:
 
 
 def session_for(kubeconfig: Path) -> aiohttp.ClientSession:
-    """Return a plain session for a test cluster, so that a baseline pays nothing for Berth's own client."""
+    """Return a plain session for a test cluster, so that a baseline does not depend on Berth's own client."""
     config = yaml.safe_load(kubeconfig.read_bytes())
     return aiohttp.ClientSession(
         config["clusters"][0]["cluster"]["server"],

@@ -94,7 +94,7 @@ class Item(Protocol):
 
     @property
     def priority(self) -> int:
-        """`spec.priority` of a Pod; 0 for a Run."""
+        """`spec.priority` of a Pod; for a Run, the value of its PriorityClass, or 0."""
 
     @property
     def created(self) -> datetime:

@@ -6,7 +6,7 @@ import signal
 import pytest
 import yaml
 
-from berth_server.api.ports import KubeError, ObjectRef
+from berth_server.api.ports import KubeError, ObjectRef, OutcomeUnknownError
 from berth_server.app.needs import needed_rights
 from berth_server.config.file import Config
 from berth_server.config.settings import Settings
@@ -17,6 +17,7 @@ from testkit.cluster.api import admin, connected, path_of
 from testkit.cluster.kruntimes import add_pod, beating, in_parallel, run_manifest
 from testkit.cluster.processes import CRDS, running
 from testkit.cluster.replicas import Pair, start
+from testkit.files.markdown import examples
 from testkit.paths import ROOT
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
@@ -98,6 +99,27 @@ async def test_the_policy_limits_who_may_use_a_class(cluster):
         use = {"apiGroups": ["scheduling.k8s.io"], "resources": ["priorityclasses"], "verbs": ["use"]}
         grant(cluster, "urgent", use | {"resourceNames": ["urgent"]})
         await eventually(lambda: answers("accepted"))
+
+
+async def test_the_manuals_policy_labels_only_the_runs_of_a_workflow(cluster):
+    policy, binding = yaml.safe_load_all(*examples("reference/runs", "yaml"))
+    cluster.call("POST", f"{ADMISSION}/mutatingadmissionpolicies", policy)
+    cluster.call("POST", f"{ADMISSION}/mutatingadmissionpolicybindings", binding)
+    owner = {"apiVersion": "kruntimes.io/v1alpha1", "kind": "WorkflowRun", "name": "search-nightly", "uid": "1"}
+    async with admin(cluster) as api:
+
+        async def gets_labels(want, *owners):
+            run = run_manifest("default", "x", labels={"step": "a"})
+            run["metadata"]["ownerReferences"] = owners
+            try:
+                admitted = await api.send("POST", path_of("Run", "default") + "?dryRun=All", run)
+            except OutcomeUnknownError:  # 503, until the admission plugin has loaded the schema of the new CRD
+                return False
+            return admitted["metadata"]["labels"] == want
+
+        await eventually(lambda: gets_labels({"step": "a", "team": "search"}, owner))
+        assert await gets_labels({"step": "a"}, owner | {"kind": "Job"})
+        assert await gets_labels({"step": "a"})
 
 
 @pytest.mark.timeout(600)

@@ -60,5 +60,5 @@ def _measure(service: PlacementService) -> dict[PoolKey, _PoolLoad]:
 def _waits_for_slot(service: PlacementService, run: Item) -> bool:
     if not is_waiting(run) or run.uid in service.state.reserved:
         return False
-    # Only a retry can have a delay, and that check is too slow for 100,000 Runs.
+    # Leave out the delay after a failed attempt. That check is too slow for 100,000 Runs, so only retries get it.
     return run.attempt == 1 or service.reader.member_ineligibility(run) is None
