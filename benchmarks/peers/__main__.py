@@ -46,7 +46,7 @@ def main() -> int:
     if not args.only:
         print(f"\nA bare loop binds {_bare_rate(args.scale, args.rounds):,.0f} Pods/s.")
     if args.chart:
-        charted = {case.key for case in (*pods.lone_cases(args.nodes), *pods.GANG_CASES, *preemption.CASES)}
+        charted = {case.key for case in (*pods.lone_cases(args.nodes), *pods.GANG_CASES)}
         args.chart.write_text(report.chart([row for row in rows if row.case.key in charted]))
     return 0
 
