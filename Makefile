@@ -133,9 +133,13 @@ IMAGE ?= localhost/berth-server:dev
 VERSION = $(shell sed -n 's/^version = "\([^"]*\)".*/\1/p' pyproject.toml)
 REVISION = $(shell cat client/berth/REVISION 2> /dev/null || git describe --always --dirty --abbrev=40 --exclude='*')
 
+.PHONY: package-index
+package-index:
+	@apt-get update -qq
+
 .PHONY: packages
-packages: ## Install the Debian packages for the image, the test node and the browser tests; needs root
-	@apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
+packages: package-index ## Install the Debian packages for the image, the test node and the browser tests; needs root
+	@DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
 	  buildah podman runc mmdebstrap containerd containernetworking-plugins dnsmasq-base iproute2 iptables \
 	  chromium chromium-driver fonts-inter > /dev/null
 
@@ -237,7 +241,7 @@ test: venv ## The quick tests, which need nothing but Python
 	@$(BIN)/pytest -q -n auto -m "not $(HEAVY)"
 
 .PHONY: test-all
-test-all: test-programs test test-heavy ## Also the long random runs and the cluster, chart, image and node tests; prints first what it will build
+test-all: test-programs test test-wheel demo test-newest test-lowest test-heavy ## Everything at full size, with the image, the test node, other Pythons and Kubernetes' suites; prints first what it will build
 
 # The heavy tests in these folders run on the real clock and often wait, so there are more workers than cores. A file
 # stays on one worker, which sets up its fixtures once.
@@ -246,12 +250,13 @@ WAITING := tests/chart tests/cluster tests/e2e tests/endurance tests/image tests
 COMPUTING := tests/machine tests/mutants tests/oracle tests/property
 # These time a failover, or keep an API server busy while heartbeats must get through. Beside the other clusters, they
 # would measure how long their processes wait for a core.
-ALONE := tests/cluster/test_leadership.py::test_leaders_fail tests/cluster/test_gangs.py::test_a_gang_of_a_thousand \
+FAILOVER := tests/cluster/test_leadership.py::test_leaders_fail
+ALONE := $(FAILOVER) tests/cluster/test_gangs.py::test_a_gang_of_a_thousand \
   tests/cluster/test_placement.py::test_two_thousand_runs
 HEAVY_TESTS := $(BIN)/pytest -q -m "$(HEAVY) and not $(APART)"
 
 .PHONY: test-heavy test-waiting test-computing
-test-heavy: test-programs ## Only the tests that test-all adds to test
+test-heavy: test-programs ## The long random runs and the cluster, chart, image and node tests
 	@$(MAKE) --no-print-directory --keep-going --jobs=2 test-waiting test-computing
 
 # The Go programs trade memory for CPU time.
@@ -264,6 +269,21 @@ test-waiting: venv
 # One of these can get almost no CPU time until the tests of test-waiting end, so its timeout must outlast them.
 test-computing: venv
 	@said=$$(nice -n 10 $(HEAVY_TESTS) -n auto --dist worksteal --timeout 3600 $(COMPUTING) 2>&1) && code=0 || code=$$?; echo "$$said"; exit $$code
+
+.PHONY: test-random
+test-random: venv ## A part of each long random test
+	@$(HEAVY_TESTS) -n auto --dist worksteal -p testkit.first_cases tests/machine tests/oracle tests/property
+
+# Berth's main job on a real API server: Runs, Pods, gangs, callers, a failover, and the chart.
+MAIN := tests/chart $(patsubst %,tests/cluster/test_%.py,lifecycle shares pods groups gang_lifecycle waiting group_service leadership chart)
+
+.PHONY: main-programs test-main
+main-programs: apiserver apiserver-1.34 helm promtool
+
+test-main: export GOGC := 400
+test-main: main-programs ## Runs, Pods, gangs, callers, a failover and the chart on a real API server
+	@$(HEAVY_TESTS) -n $(WORKERS) --dist loadfile --no-loadscope-reorder --deselect=$(FAILOVER) $(MAIN)
+	@$(HEAVY_TESTS) -n 0 $(FAILOVER)
 
 .PHONY: test-1.37
 test-1.37: apiserver apiserver-1.37 ## The tests that need Kubernetes 1.37: its recorded verdicts, and upgrades to 1.38
@@ -367,7 +387,7 @@ test-wheel: venv ## Install into empty environments with pip and the docs' own l
 	@$(BIN)/python -m testkit.e2e.wheel
 
 .PHONY: ci
-ci: ## Everything that CI runs
+ci: ## What CI runs for each change: lint, test, test-wheel, demo, test-random and test-main
 	@.ci/run
 
 # --- long runs: docs/contributing describes each NAME ------------------------------------------------------------

@@ -4,6 +4,10 @@ on:
   push:
     branches: [main]
   pull_request:
+  # These two run the full tier.
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 permissions:
   contents: read
 jobs:
@@ -27,7 +31,7 @@ jobs:
       - run: make test
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 180
     # The test node needs root on Debian, namespaces and cgroups. buildah cannot keep its layers on an overlay.
     container:
       image: golang:1.27-bookworm
@@ -45,4 +49,8 @@ jobs:
           micromamba create -qy --prefix /opt/python --override-channels --channel conda-forge python=3.13
           ln -s /opt/python/bin/python3.13 /usr/local/bin
       - run: git config --global --add safe.directory "$PWD"
-      - run: .ci/run
+      - if: github.event_name == 'push' || github.event_name == 'pull_request'
+        run: .ci/run
+        timeout-minutes: 90
+      - if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+        run: .ci/run packages test-all

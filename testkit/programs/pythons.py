@@ -19,7 +19,7 @@ ROOT: Final = Path(__file__).parents[2]
 FAST: Final = "not (slow or cluster or programs or e2e)"
 
 SAMPLE: Final = ("-p", "testkit.first_cases", "tests/unit", "tests/compat")
-"""What CI has time for. It leaves out the random tests, which check algorithms and not the interpreter."""
+"""What `make test-all` has time for. It leaves out the random tests, which check algorithms and not the interpreter."""
 
 _UV: Final = Path(sys.executable).parent / "uv"
 _ENVIRONMENTS: Final = ROOT / ".venv-pythons"
