@@ -1,0 +1,7 @@
+"""The judge of busy pools: the real service and driver under a random backlog, on a virtual clock.
+
+- `world`: draws the pools, the Runs and what happens to them, and plays that on the service.
+- `model`: the rule of order in plain Python, which judges each placement. It imports nothing from Berth.
+
+`python -m testkit.busy 0-199` plays a range of seeds.
+"""

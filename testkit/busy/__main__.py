@@ -1,0 +1,25 @@
+"""Plays a range of seeds, and prints each violation and what has happened in all."""
+
+import asyncio
+import sys
+from collections import Counter
+
+from testkit.busy.world import play
+
+
+def main(seeds: str) -> int:
+    first, _, last = seeds.partition("-")
+    counts = Counter()
+    for seed in range(int(first), int(last or first) + 1):
+        try:
+            counts += asyncio.run(play(seed))
+        except AssertionError as violation:
+            counts["violations"] += 1
+            print(f"seed {seed}: {violation}", flush=True)
+    for event, count in sorted(counts.items()):
+        print(f"{count:8,} {event}")
+    return int(counts["violations"] > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1]))

@@ -1,0 +1,179 @@
+"""One pool, with the rule of order of docs/reference/runs.md in plain Python.
+
+| name | what holds |
+|---|---|
+| ORDER | A place goes to the first Run that fits. |
+| URGENT | No lower priority takes a slot while a large Run that could use the slot has nothing kept for it. |
+| KEPT | Nothing is kept for a Run that needs only a slot, and at most `maxReservations` places are kept. |
+| IDLE | No Run waits where it fits, unless that Pod is kept for a higher priority or for a Run that is due. |
+| STARVE | A due Run starts in time, unless a higher priority waits. |
+
+Berth looks for due Runs only every few seconds. So the model knows which Runs may be due, and which must be.
+"""
+
+from collections import Counter
+from dataclasses import dataclass, field
+from fractions import Fraction
+from math import inf
+
+RESERVE_AFTER = 20
+MAX_RESERVATIONS = 2
+LONGEST_RUN = 10
+CHECK_SECONDS = 5
+
+
+@dataclass(eq=False)
+class Run:
+    name: str
+    number: int
+    created: float
+    team: str
+    priority: int
+    requests: dict
+    is_session: bool = False
+    workspace_on: str = ""
+    label: str = ""
+    joins: str = ""
+    avoids: str = ""
+    ends: float = inf
+    may_be_due_at: float = inf
+    must_be_due_at: float = inf
+    overdue_seconds: float = 0
+
+    @property
+    def is_large(self):
+        return self.is_session or self.requests["runs"] > 1
+
+
+@dataclass(eq=False)
+class Pod:
+    name: str
+    capacity: dict
+    runs: list = field(default_factory=list)
+
+
+class Pool:
+    def __init__(self, name, teams, *, has_shares):
+        self.name = name
+        self.teams = teams
+        self.has_shares = has_shares
+        self.pods = {}
+        self.waiting = {}
+        """By name, the oldest first."""
+        self.served = []
+        """The teams that this leader has served, the latest last."""
+        self.kept = {}
+        """The standing reservations that the service states: the recipient's name -> the Pod's name."""
+        self.now = 0
+
+    # --- what holds -------------------------------------------------------------------------------------------------
+
+    def check_turn(self, run, pod):
+        assert self.fits(run, pod), f"{run} does not fit on {pod}"
+        ranks = {team: self.rank_of(team) for team in self.teams}
+        own_order = self.order(run, ranks, run.may_be_due_at, slack=-inf)
+        for other in self.waiting.values():
+            if self.order(other, ranks, other.must_be_due_at, slack=0) < own_order:
+                assert not self.has_place(other), f"ORDER at {self.now}: {run} passes over {other}"
+            if other.priority > run.priority and other.is_large and self.could_fit(other, pod):
+                assert self.kept, f"URGENT at {self.now}: {run} takes a slot from {other}"
+
+    def check_rest(self):
+        assert len(self.kept) <= MAX_RESERVATIONS, f"KEPT at {self.now}: {self.kept}"
+        for name in self.kept:
+            run = self.waiting[name]
+            assert run.is_large or run.label or len(run.requests) > 1, f"KEPT at {self.now}: {run} needs only a slot"
+        for run in self.waiting.values():
+            assert not self.has_place(run), f"IDLE at {self.now}: {run} fits"
+
+    def pass_time(self, now):
+        """Start the clocks of the Runs that have become the oldest, and check that no due Run waits too long."""
+        seconds = now - self.now
+        viable = [run for run in self.waiting.values() if any(self.could_fit(run, pod) for pod in self.pods.values())]
+        self._start_clocks(viable)
+        self.now = now
+
+        # Each other team may have a Run that was due earlier, which drains a Pod and then runs.
+        limit = (2 * LONGEST_RUN + CHECK_SECONDS) * (len(self.teams) if self.has_shares else 1 + MAX_RESERVATIONS)
+        highest = max((run.priority for run in viable), default=0)
+        for run in viable:
+            is_overdue = run.must_be_due_at <= now and run.priority == highest
+            run.overdue_seconds = run.overdue_seconds + seconds if is_overdue else 0
+            assert run.overdue_seconds <= limit, f"STARVE at {now}: {run}"
+
+    def _start_clocks(self, viable):
+        oldest = {}
+        stuck = set()
+        for run in viable:
+            lane = run.team if self.has_shares else "", run.priority
+            if oldest.setdefault(lane, run) is run or lane in stuck:
+                run.may_be_due_at = min(run.may_be_due_at, self.now + RESERVE_AFTER)
+            if run.may_be_due_at + RESERVE_AFTER <= self.now:
+                stuck.add(lane)
+        firsts = set(oldest.values())
+        latest = self.now + RESERVE_AFTER + 2 * CHECK_SECONDS
+        for run in self.waiting.values():
+            run.must_be_due_at = min(run.must_be_due_at, latest) if run in firsts else inf
+
+    # --- the order --------------------------------------------------------------------------------------------------
+
+    def order(self, run, ranks, due_at, slack):
+        """Return a Run's sort key. Of two due Runs either may go first, which `slack` allows for."""
+        if not self.has_shares:
+            return -run.priority, run.number
+        return -run.priority, (-1, slack) if due_at <= self.now else ranks[run.team], run.number
+
+    def rank_of(self, team):
+        total = Counter()
+        used = Counter()
+        for pod in self.pods.values():
+            total.update(pod.capacity)
+            for run in pod.runs:
+                if run.team == team:
+                    used.update(pod.capacity if run.is_session else run.requests)
+        share = max((Fraction(used[resource], total[resource]) for resource in total), default=0)
+        return share, self.served.index(team) if team in self.served else -1
+
+    def is_due(self, run):
+        return (run.may_be_due_at if self.has_shares else run.created + RESERVE_AFTER) <= self.now
+
+    # --- the filters ------------------------------------------------------------------------------------------------
+
+    def has_place(self, run):
+        return any(self.fits(run, pod) and not self.is_kept_from(run, pod) for pod in self.pods.values())
+
+    def is_kept_from(self, run, pod):
+        recipients = [self.waiting[name] for name, kept in self.kept.items() if kept == pod.name and name != run.name]
+        return any(each.priority + self.is_due(each) > run.priority for each in recipients)
+
+    def fits(self, run, pod):
+        for resource, amount in run.requests.items():
+            if amount + sum(other.requests.get(resource, 0) for other in pod.runs) > pod.capacity.get(resource, 0):
+                return False
+        return self.could_fit(run, pod) and not any(_repels(run, other) or _repels(other, run) for other in pod.runs)
+
+    def could_fit(self, run, pod):
+        """Whether the Run would fit once the Runs in its way have ended."""
+        if run.workspace_on not in ("", pod.name):
+            return False
+        if run.joins:
+            hosts = [each for each in self.pods.values() if any(other.label == run.joins for other in each.runs)]
+            if pod not in hosts and (hosts or run.label != run.joins):
+                return False
+        return all(amount <= pod.capacity.get(resource, 0) for resource, amount in run.requests.items())
+
+    # --- changes ----------------------------------------------------------------------------------------------------
+
+    def place(self, run, pod):
+        del self.waiting[run.name]
+        pod.runs.append(run)
+        self.served = [*(team for team in self.served if team != run.team), run.team]
+
+    def restart(self):
+        self.served = []
+        for run in self.waiting.values():
+            run.may_be_due_at = run.must_be_due_at = inf
+
+
+def _repels(run, other):
+    return run.is_session or (run.avoids and run.avoids == other.label)
