@@ -11,6 +11,7 @@ import yaml
 from benchmarks.commands.linting import linting
 from benchmarks.commands.reading import reading
 from benchmarks.commands.starting import starting
+from benchmarks.in_process.backlog import backlogs
 from benchmarks.in_process.decisions import decisions
 from benchmarks.in_process.freeing import freeing
 from benchmarks.in_process.gang_steps import gang_steps
@@ -46,6 +47,7 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "serving": serving,
     "streaming": streaming,
     "freeing": freeing,
+    "backlog": backlogs,
     "memory": memory,
     "history": history,
     "simulating": simulating,

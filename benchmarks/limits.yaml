@@ -93,6 +93,52 @@
   limit: {at_least: 0.5, of: "one slot freed, 10 Runs wait for it"}
 - name: the same in 1,000 shares
   limit: {at_least: 0.67, of: "one slot freed, 100,000 Runs wait for it"}
+- name: backlog of 300, equal Runs
+- name: backlog of 3,000, equal Runs
+  limit: {at_most: 2, of: "backlog of 300, equal Runs"}
+- name: backlog of 300, own memory
+  limit: {at_most: 3, of: "backlog of 300, equal Runs"}
+- name: backlog of 3,000, own memory
+  limit: {at_most: 2, of: "backlog of 300, own memory"}
+- name: backlog of 300, scarce memory
+  limit: {at_most: 3, of: "backlog of 300, equal Runs"}
+- name: backlog of 3,000, scarce memory
+  limit: {at_most: 2, of: "backlog of 300, scarce memory"}
+- name: backlog of 300, scarce GPUs
+  limit: {at_most: 3, of: "backlog of 300, equal Runs"}
+- name: backlog of 3,000, scarce GPUs
+  limit: {at_most: 2, of: "backlog of 300, scarce GPUs"}
+- name: backlog of 300, own timeout
+  limit: {at_most: 3, of: "backlog of 300, equal Runs"}
+- name: backlog of 3,000, own timeout
+  limit: {at_most: 2, of: "backlog of 300, own timeout"}
+- name: backlog of 300, own workspace
+  limit: {at_most: 3, of: "backlog of 300, equal Runs"}
+- name: backlog of 3,000, own workspace
+  limit: {at_most: 2, of: "backlog of 300, own workspace"}
+- name: backlog of 300, sessions
+  limit: {at_most: 3, of: "backlog of 300, equal Runs"}
+- name: backlog of 3,000, sessions
+  limit: {at_most: 2, of: "backlog of 300, sessions"}
+- name: backlog of 300, one to a Pod
+  limit: {at_most: 3, of: "backlog of 300, equal Runs"}
+- name: backlog of 3,000, one to a Pod
+  limit: {at_most: 2, of: "backlog of 300, one to a Pod"}
+- name: backlog of 300, fives apart
+  limit: {at_most: 3, of: "backlog of 300, equal Runs"}
+- name: backlog of 3,000, fives apart
+  limit: {at_most: 2, of: "backlog of 300, fives apart"}
+- name: backlog of 300, pairs together
+  limit: {at_most: 3, of: "backlog of 300, equal Runs"}
+- name: backlog of 3,000, pairs together
+  limit: {at_most: 2, of: "backlog of 300, pairs together"}
+- name: backlog of 300, equal Pods
+- name: backlog of 3,000, equal Pods
+  limit: {at_most: 2, of: "backlog of 300, equal Pods"}
+- name: backlog of 300, unequal Pods
+  limit: {at_most: 3, of: "backlog of 300, equal Pods"}
+- name: backlog of 3,000, unequal Pods
+  limit: {at_most: 2, of: "backlog of 300, unequal Pods"}
 - name: JSON of 100,000 Runs and 10,000 Runtime Pods
 - name: memory, 100,000 Runs and 10,000 Runtime Pods
   limit: {at_most: 7.8, of: "JSON of 100,000 Runs and 10,000 Runtime Pods"}

@@ -28,7 +28,7 @@ def uid_of(thing: Json) -> str:
 
 
 def key_of(thing: Json) -> Named:
-    return thing["metadata"]["namespace"], thing["metadata"]["name"]
+    return thing["metadata"].get("namespace", ""), thing["metadata"]["name"]
 
 
 def version_of(thing: Json) -> int:

@@ -10,6 +10,7 @@ from typing import Final, Protocol
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
 from berth_server.kinds.run.kind import run_kind
+from berth_server.kinds.run.objects import PRIORITY_LABEL
 from berth_server.kube.memory.edits import merge_patch
 from berth_server.objects.timestamps import instant
 from testkit.builders import NOW, Json, ago, avoids, joins, run, runtime_pod, term
@@ -182,6 +183,18 @@ class Runs:
         return Choice(set(verdict.scores), {verdict.chosen or ""})
 
 
+class SharedRuns(Runs):
+    """Runs whose label `app` is also their team, so that a new label is a new share. Some are urgent."""
+
+    kinds = Kinds([run_kind(share_by="app")], FOLLOWED)
+
+    def item(self, name: str, shape: str) -> Json:
+        """See Kind."""
+        made = super().item(name, shape)
+        is_urgent = shape in ("large", "avoids x")
+        return merge_patch(made, {"metadata": {"labels": {PRIORITY_LABEL: "urgent"}}}) if is_urgent else made
+
+
 class Pods:
     """Pods on Nodes."""
 
@@ -264,4 +277,9 @@ def _unrecorded(pod: Json) -> Json:
     return merge_patch(pod, {"status": {"nominatedNodeName": None}}) if is_record else pod
 
 
-KINDS: Final[Mapping[str, Kind]] = {"runs": Runs(), "huge runs": Runs(huge=True), "pods": Pods()}
+KINDS: Final[Mapping[str, Kind]] = {
+    "runs": Runs(),
+    "shared runs": SharedRuns(),
+    "huge runs": Runs(huge=True),
+    "pods": Pods(),
+}

@@ -69,5 +69,10 @@ def _leaks(replica: Replica) -> Iterator[str]:
         yield f"LEAK: the attempt of {attempt.uid} never ends"
     if service.queue.inflight_events:
         yield "LEAK: the log of events for attempts in flight is not empty"
+    placed = (presence for where in service.state.occupancy.snapshot().values() for presence in where.values())
+    used_slots = sum(dict(each.requests)["runs"] for each in placed if each.share and not each.share[2])
+    shares = [share for pool in service.queue.shares._pools.values() for share in pool.shares.values()]
+    if sum(share.requested["runs"] for share in shares) != used_slots:
+        yield f"LEAK: the shares do not add up to the {used_slots} slots in use"
     for task in replica.tasks():
         yield f"LEAK: the task {task!r} never ends"

@@ -12,6 +12,7 @@ from testkit.machine.fault_rules import FaultRules
 from testkit.machine.kinds import KINDS, is_waiting
 from testkit.machine.liveness import check_empty, check_quiet
 from testkit.machine.world import World
+from testkit.queueing.shares import priority_class
 
 HOLD: Final = sampled_from((2.0, 30.0))
 ROOM: Final = integers(1, 3)
@@ -23,7 +24,7 @@ class PlacementMachine(ClusterRules, FaultRules, RuleBasedStateMachine):
     coverage: ClassVar[Counter[str]] = Counter()
 
     @initialize(
-        kind=sampled_from(("runs", "runs", "huge runs", "pods", "pods")),
+        kind=sampled_from(("runs", "shared runs", "huge runs", "pods", "pods")),
         groups=sampled_from(("none", "none", "flat", "tree")),
         key=KEY,
         latency=sampled_from((0, 2, 4, 8)),
@@ -46,6 +47,8 @@ class PlacementMachine(ClusterRules, FaultRules, RuleBasedStateMachine):
     ) -> None:
         """Start with a few pending items. `slow` names a watch or a stage that stalls repeatedly."""
         self.world = World(KINDS[kind], self.coverage, latency=latency, heartbeats=heartbeats)
+        if kind == "shared runs":
+            self.world.cluster.load([priority_class("urgent", 10)])
         self.with_groups = groups != "none"
         self._slow = self.resource(slow)
         self._steps = 0

@@ -174,6 +174,8 @@ class Safety:
         assert name in want, f"FIT: {uid_of(item)} is reserved on {name}, the oracle says {sorted(want)}"
         self._judged_at[reservation.id] = self._replica.service.state.generation
         if is_scored and not state.kept_places:
+            if reservation.item.share is not None and reservation.item.priority:
+                self._coverage["urgent Runs with a share reserved"] += 1
             check_priority(self._replica, reservation)
 
     def _held_all(self, held: list[Reservation]) -> None:

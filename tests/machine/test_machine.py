@@ -1,4 +1,4 @@
-"""The state machine in CI: the same 2,000 histories of 50 steps in every run."""
+"""The state machine: the same 2,000 histories of 50 steps in every run. `make test-random` takes the first 250."""
 
 import re
 import shutil
@@ -12,6 +12,7 @@ SHARD = 250
 WANT_EVENTS = (
     "Runs assigned",
     "Pods assigned",
+    "urgent Runs with a share reserved",
     "places of sessions checked",
     "assignments taken back",
     "trees of groups reserved",

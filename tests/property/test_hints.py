@@ -130,7 +130,7 @@ async def test_every_reason_and_event(reason: str, objects: list[dict[str, Any]]
             QueueingHint(kind, Scope.POOL) for kind in (ChangeKind.CANDIDATE_UNAVAILABLE, ChangeKind.CANDIDATE_REMOVED)
         }
     wants = [each for each in listening.told if _reaches(each, row.entry.pool, hints)]
-    assert (queue.state_of("ns/a") is not EntryState.UNSCHEDULABLE) is bool(wants), (listening.told, row.reasons)
+    assert queue.waits_for_event("ns/a") is not bool(wants), (listening.told, row.reasons)
 
 
 def _reaches(event: ClusterEvent, pool: PoolKey, hints: set[QueueingHint]) -> bool:

@@ -40,6 +40,7 @@ class World:
 
     def __init__(self, rng, kinds):
         self.rng, self.runs, self.classes, self.placed = rng, [], {}, []
+        self.served = []
         self.harness = Harness(runtime_pod(capacity={"runs": SLOTS}), kinds=kinds)
 
     def those(self, *states):
@@ -51,9 +52,10 @@ class World:
 
     def order(self, run):
         if self.harness.kinds is not BY_TEAM:
-            return -self.classes.get(run.priority_class, 0)
+            return -self.classes.get(run.priority_class, 0), run.number
         used = sum(other.slots for other in self.those("placed", "reserved") if other.team == run.team)
-        return -self.classes.get(run.priority_class, 0), used, run.number
+        last_served = max((turn for turn, team in enumerate(self.served) if team == run.team), default=-1)
+        return -self.classes.get(run.priority_class, 0), used, last_served, run.number
 
     def check_placements(self):
         """Each placed Run was the first of those that fitted then, and no Run fits now."""
@@ -62,6 +64,7 @@ class World:
             assert run in self.fitting()
             assert self.order(run) == min(map(self.order, self.fitting()))
             run.state = "placed"
+            self.served.append(run.team)
         assert not self.fitting()
 
     def some(self, runs):
@@ -101,6 +104,7 @@ class World:
     async def reserve(self):
         for run in self.some(self.fitting())[:1]:
             run.state = "reserved"
+            self.served.append(run.team)
             run.reservation_id = (await self.harness.reserve(run.name, owner=run.name, hold=9000)).id
 
     async def release(self):
@@ -123,6 +127,7 @@ class World:
         await self.release()
         await self.harness.advance(1)
         self.harness.kill()
+        self.served = []
         self.harness = Harness(kinds=self.harness.kinds, store=self.harness.store, clock=self.harness.clock)
         await self.start()
 
@@ -146,18 +151,20 @@ async def test_the_order_is_that_of_the_model(seed, kinds):
     for run in world.those("waiting", "placed", "reserved"):
         await world.harness.delete("Run", run.name)
     await world.harness.drive()
-    shares = world.harness.service.queue.shares
-    assert (shares._slots, shares._heaps) == ({}, {})
+    queue = world.harness.service.queue
+    assert (queue.shares._pools, queue._offers._lines, queue._offers._offered) == ({}, {}, {})
 
 
 @pytest.mark.parametrize("seed", sampled(range(40), fast=4))
 async def test_a_slot_that_is_freed_in_the_middle_of_attempts_goes_to_the_smaller_share(seed):
-    """Standing reservations put old Runs into classes of their own, so that each freed slot wakes several Runs."""
+    """Their timeouts put the Runs into several classes, so that each freed slot wakes several Runs."""
     rng, pod, config = Random(base_seed() * 1000 + seed), runtime_pod(capacity={"runs": 20}), QueueConfig(300)
     running = [team_run(f"r{number}", "a", on=pod) for number in range(20)]
     tried = {"status": {"message": "it waits"}}
     waiting = [
-        team_run(f"{team}{n}", team, age=age - n, **tried) for team, age in (("a", 900), ("b", 800)) for n in range(9)
+        team_run(f"{team}{n}", team, age=age - n, timeout=f"{1 + n % 3}h", **tried)
+        for team, age in (("a", 900), ("b", 800))
+        for n in range(9)
     ]
     harness = await Harness(pod, *running, *waiting, kinds=BY_TEAM, queue=config).start()
     service, popped, planned, freed = harness.service, [], [], 0

@@ -53,7 +53,8 @@ class Engine:
     def signature(self, item: Item, view: View) -> tuple[Hashable, ...]:
         """Return the parts of the item that the filters read on this view.
 
-        Items with equal signatures get equal results, so the queue lets them wait as one class.
+        Items with equal signatures get equal results, so the queue lets them wait as one class. The first parts are
+        those of the profile's filters, in their order.
         """
         parts: list[Hashable] = []
         for plugin, alike in self.profile.alike:
@@ -119,7 +120,7 @@ class RoutingEngine(Engine):
     @override
     def signature(self, item: Item, view: View) -> tuple[Hashable, ...]:
         engine = self._engine_of(item)
-        return engine.profile.name, *engine.signature(item, view)
+        return *engine.signature(item, view), engine.profile.name
 
     @override
     def decide(self, cycle: Cycle) -> Choice:

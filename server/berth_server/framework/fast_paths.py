@@ -6,7 +6,7 @@ own data. The protocols serve three users:
 - The class cache, which keeps results for items with equal scheduling inputs and updates only the changed rows:
   `IncrementalScore`, `RowFilter`, `RowScore`, `Fixed`, `Skippable`, `ArgmaxScore` and `RowArgmaxScore`.
 - The placement of groups, which places many equal members: `Excluding`, `Repeatable` and `Comparable`.
-- The queue, which lets equivalent items wait together: `Alike`.
+- The queue, which lets equivalent items wait together and rules them out together: `Alike` and `Pinning`.
 
 `implements` finds out which protocols a plugin has.
 """
@@ -21,6 +21,7 @@ from typing_extensions import TypeIs, get_protocol_members
 
 from berth_server.framework.contracts import Codes, Filter, Plugin, Prepared, Score
 from berth_server.objects.item import Item
+from berth_server.queue.screen import Pin
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -194,6 +195,15 @@ class Alike(Filter, Protocol):
 
     def signature(self, item: Item, view: View) -> Hashable:
         """Return the class key without the parts that the filter does not read on this view."""
+        ...
+
+
+@runtime_checkable
+class Pinning(Protocol):
+    """A Filter that can tie an item to a single candidate. A place that is freed elsewhere then costs nothing."""
+
+    def pin(self, item: Item, view: View) -> Pin | None:
+        """Return the item's pin, if it has one. That must be the same for all items with an equal signature."""
         ...
 
 

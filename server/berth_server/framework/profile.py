@@ -34,6 +34,7 @@ from berth_server.framework.fast_paths import (
     ArgmaxScore,
     Fixed,
     IncrementalScore,
+    Pinning,
     Repeatable,
     RowArgmaxScore,
     RowFilter,
@@ -130,6 +131,11 @@ class Profile:
     def alike(self) -> list[tuple[Filter, Alike | None]]:
         """Each filter, paired with itself if it can say which parts of an item matter on a view, else with None."""
         return [(plugin, plugin if implements(plugin, Alike) else None) for plugin in self.filters]
+
+    @cached_property
+    def pinning(self) -> list[Pinning]:
+        """The filters that can tie an item to a single candidate."""
+        return [plugin for plugin in self.filters if implements(plugin, Pinning)]
 
     def warm_up(self, item: Item, state: ClusterState, *, indexes_only: bool) -> Iterator[None]:
         """Fill the filters' caches for an item, and yield after each short step.

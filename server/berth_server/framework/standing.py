@@ -67,14 +67,15 @@ class StandingReservations(Alike):
             index = view.columns.resources.get(resource)
             if index is not None:
                 requests.append((index, amount))
-        return _Kept(item, view.standings, requests, self._kept_from(item, view), view.pool.position())
+        return _Kept(item, view.standings, requests, self.kept_from(item, view), view.pool.position())
 
     def _kept_now(self, prepared: _Kept, view: View) -> Int64s:
         """The class cache reuses a prepared value, but more must be kept once an item in the way has ended."""
         is_current = prepared.position == view.pool.position()
-        return prepared.kept if is_current else self._kept_from(prepared.item, view)
+        return prepared.kept if is_current else self.kept_from(prepared.item, view)
 
-    def _kept_from(self, item: Item, view: View) -> Int64s:  # noqa: ARG002 - for subclasses
+    def kept_from(self, item: Item, view: View) -> Int64s:  # noqa: ARG002 - for subclasses
+        """Return the free capacity that the item must leave alone."""
         return view.kept_free()
 
     @override
@@ -89,12 +90,10 @@ class StandingReservations(Alike):
 
     @override
     def signature(self, item: Item, view: View) -> Hashable:
-        """Return what the queue's classes must agree in, or None if the pool has never had such a reservation.
+        """Return what the queue's classes must agree in, besides their requests.
 
         The result does not depend on the current reservations, so that the classes stay valid when those change.
         """
-        if not view.pool.has_had_blocking_standing:
-            return None
         # A reservation does not block its own recipient, so each recipient must be in a class of its own.
         recipient_uid = item.uid if view.is_recipient else False
         return item.priority, item.max_run_time, item.passes_kept_capacity, recipient_uid
@@ -136,7 +135,8 @@ class StandingReservations(Alike):
         standings_on_row = [standing for standing in prepared.standings if candidate_uid in standing.kept]
         first_in_line = min(standings_on_row, key=lambda standing: standing.order)
         recipient = first_in_line.title_for(prepared.item.namespace)
-        message = f"reserved for {recipient}, which has waited long"
+        claim = "a higher priority" if first_in_line.is_early else "waited long"
+        message = f"reserved for {recipient}, which has {claim}"
 
         backfill_seconds = int(min(standing.window for standing in standings_on_row))
         if backfill_seconds:
@@ -154,6 +154,15 @@ def capacity_not_kept(profile: Profile, view: View) -> Int64s:
     """Return the free capacity that no standing reservation keeps from the view's item. It can be negative."""
     if view.standings and _is_filter_enabled(profile):
         return view.free() - view.kept()
+    return view.free()
+
+
+def capacity_for_one_item(profile: Profile, item: Item, view: View) -> Int64s:
+    """Like `capacity_not_kept`, but exactly what the filters compare the requests of a single item with."""
+    if view.standings:
+        for plugin in profile.filters:
+            if isinstance(plugin, StandingReservations):
+                return np.maximum(view.free(), -1) - plugin.kept_from(item, view)
     return view.free()
 
 

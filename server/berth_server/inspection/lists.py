@@ -23,6 +23,7 @@ from berth_server.groups.model.assembly import (
 from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.headcount import headcount
 from berth_server.groups.status.conditions import INITIALLY_SCHEDULED, MIN_COUNT_SATISFIED, SCHEDULED_IN_V1ALPHA2
+from berth_server.inspection.explain.ahead import Ahead
 from berth_server.inspection.explain.pending import PendingExplainer
 from berth_server.inspection.explain.reserved import find_awaited_member
 from berth_server.inspection.standing import standing_rows
@@ -38,7 +39,7 @@ from berth_server.objects.timestamps import instant
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.queueing.pending_rows import pending_item_of_row, what_is_ahead
+from berth_server.placement.queueing.pending_rows import pending_item_of_row
 from berth_server.placement.service import PlacementService
 from berth_server.state.reservation_records import Reservation
 
@@ -174,7 +175,7 @@ class StateLister:
         state = self._service.state
         queue = self._service.queue
         rows = []
-        first_by_pool = queue.first_by_pool()
+        ahead = Ahead(self._service.reader, queue)
         seen_count = 0
         pause = ShortSteps(self._service.clock)
         for listed in queue.listed(pause.is_used_up):
@@ -192,7 +193,7 @@ class StateLister:
                 break
             if seen_count > start:
                 row = queue.row(record, position, pool_position)
-                behind = what_is_ahead(queue, row.entry, first_by_pool)
+                behind = ahead.of(row.entry)
                 rows.append(pending_item_of_row(self._service.reader, row, behind))
         return rows, seen_count
 

@@ -24,6 +24,11 @@ class PoolKey(NamedTuple):
     namespace: str
     name: str
 
+    @property
+    def is_of_runs(self) -> bool:
+        """Whether the candidates are Runtime Pods."""
+        return self.kind == "Run"
+
 
 @lru_cache(maxsize=4096)
 def shared_pool(kind: str, namespace: str, name: str) -> PoolKey:

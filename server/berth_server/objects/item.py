@@ -145,11 +145,6 @@ class Item:
         return id(self.spec), id(self.labels), self.requests
 
     @property
-    def slots(self) -> int:
-        """What the item adds to the use of its share, or 0 if it has no share."""
-        return 0 if self.share is None else dict(self.requests).get(SLOTS, 0)
-
-    @property
     def assigned(self) -> bool:
         """Whether the item names a candidate, by UID or (if another scheduler wrote it) by name alone."""
         return bool(self.assigned_uid or self.assigned_name)

@@ -11,6 +11,7 @@ from berth_server.placement.cycle.plan import Planner
 from berth_server.placement.groups.parts import GroupParts
 from berth_server.placement.preemption.parts import PreemptionParts
 from berth_server.placement.queueing.parts import QueueingParts
+from berth_server.placement.queueing.screening import Screening
 from berth_server.placement.recovery.parts import RecoveryParts
 from berth_server.placement.standing.keeper import Gatherer, StandingKeeper
 from berth_server.placement.status.parts import StatusParts
@@ -42,10 +43,11 @@ class Scheduler:
         self.preemption = PreemptionParts(context, self.writes, reporter, health, self.cycle.rivals)
         claim_writer = self.binding.claim_writer
         self._post_filter = ClaimReleaser(context.reader, claim_writer, given.log, self.preemption.post_filter)
-        self.planner = Planner(context, self.cycle, self._post_filter)
+        context.queue.screen_with(Screening(context.reader, self._post_filter))
 
         # A gang's PostFilter also notes where some of its members already fit, for the standing reservations.
         self.standing = StandingKeeper(context, health)
+        self.planner = Planner(context, self.cycle, self._post_filter, self.standing.before_attempt)
         group_post_filter = Gatherer(self.standing, self._post_filter)
         self.groups = GroupParts(
             context,

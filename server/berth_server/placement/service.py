@@ -169,7 +169,9 @@ class PlacementService(Service):
         # Both waits can take seconds. So the due timers run after them, in the second block.
         with self._as_leader(writes=False):
             await self.groups.placer.wait_for_members(request)
-            if not request.attempt_id:
+            if request.attempt_id:
+                await self.standing.before_attempt(request.attempt_id)
+            else:
                 await self.callers.new_claims.wait_for_tree(request.what, request.read)
         with self._as_leader():
             result = await self.groups.placer.reserve(request)

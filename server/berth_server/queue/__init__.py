@@ -4,7 +4,8 @@ The package does no I/O. The caller passes in the time, as monotonic seconds, an
 reasons are opaque strings here. docs/design/queue.md has the design. In reading order:
 
 - `entry`: what the queue holds (one item or one tree of groups), its order, and its states.
-- `order`: keeps entries in queue order, while the use of their shares changes.
+- `order`: the rule of order, with what each share uses.
+- `heap`: keeps entries in that order.
 - `wait`: why an entry waits after an attempt, and what ends the wait.
 - `backoff`: how long to wait after a failure.
 - `events`: cluster events, and the queueing hints that say which events can end a rejection.
@@ -15,8 +16,11 @@ reasons are opaque strings here. docs/design/queue.md has the design. In reading
 - `active`: the entries that can be popped now.
 - `unschedulable`: the entries that wait for an event, in classes of equivalent entries.
 - `class_probe`: tries the entries of a class one at a time.
+- `offers`: finds the first woken class that fits, so that the others need no attempt.
+- `screen`: what `offers` asks about a class.
+- `backlog`: the classes as columns, in which one answer rules out many.
 - `precedence`: lets an entry in backoff go before later entries, so that they do not take its capacity.
-- `outranking`: postpones a popped attempt that would take the capacity of a higher priority.
+- `outranking`: postpones a popped attempt that would take the capacity of an earlier entry.
 - `listing`: lists the entries with their positions.
 
 An entry's *level* is its priority, with a boost for groups that are below their minimum. To *activate* an entry is to

@@ -14,7 +14,8 @@ from collections.abc import Iterator
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.entry import QueueEntry
-from berth_server.queue.order import EntryHeap, Shares
+from berth_server.queue.heap import EntryHeap
+from berth_server.queue.order import Shares
 
 
 class _Level:
@@ -120,14 +121,15 @@ class ActiveQueue:
         for level in copies:
             while level.pools:
                 entry = level.pop()
-                shares.add(entry.pool, entry.share, entry.slots)  # as if the entry were placed
+                shares.play(entry)
                 yield entry.uid
 
-    def first_entries(self) -> Iterator[QueueEntry]:
-        """Yield the first entry of each pool at each level."""
+    def first_entries(self, pool: PoolKey, count: int) -> Iterator[QueueEntry]:
+        """Yield a pool's first `count` entries at each level."""
         for level in self._levels.values():
-            for heap in level.pools.values():
-                yield heap.first()
+            if pool in level.pools:
+                heap = level.pools[pool].copy(self._shares)
+                yield from (heap.pop() for _ in range(min(count, len(heap))))
 
     def _after_removal(self, number: int, level: _Level) -> None:
         self._size -= 1

@@ -7,6 +7,8 @@ equal Pods wait, and a Node for three is added. Three Pods are tried and reserve
 The members of a cleared class are tried one by one, in queue order. Each such probe ends when the member is reserved,
 finishes its attempt, is removed, changes, or times out.
 
+While several classes of a pool are clear, they wait in line, and only one that fits starts a probe: see `offers`.
+
 The member that probes leaves the unschedulable pool, and passes through the other sub-queues like any entry:
 
 1. `clear_class` starts its probe, and activates it.
@@ -24,14 +26,16 @@ class is clear, its members may be placed in a moment, so they are set aside as 
 """
 
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Hashable, Sequence
 from math import inf
 from typing import Final
 
+from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.heap import LazyHeap
-from berth_server.queue.entry import EntryState, QueueEntry
+from berth_server.queue.entry import EntryState
 from berth_server.queue.events import QueueingHint
+from berth_server.queue.offers import Offers
 from berth_server.queue.record import EntryRecord
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NOBODY, EntryClass, Signature
@@ -48,18 +52,27 @@ def no_signature(_uid: str) -> Signature:
 class ClassProbe:
     """Moves entries between the unschedulable pool and the other sub-queues. Only `PendingQueue` calls it."""
 
-    __slots__ = ("_open_to_review", "_probe_deadlines", "_queues", "_schedule_wakeup", "_signature", "_unreported")
+    __slots__ = (
+        "_offers",
+        "_open_to_review",
+        "_probe_deadlines",
+        "_queues",
+        "_schedule_wakeup",
+        "_signature",
+        "_unreported",
+    )
 
     def __init__(
-        self, queues: SubQueues, signature: Callable[[str], Signature], schedule_wakeup: ScheduleWakeup
+        self, queues: SubQueues, offers: Offers, signature: Callable[[str], Signature], schedule_wakeup: ScheduleWakeup
     ) -> None:
         self._queues = queues
+        self._offers = offers
         self._signature = signature
         self._schedule_wakeup = schedule_wakeup
         self._probe_deadlines: LazyHeap[str, float] = LazyHeap()
         """The deadline of each in-flight probe, by UID."""
         self._open_to_review: dict[EntryClass, None] = {}
-        """The classes in which a member may overtake the probing one before that is popped."""
+        """The classes in which a member may overtake the probing one before that is planned."""
         self._unreported: OrderedDict[str, None] = OrderedDict()
         """The UIDs of the entries whose status does not show the latest rejection of their class, oldest first."""
 
@@ -99,6 +112,7 @@ class ClassProbe:
         return True
 
     def _join_class(self, record: EntryRecord, entry_class: EntryClass, now: float) -> None:
+        self._offers.end(record.entry.pool, record.entry.uid)
         self._queues.enter(record, EntryState.UNSCHEDULABLE)
         record.signature = entry_class.signature  # an equal value, of which all members share one copy
         if entry_class.is_clear:
@@ -126,6 +140,7 @@ class ClassProbe:
         self._queue_status_updates(entry_class, rejected=record)
 
         self._queues.waiting.block(entry_class, hints, record.wait)
+        self._offers.file(entry_class, record.entry.uid)
         if record.wait.until is not None:
             self._schedule_wakeup(record.wait.until)
 
@@ -146,50 +161,83 @@ class ClassProbe:
 
     # --- probes ---------------------------------------------------------------------------------------------------
 
-    def clear_class(self, entry_class: EntryClass, now: float) -> bool:
-        """Clear a class and activate its next member, unless one is being tried. Return whether one was activated."""
-        entry_class.is_clear = True
-        return self._start_next_probe(entry_class, now)
+    def clear_classes(self, classes: Sequence[EntryClass], now: float) -> int:
+        """Clear the classes that one event has woken. Return how many were activated or put in line."""
+        return sum(self.clear_class(entry_class, now, is_alone=len(classes) == 1) for entry_class in classes)
 
-    def _start_next_probe(self, entry_class: EntryClass, now: float) -> bool:
-        """Start a probe with a cleared class's first member, unless a probe is running. Return whether one began."""
+    def clear_class_of(self, record: EntryRecord, now: float) -> None:
+        """Clear the class of an unschedulable entry."""
+        entry_class = self._waiting_class(record)
+        assert entry_class is not None
+        self.clear_class(entry_class, now)
+
+    def clear_class(self, entry_class: EntryClass, now: float, *, is_alone: bool = True) -> bool:
+        """Clear a class, and go on with its next member. Return False if a member is being tried already."""
+        entry_class.is_clear = True
+        return self._start_next_probe(entry_class, now, is_alone=is_alone)
+
+    def _start_next_probe(self, entry_class: EntryClass, now: float, *, is_alone: bool = True) -> bool:
+        """Start a probe with a cleared class's first member, or put the class in line. Not while a probe is running."""
         if entry_class.probing_uid != NOBODY or not entry_class.waiting:
             return False
-        if entry_class.waiting.has_several_shares:
-            self._open_to_review[entry_class] = None
-        self._start_probe(entry_class, self._queues.records[entry_class.waiting.first().uid], now)
+        # A single class needs no search, and newcomers need an attempt for their status.
+        has_rivals = not is_alone or self._offers.has_line(entry_class.pools[0])
+        if entry_class.heads is not None and has_rivals and not entry_class.newcomers:
+            self._offers.join_line(entry_class)
+        else:
+            self._start_probe(entry_class, now)
         return True
 
-    def review_probes(self, now: float) -> None:
-        """Pass each probe that has not been popped to the member that has overtaken it, if one has.
+    def make_offer(self, pool: PoolKey, now: float) -> None:
+        """Activate the first entry in the pool's line that may fit, whatever its backoff."""
+        entry_class = self._offers.find(pool, now)
+        if entry_class is not None:
+            self._start_probe(entry_class, now, skips_backoff=True)
+            self._offers.begin(pool, entry_class.probing_uid)
 
-        For example, a freed slot wakes a Run of team a. Before the Pop, two Runs of team b end too, so that team b has
+    def refresh(self, entry_class: EntryClass, now: float) -> None:
+        """Activate the first member of a class in line, for the sake of the class's message."""
+        self._start_probe(entry_class, now, skips_backoff=True)
+
+    def unpin(self, cause: Hashable, now: float) -> None:
+        """Give the classes whose pin has this cause an attempt, as soon as they are woken."""
+        for entry_class in self._offers.unpin(cause):
+            if entry_class.is_clear:
+                self._start_next_probe(entry_class, now)
+
+    def review_probes(self, now: float) -> None:
+        """Pass each probe to the member that has overtaken it, if one has.
+
+        For example, a freed slot wakes a Run of team a. Before its Plan, two Runs of team b end too, so that team b has
         the smaller share. Or a Run of higher priority joins the class.
         """
+        order_of = self._queues.shares.order_of
         for entry_class in list(self._open_to_review):
             probing = self._queues.records.get(entry_class.probing_uid)
-            if probing is None or probing.state is EntryState.IN_FLIGHT or not entry_class.waiting:
+            if probing is None or not entry_class.waiting:
                 del self._open_to_review[entry_class]
-            elif entry_class.is_clear and self._has_overtaken(entry_class.waiting.first(), probing.entry):
+            elif entry_class.is_clear and order_of(entry_class.waiting.first()) < self._queues.order_before(probing):
                 self._end_probe(entry_class)
-                if not probing.must_be_tried:
+                if probing.state is EntryState.IN_FLIGHT:
+                    self._offers.end(probing.entry.pool, probing.entry.uid)  # its Plan is postponed
+                elif not probing.must_be_tried:
                     self._queues.leave(probing)
                     self._join_class(probing, entry_class, now)
                 self._start_next_probe(entry_class, now)
 
-    def _has_overtaken(self, entry: QueueEntry, probing: QueueEntry) -> bool:
-        if entry.share is None:
-            return entry.level > probing.level
-        return self._queues.shares.order_of(entry) < self._queues.shares.order_of(probing)
-
-    def _start_probe(self, entry_class: EntryClass, record: EntryRecord, now: float) -> None:
-        """Move a member out of the unschedulable pool, so that it is tried once its backoff has ended."""
+    def _start_probe(self, entry_class: EntryClass, now: float, *, skips_backoff: bool = False) -> None:
+        """Move the first member out of the unschedulable pool, so that it is tried once its backoff has ended."""
+        self._offers.leave_line(entry_class)
+        if len(entry_class.waiting.lanes) > 1:
+            self._open_to_review[entry_class] = None
+        record = self._queues.records[entry_class.waiting.first().uid]
         entry_class.probing_uid = record.entry.uid
         record.wait = entry_class.wait  # the member may never have been tried itself
-        if record.backoff_until > now:
+        if record.backoff_until > now and not skips_backoff:
             self._swap_for_earliest_backoff(entry_class, record)
+        must_back_off = record.backoff_until > now and not skips_backoff
         self._queues.leave(record)
-        self._queues.enter(record, EntryState.BACKOFF if record.backoff_until > now else EntryState.ACTIVE)
+        self._queues.enter(record, EntryState.BACKOFF if must_back_off else EntryState.ACTIVE)
 
     def _swap_for_earliest_backoff(self, entry_class: EntryClass, first: EntryRecord) -> None:
         """Swap the backoff of the first member with that of the member whose backoff ends first.
@@ -208,7 +256,8 @@ class ClassProbe:
     def start_probe_timeout(self, record: EntryRecord, now: float) -> None:
         """Start the timeout of a popped entry's probe, so that its class moves on even if the caller never responds."""
         entry_class = self._waiting_class(record)
-        if entry_class is not None and entry_class.probing_uid == record.entry.uid:
+        is_probing = entry_class is not None and entry_class.probing_uid == record.entry.uid
+        if is_probing or self._offers.has_offer(record.entry.pool, record.entry.uid):
             self._probe_deadlines.push(record.entry.uid, now + PROBE_SECONDS)
             self._schedule_wakeup(now + PROBE_SECONDS)
 
@@ -232,6 +281,7 @@ class ClassProbe:
         With `rejects_whole_class` no member is activated, because the entry's rejection applies to them all.
         """
         self._probe_deadlines.discard(record.entry.uid)
+        self._offers.end(record.entry.pool, record.entry.uid)
         entry_class = self._waiting_class(record)
         if entry_class is None or entry_class.probing_uid != record.entry.uid:
             return
@@ -291,7 +341,7 @@ class ClassProbe:
         entry_class = self._queues.waiting.class_of(uid)
         if entry_class is None:
             return None
-        if entry_class.is_clear:
+        if entry_class.is_clear and entry_class.probing_uid != NOBODY:
             # The entry may be placed in a moment. It is queued again if its class is blocked first.
             entry_class.newcomers.append(uid)
             return None

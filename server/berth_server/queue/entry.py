@@ -1,7 +1,6 @@
 """Queue entries, and the values that the queue returns about them.
 
-An entry is what is scheduled in one attempt: an item or a whole tree of groups. Entries are ordered by level, then by
-the use of their shares, and then by seniority (a custom plugin's sort key, then the creation time).
+An entry is what is scheduled in one attempt: an item or a whole tree of groups. `queue.order` orders the entries.
 """
 
 from dataclasses import field, replace
@@ -10,6 +9,7 @@ from typing import Final
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.frozen import Frozen, read_only
+from berth_server.objects.item import Requests
 from berth_server.objects.sensitive import PSEUDONYM
 from berth_server.queue.wait import WaitReason
 
@@ -67,7 +67,11 @@ class QueueEntry:
     share: str | None = field(default=None, metadata=PSEUDONYM)
     """See `Item.share`. A tree has the share of its oldest waiting member."""
     slots: int = 0
+    """Takes the place of `requests` in a dump of Berth 0.5."""
+    requests: Requests = ()
     """What the entry would add to the use of its share."""
+    is_exclusive: bool = False
+    """Whether the entry is a session, which would add a whole candidate instead."""
 
     @property
     def all_pools(self) -> tuple[PoolKey, ...]:
@@ -135,3 +139,5 @@ class PendingRow(Frozen):
     """None while the entry is active or in flight."""
     wait_until: float | None = None
     """When the entry is tried again at the latest, in monotonic seconds. None if only a change ends its wait."""
+    is_due: bool = False
+    """Whether the entry goes before smaller shares. See `queue.order`."""

@@ -10,7 +10,8 @@ from heapq import heapify, heappop
 from typing import TYPE_CHECKING, Any, Final
 
 from berth_server.queue.entry import EntryState, PendingRow
-from berth_server.queue.order import EntryHeap, Shares
+from berth_server.queue.heap import EntryHeap
+from berth_server.queue.order import Shares
 from berth_server.queue.record import EntryRecord
 from berth_server.queue.subqueues import SubQueues
 
@@ -84,7 +85,7 @@ def _list_unschedulable(
     pool_positions: Counter[PoolKey] = Counter()
     for position in range(1, len(heap) + 1):
         entry = heap.pop()
-        shares.add(entry.pool, entry.share, entry.slots)
+        shares.play(entry)
         pool_positions[entry.pool] += 1
         yield records[entry.uid], position, pool_positions[entry.pool]
         if must_pause():
@@ -113,4 +114,5 @@ def pending_row(queues: SubQueues, record: EntryRecord, position: int, pool_posi
         not_before=record.not_before,
         wait_reason=wait_reason,
         wait_until=wait_until,
+        is_due=queues.shares.is_due(record.entry.uid),
     )

@@ -1,159 +1,281 @@
-"""Keeps entries in queue order, which changes with the slots that their shares use.
+"""The rule of order. The queue, the standing reservations and every view get it from `Shares.order_of`.
 
-The higher level goes first, then the share that uses fewer slots of its pool, and then the senior entry. For example,
-team a uses 30 slots and team b 10. Each Run of team b then goes first, until both use 20.
+1. The higher level goes first.
+2. Then a *due* entry, which has been the oldest of its share for `reserveAfter`.
+3. Then the smaller share. Its size is its largest fraction of any resource of the pool.
+4. Then the share that was served longest ago.
+5. Then the senior entry.
 
-A share's use changes with every start and end, and the share may have 100,000 entries. But their order among themselves
-stays. So an `EntryHeap` compares only the first entry of each share, and a change moves just that entry.
+Without `shareBy`, only 1 and 5 apply. For example, team a uses 2 of 16 slots and both GPUs, and team b uses 8 slots.
+Team a then has the whole of a resource and team b a half, so the Runs of team b go first.
+
+Keys 2 to 4 are the *turn* of an entry's *lane*. The entries of a share are one lane, and a due entry has a lane of its
+own. A turn changes with every start and end, but the order within a lane stays.
 """
 
-from collections.abc import Iterator
+from collections import Counter, OrderedDict, deque
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
+from itertools import islice
+from typing import Final
+
+import msgspec
 
 from berth_server.objects.candidate import PoolKey
-from berth_server.objects.heap import LazyHeap
+from berth_server.objects.frozen import Mutable
+from berth_server.objects.item import SLOTS, Requests
 from berth_server.queue.entry import QueueEntry
 
-Order = tuple[int, int, int, str]
-"""(the negated level, the slots that the share uses, the seniority, the UID). Smaller goes first."""
-_ShareKey = tuple[PoolKey, str]
+Turn = list[float]
+"""[the size of the share, when it was last served]. Smaller goes first."""
+Order = tuple[int, Turn, int, str]
+"""(the negated level, the turn, the seniority, the UID). Smaller goes first."""
+Lane = tuple[PoolKey, str] | str | None
+"""A share with its pool, the UID of a due entry, or None for the entries without a share."""
+Capacities = Mapping[str, Mapping[str, int]]
+"""The capacity of each candidate of a pool, by its UID."""
+
+_FIRST_TURN: Final[Turn] = [0.0, 0]
+_DUE: Final = -1.0
+"""Takes the place of a share's size in the turn of a due entry."""
+_ANY_CANDIDATE: Final = ""
+"""The candidate of a session that is not placed yet. It counts as an average one."""
+_REMEMBERED: Final = 1024
+"""How many changes of turns are logged, and how many idle shares keep their turn."""
 
 
-class EntryHeap:
-    """A set of entries that knows which goes first. Each change costs amortised O(log n)."""
+class _Share(Mutable):
+    turn: Turn
+    entries: int = 0
+    requested: Counter[str] = msgspec.field(default_factory=Counter)
+    held: Counter[str] = msgspec.field(default_factory=Counter)
+    """The UIDs of the candidates that its sessions hold."""
 
-    __slots__ = ("_by_share", "_entries", "_first_of_share", "_front", "_outdated", "_shares")
+    def copy(self) -> "_Share":
+        return _Share(self.turn.copy(), self.entries, self.requested.copy(), self.held.copy())
 
-    def __init__(self, shares: "Shares") -> None:
-        self._shares = shares
-        self._entries: dict[str, QueueEntry] = {}
-        self._front: LazyHeap[str, Order] = LazyHeap()
-        """The entries without a share, and the first entry of each share."""
-        self._by_share: dict[_ShareKey, LazyHeap[str, tuple[int, int, str]]] = {}
-        self._first_of_share: dict[_ShareKey, str] = {}
-        self._outdated: dict[_ShareKey, None] = {}
-        """The shares that have no entry in `_front` now. `first` puts them back."""
+    def add(self, requests: Requests, sign: int, holds: str | None) -> None:
+        counts = self.requested if holds is None else self.held
+        for name, amount in requests if holds is None else [(holds, 1)]:
+            counts[name] += sign * amount
+            if not counts[name]:
+                del counts[name]
 
-    def __len__(self) -> int:
-        return len(self._entries)
 
-    def __iter__(self) -> Iterator[str]:
-        """Yield the UIDs in arbitrary order."""
-        return iter(self._entries)
+class _SharedPool(Mutable):
+    shares: dict[str, _Share] = msgspec.field(default_factory=dict)
+    capacities: Capacities = msgspec.field(default_factory=dict)
+    totals: Counter[str] = msgspec.field(default_factory=Counter)
+    entries: int = 0
+    last_served: int = 0
 
-    @property
-    def has_several_shares(self) -> bool:
-        """Whether the order can change while no entry does."""
-        return len(self._by_share) > 1
-
-    def push(self, entry: QueueEntry) -> None:
-        """Add an entry that is not yet here."""
-        self._entries[entry.uid] = entry
-        if entry.share is None:
-            self._front.push(entry.uid, self._shares.order_of(entry))
-            return
-        key = entry.pool, entry.share
-        if key not in self._by_share:
-            self._by_share[key] = LazyHeap()
-            self._shares.subscribe(key, self)
-        self._by_share[key].push(entry.uid, entry.order)
-        self.outdate(key)
-
-    def discard(self, uid: str) -> None:
-        """Remove an entry, which must be here."""
-        entry = self._entries.pop(uid)
-        if entry.share is None:
-            self._front.discard(uid)
-            return
-        key = entry.pool, entry.share
-        self._by_share[key].discard(uid)
-        self.outdate(key)
-        if not self._by_share[key]:
-            del self._by_share[key], self._outdated[key]
-            self._shares.unsubscribe(key, self)
-
-    def first(self) -> QueueEntry:
-        """Return the entry that goes first. The heap must not be empty."""
-        while self._outdated:
-            key, _ = self._outdated.popitem()
-            uid = self._by_share[key].first()
-            self._first_of_share[key] = uid
-            self._front.push(uid, self._shares.order_of(self._entries[uid]))
-        return self._entries[self._front.first()]
-
-    def pop(self) -> QueueEntry:
-        """Remove and return the first entry."""
-        entry = self.first()
-        self.discard(entry.uid)
-        return entry
-
-    def outdate(self, key: _ShareKey) -> None:
-        """Note that a share has another use, or may have another first entry."""
-        if key in self._first_of_share:
-            self._front.discard(self._first_of_share.pop(key))
-        self._outdated[key] = None
-
-    def copy(self, shares: "Shares") -> "EntryHeap":
-        """Return an independent copy, whose order follows `shares`."""
-        copied = EntryHeap(shares)
-        copied._entries = self._entries.copy()
-        copied._front = self._front.copy()
-        copied._first_of_share = self._first_of_share.copy()
-        for key, members in self._by_share.items():
-            copied._by_share[key] = members.copy()
-            copied.outdate(key)
-            shares.subscribe(key, copied)
-        return copied
+    def largest_use(self, share: _Share) -> tuple[float, str]:
+        """Return the share's size, and the resource that decides it."""
+        largest = (0.0, SLOTS)
+        for resource, total in self.totals.items():
+            used: float = share.requested[resource]
+            if share.held:
+                used += sum(self.capacities[uid].get(resource, 0) for uid in share.held if uid in self.capacities)
+                used += share.held[_ANY_CANDIDATE] * total / len(self.capacities)
+            largest = max(largest, (used / total, resource))
+        return largest
 
 
 class Shares:
-    """Counts the slots that each share uses, and tells the heaps that have its entries of each change."""
+    """Knows what each share uses and when it was served, and which entries are due."""
 
-    __slots__ = ("_heaps", "_slots")
+    __slots__ = ("_capacities_of", "_changed", "_due", "_idle", "_pools", "_resized", "_version")
 
-    def __init__(self) -> None:
-        self._slots: dict[_ShareKey, int] = {}
-        self._heaps: dict[PoolKey, dict[str, set[EntryHeap]]] = {}
+    def __init__(self, capacities_of: Callable[[PoolKey], Capacities] = lambda _: {}) -> None:
+        self._capacities_of = capacities_of
+        self._pools: dict[PoolKey, _SharedPool] = {}
+        self._resized: set[PoolKey] = set()
+        """The pools whose capacities must be read again. That can wait, because candidates often come in hundreds."""
+        self._due: dict[str, Turn] = {}
+        self._idle: OrderedDict[Lane, Turn] = OrderedDict()
+        """The turns of shares with nothing placed or queued. Else a team that sends Runs one by one is always new."""
+        self._changed: deque[Lane] = deque(maxlen=_REMEMBERED)
+        self._version = 0
+
+    # --- the order --------------------------------------------------------------------------------------------------
 
     def order_of(self, entry: QueueEntry) -> Order:
         """Return the entry's sort key as of now."""
-        return -entry.level, self.slots_of(entry), entry.seniority, entry.uid
+        return -entry.level, self._turn_of(entry).copy(), entry.seniority, entry.uid
 
-    def slots_of(self, entry: QueueEntry) -> int:
-        """Return how many slots the entry's share uses, or 0 if the entry has no share."""
-        return 0 if entry.share is None else self._slots.get((entry.pool, entry.share), 0)
+    def live_order_of(self, entry: QueueEntry) -> Order:
+        """Return a queued entry's sort key, which follows its turn. Sort such keys again when `version` changes."""
+        return -entry.level, self._turn_of(entry), entry.seniority, entry.uid
 
-    def add(self, pool: PoolKey, share: str | None, slots: int) -> None:
-        """Count more slots for a share, or fewer if `slots` is negative. Without a share, do nothing."""
-        if share is None:
-            return
-        key = pool, share
-        total = self._slots.pop(key, 0) + slots
-        if total:
-            self._slots[key] = total
-        for heap in self._heaps.get(pool, {}).get(share, ()):
-            heap.outdate(key)
+    def order_without(self, entry: QueueEntry, expected: Iterable[QueueEntry]) -> Order:
+        """Return the entry's sort key, as if `expect` had not counted these entries of its share."""
+        level, turn, seniority, uid = self.order_of(entry)
+        if entry.share is not None and uid not in self._due:
+            pool = self._pools[entry.pool]
+            share = pool.shares[entry.share].copy()
+            for other in expected:
+                share.add(_requests_of(other), -1, _held_by(other))
+            turn[0], _resource = pool.largest_use(share)
+        return level, turn, seniority, uid
+
+    def _turn_of(self, entry: QueueEntry) -> Turn:
+        if entry.share is None:
+            return _FIRST_TURN
+        share = self._find(entry)
+        return self._due.get(entry.uid) or (share.turn if share else _FIRST_TURN)
+
+    def _find(self, entry: QueueEntry) -> _Share | None:
+        self._read_capacities()
+        pool = self._pools.get(entry.pool)
+        return None if pool is None or entry.share is None else pool.shares.get(entry.share)
+
+    def lane_of(self, entry: QueueEntry) -> Lane:
+        """Return what the entries with the same turn have in common."""
+        if entry.share is None:
+            return None
+        return entry.uid if entry.uid in self._due else (entry.pool, entry.share)
+
+    def version(self) -> int:
+        """Return the number of changes of turns so far."""
+        self._read_capacities()
+        return self._version
+
+    def changed_since(self, version: int, *, at_most: int) -> Iterable[Lane] | None:
+        """Return the lanes whose turn has changed, or None if there were too many changes to list."""
+        count = self.version() - version
+        return islice(reversed(self._changed), count) if count <= min(at_most, len(self._changed)) else None
+
+    def size_of(self, entry: QueueEntry) -> tuple[float, str]:
+        """Return the size of the entry's share, from 0 to 1, and the resource that decides it."""
+        share = self._find(entry)
+        return (0.0, SLOTS) if share is None else self._pools[entry.pool].largest_use(share)
+
+    def is_due(self, uid: str) -> bool:
+        """Whether the entry goes before smaller shares."""
+        return uid in self._due
+
+    def is_passed(self, entry: QueueEntry) -> bool:
+        """Whether the entry is due, and another entry of its pool has been served since."""
+        pool = self._pools.get(entry.pool)
+        return pool is not None and entry.uid in self._due and pool.last_served > self._due[entry.uid][1]
 
     def has_competitor(self, entry: QueueEntry) -> bool:
-        """Whether an entry of another share waits for the same pool."""
-        return entry.share is not None and any(share != entry.share for share in self._heaps.get(entry.pool, ()))
+        """Whether an entry of another share is queued for the same pool."""
+        share = self._find(entry)
+        return share is not None and share.entries < self._pools[entry.pool].entries
 
-    def copy(self) -> "Shares":
-        """Return the counts without their heaps, so that a listing can play the coming placements."""
-        copied = Shares()
-        copied._slots = self._slots.copy()
+    # --- changes ----------------------------------------------------------------------------------------------------
+
+    def add(self, pool: PoolKey, name: str, requests: Requests, sign: int, holds: str | None = None) -> None:
+        """Count an item for its share, or stop that if `sign` is -1. A session `holds` the candidate with that UID."""
+        self._open(pool, name).add(requests, sign, holds)
+        self._measure(pool, name)
+        self._close_if_idle(pool, name)
+
+    def expect(self, entry: QueueEntry, sign: int = 1) -> None:
+        """Like `add`, for an entry that has no place yet."""
+        if entry.share is not None:
+            self.add(entry.pool, entry.share, _requests_of(entry), sign, _held_by(entry))
+
+    def serve(self, pool: PoolKey, name: str | None) -> None:
+        """Send a share that has just got a place behind the shares of equal size."""
+        if name is not None:
+            self._note_change((pool, name))
+            self._open(pool, name).turn[1] = self._version
+            self._pools[pool].last_served = self._version
+            self._close_if_idle(pool, name)
+
+    def play(self, entry: QueueEntry) -> float:
+        """Count an entry as placed, and return when its share was served before. Views do that on a `copy`."""
+        self.expect(entry)
+        share = self._find(entry)
+        served_before = 0 if share is None else share.turn[1]
+        self.serve(entry.pool, entry.share)
+        return served_before
+
+    def take_back(self, entry: QueueEntry, served_before: float) -> None:
+        """Undo `play`, because the entry does not fit."""
+        if share := self._find(entry):
+            share.turn[1] = served_before
+        self.expect(entry, -1)
+
+    def count_entry(self, entry: QueueEntry, sign: int) -> None:
+        """Note that an entry has joined the queue, or has left it if `sign` is -1."""
+        if entry.share is not None:
+            self._open(entry.pool, entry.share).entries += sign
+            self._pools[entry.pool].entries += sign
+            self._close_if_idle(entry.pool, entry.share)
+
+    def set_due(self, uid: str, *, is_due: bool) -> None:
+        """Move an entry to a lane of its own, or back. The entry must be in no heap."""
+        if is_due:
+            self._note_change(uid)
+            self._due[uid] = [_DUE, self._version]
+        else:
+            self._due.pop(uid, None)
+
+    def resize(self, pool: PoolKey) -> None:
+        """Note that the capacity of a pool has changed."""
+        if pool in self._pools:
+            self._resized.add(pool)
+
+    def copy(self, capacities_of: Callable[[PoolKey], Capacities] | None = None) -> "Shares":
+        """Return an independent copy. A simulation passes its own `capacities_of`."""
+        copied = Shares(capacities_of or self._capacities_of)
+        for key, pool in self._pools.items():
+            copied._pools[key] = replace(pool, shares={name: share.copy() for name, share in pool.shares.items()})
+        copied._resized = set(self._pools if capacities_of else self._resized)
+        copied._due = self._due.copy()
+        copied._version = self._version
         return copied
 
-    def subscribe(self, key: _ShareKey, heap: EntryHeap) -> None:
-        """Note that a heap has entries of a share."""
-        pool, share = key
-        self._heaps.setdefault(pool, {}).setdefault(share, set()).add(heap)
+    def _open(self, key: PoolKey, name: str) -> _Share:
+        if key not in self._pools:
+            self._pools[key] = _SharedPool()
+            self._resized.add(key)
+        shares = self._pools[key].shares
+        if name not in shares:
+            shares[name] = _Share(self._idle.pop((key, name), _FIRST_TURN).copy())
+        return shares[name]
 
-    def unsubscribe(self, key: _ShareKey, heap: EntryHeap) -> None:
-        """Note that a heap has lost its last entry of a share."""
-        pool, share = key
-        heaps_by_share = self._heaps[pool]
-        heaps_by_share[share].remove(heap)
-        if not heaps_by_share[share]:
-            del heaps_by_share[share]
-        if not heaps_by_share:
-            del self._heaps[pool]
+    def _close_if_idle(self, key: PoolKey, name: str) -> None:
+        shares = self._pools[key].shares
+        share = shares[name]
+        if share.entries or share.requested or share.held:
+            return
+        self._idle[key, name] = shares.pop(name).turn
+        if len(self._idle) > _REMEMBERED:
+            self._idle.popitem(last=False)
+        if not shares:
+            del self._pools[key]
+            self._resized.discard(key)
+
+    def _read_capacities(self) -> None:
+        while self._resized:
+            key = self._resized.pop()
+            pool = self._pools[key]
+            pool.capacities = self._capacities_of(key)
+            totals = Counter[str]()
+            for capacity in pool.capacities.values():
+                totals.update(capacity)
+            pool.totals = +totals  # without the resources of which there is nothing
+            for name in pool.shares:
+                self._measure(key, name)
+
+    def _measure(self, key: PoolKey, name: str) -> None:
+        pool = self._pools[key]
+        share = pool.shares[name]
+        share.turn[0], _resource = pool.largest_use(share)
+        self._note_change((key, name))
+
+    def _note_change(self, lane: Lane) -> None:
+        self._changed.append(lane)
+        self._version += 1
+
+
+def _requests_of(entry: QueueEntry) -> Requests:
+    return entry.requests or ((SLOTS, entry.slots),)
+
+
+def _held_by(entry: QueueEntry) -> str | None:
+    return _ANY_CANDIDATE if entry.is_exclusive else None

@@ -23,7 +23,7 @@ be tried now is skipped. An entry whose wait says nothing about equal entries, s
 """
 
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Container, Hashable, Iterable, Iterator
 from typing import Final
 
 from berth_server.objects.candidate import PoolKey
@@ -34,10 +34,12 @@ from berth_server.queue.class_probe import ClassProbe, no_signature
 from berth_server.queue.entry import EntryState, PendingRow, Popped, QueueEntry
 from berth_server.queue.events import ClusterEvent, QueueingHint, QueueingHints
 from berth_server.queue.listing import ListedEntry, list_entries, pending_row
+from berth_server.queue.offers import Offers
 from berth_server.queue.order import Shares
 from berth_server.queue.outranking import Outranking
 from berth_server.queue.precedence import POSTPONED_WORK, REJECTED_WORK
 from berth_server.queue.record import EntryRecord
+from berth_server.queue.screen import Screen
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NO_HINTS, EntryClass, HintTable, Signature
 from berth_server.queue.wait import NOT_TRIED, REJECTED, Wait, WaitReason
@@ -45,6 +47,7 @@ from berth_server.queue.wait import NOT_TRIED, REJECTED, Wait, WaitReason
 _Brake = Callable[[QueueEntry], Wait | None]
 """Returns a wait for an entry that must not be tried now, because the binds of its workload fail."""
 _CHANGES_WHEN_AN_ITEM_ENDS: Final = (ChangeKind.CAPACITY_RELEASED, ChangeKind.TARGET_REMOVED)
+_CHANGES_OF_CAPACITY: Final = (ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_REMOVED, ChangeKind.CANDIDATE_CAPACITY)
 
 
 def _never() -> bool:
@@ -58,7 +61,7 @@ class PendingQueue:
     - An event that arrives during an attempt is logged, and `done` applies it, so no wake-up is lost.
     """
 
-    __slots__ = ("_classes", "_hints", "_jitter", "_outranking", "_queues")
+    __slots__ = ("_classes", "_hints", "_jitter", "_offers", "_outranking", "_queues")
 
     def __init__(
         self,
@@ -69,6 +72,7 @@ class PendingQueue:
         notify: Callable[[], None] = lambda: None,
         *,
         order_lapsed: Callable[[], None] = lambda: None,
+        shares: Shares | None = None,
     ) -> None:
         """Create an empty queue. `hints` must have every reason that a rejection can name.
 
@@ -78,15 +82,21 @@ class PendingQueue:
         """
         self._hints = HintTable(hints)
         self._jitter = jitter
-        self._queues = SubQueues(schedule_wakeup, notify)
+        self._queues = SubQueues(schedule_wakeup, notify, shares or Shares())
         """The records, each in the container of its state."""
-        self._classes = ClassProbe(self._queues, signature, schedule_wakeup)
+        self._offers = Offers(self._queues, self._hints, notify)
+        """Decides which class is tried next."""
+        self._classes = ClassProbe(self._queues, self._offers, signature, schedule_wakeup)
         """Decides which member of a class is tried next."""
-        self._outranking = Outranking(self._queues, self._hints, order_lapsed)
+        self._outranking = Outranking(self._queues, self._offers, self._hints, order_lapsed)
+
+    def screen_with(self, screen: Screen) -> None:
+        """From now on, try only the woken classes that `screen` cannot rule out."""
+        self._offers.screen = screen
 
     @property
     def shares(self) -> Shares:
-        """The slots that each share uses. The state's changes must be added to it."""
+        """The rule of order, with what each share uses. The state's changes must be added to it."""
         return self._queues.shares
 
     def __len__(self) -> int:
@@ -101,8 +111,7 @@ class PendingQueue:
         """Add an entry as active. If its UID is already queued, update the entry and activate it."""
         record = self._queues.records.get(entry.uid)
         if record is None:
-            record = self._queues.records[entry.uid] = EntryRecord(entry)
-            self._queues.enter(record, EntryState.ACTIVE)
+            self._queues.enter(self._store(EntryRecord(entry)), EntryState.ACTIVE)
             return
         if record.entry != entry:
             self._replace_entry(record, entry, now)
@@ -115,7 +124,7 @@ class PendingQueue:
         """
         record = self._queues.records.get(entry.uid)
         if record is None:
-            record = self._queues.records[entry.uid] = EntryRecord(entry)
+            record = self._store(EntryRecord(entry))
         elif record.state is EntryState.IN_FLIGHT:
             self.add(entry, now)
             return
@@ -123,7 +132,7 @@ class PendingQueue:
             self._classes.pass_probe_on(record, now)
             self._queues.leave(record)
 
-        record.entry = entry
+        self._set_entry(record, entry)
         record.in_own_class = True
         record.wait = Wait(WaitReason.NOT_ELIGIBLE, message, reasons=(reason,))
         self._queues.enter(record, EntryState.UNSCHEDULABLE)
@@ -134,7 +143,8 @@ class PendingQueue:
         if row.entry.uid in self:
             return  # a dump lists an entry twice if the entry changed its state during the listing
         record = EntryRecord(row.entry, attempts=row.attempts, errors=row.errors, in_own_class=True)
-        self._queues.records[row.entry.uid] = record
+        self._store(record)
+        self.shares.set_due(row.entry.uid, is_due=row.is_due)
         if row.not_before is not None:
             record.backoff_until = row.not_before
         wait_reason = row.wait_reason or NOT_TRIED.reason
@@ -156,6 +166,16 @@ class PendingQueue:
         if record is not None:
             self._queues.leave(record)
             self._classes.forget(record, now)
+            self.shares.set_due(uid, is_due=False)
+            self.shares.count_entry(record.entry, -1)
+
+    def set_due(self, uid: str, now: float, *, is_due: bool) -> None:
+        """Let an entry go before smaller shares, or end that."""
+        record = self._queues.records.get(uid)
+        if record is None or self.shares.is_due(uid) == is_due:
+            return
+        self._replace_entry(record, record.entry, now, is_due=is_due)
+        self._activate(record, now, reset=False)
 
     def activate(self, uid: str, now: float, *, reset: bool = False) -> bool:
         """Activate an entry because its item changed. Pass `reset` if the spec changed, to clear failures and backoff.
@@ -169,16 +189,40 @@ class PendingQueue:
         return True
 
     def happened(self, event: ClusterEvent, now: float) -> int:
-        """Clear the classes that wait for `event`, and return the number of entries activated: at most one per class.
+        """Clear the classes that wait for `event`, and return how many were activated or put in line.
 
         The event is also logged for the attempts in flight, which check it when they are done.
         """
         self._queues.log.append(event)
-        activated_entries = 0
-        for entry_class in self._queues.waiting.woken_by(event):
-            if self._classes.clear_class(entry_class, now):
-                activated_entries += 1
-        return activated_entries
+        if event.kind in _CHANGES_OF_CAPACITY:
+            self.shares.resize(event.pool)
+        self._offers.happened(event)
+        return self._classes.clear_classes(self._queues.waiting.woken_by(event), now)
+
+    def refresh(self, uid: str, now: float) -> None:
+        """Give the entry's class an attempt for the sake of its message, if it was ruled out without one."""
+        entry_class = self._queues.waiting.class_of(uid)
+        if entry_class is not None and entry_class.is_in_line:
+            self._classes.refresh(entry_class, now)
+
+    def unpin(self, causes: Iterable[Hashable], now: float) -> None:
+        """Note that items which are pinned for these causes may go elsewhere now. Call this before `happened`."""
+        if self._offers.has_pins:
+            for cause in causes:
+                self._classes.unpin(cause, now)
+
+    def _store(self, record: EntryRecord) -> EntryRecord:
+        self._queues.records[record.entry.uid] = record
+        self.shares.count_entry(record.entry, 1)
+        return record
+
+    def _set_entry(self, record: EntryRecord, entry: QueueEntry, *, is_due: bool | None = None) -> None:
+        """Change what orders a record, which must be in no heap."""
+        self.shares.count_entry(entry, 1)
+        self.shares.count_entry(record.entry, -1)
+        record.entry = entry
+        if is_due is not None:
+            self.shares.set_due(entry.uid, is_due=is_due)
 
     def _activate(self, record: EntryRecord, now: float, *, reset: bool) -> None:
         """Activate this very entry, as after a change of its item. For an entry in flight, leave that to `done`."""
@@ -208,15 +252,15 @@ class PendingQueue:
             self._queues.leave(record)
             self._queues.enter(record, state)
 
-    def _replace_entry(self, record: EntryRecord, entry: QueueEntry, now: float) -> None:
+    def _replace_entry(self, record: EntryRecord, entry: QueueEntry, now: float, *, is_due: bool | None = None) -> None:
         """Replace a record's entry. A waiting record is filed again, because its position depends on the entry."""
         self._classes.pass_probe_on(record, now)
         if record.state is EntryState.IN_FLIGHT:
-            record.entry = entry
             self._queues.precedence.discard(entry.uid)
+            self._set_entry(record, entry, is_due=is_due)
             return
         self._queues.leave(record)
-        record.entry = entry
+        self._set_entry(record, entry, is_due=is_due)
         self._queues.enter(record, record.state)
 
     # --- the calls of an attempt ----------------------------------------------------------------------------------
@@ -241,7 +285,12 @@ class PendingQueue:
         popped: list[Popped] = []
         while len(popped) < limit:
             self._classes.review_probes(now)
+            for pool in list(self._offers.to_search):
+                self._classes.make_offer(pool, now)
             record = self._queues.take_next(now)
+            if record is None and not popped and (outdated := self._offers.take_refresh()):
+                self._classes.refresh(outdated, now)
+                record = self._queues.take_next(now)
             if record is None:
                 break
 
@@ -276,14 +325,12 @@ class PendingQueue:
         return Popped(record.attempt, record.entry)
 
     def _must_end_batch_after(self, record: EntryRecord, must_pause: Callable[[], bool]) -> bool:
-        if self._classes.has_successor(record):
-            # The next entry of this class may outrank the other active entries. Popping those first would let them take
-            # the capacity that it needs.
+        """Whether the next entry in queue order depends on the result of this one, or time is up."""
+        entry = record.entry
+        if self._classes.has_successor(record) or self._offers.is_searching(entry.pool):
             return True
-        if self._queues.shares.has_competitor(record.entry):
-            return True  # which share is next depends on whether this entry fits
-        if record.entry.share is not None and record.was_ever_unschedulable:
-            return True  # until it is planned, it is first in `precedence`, and hides the woken entries behind it
+        if self.shares.has_competitor(entry):
+            return True
         # Only an entry whose signature was computed has taken noticeable time.
         return record.signature is not None and must_pause()
 
@@ -298,6 +345,7 @@ class PendingQueue:
         self._queues.log.mark_snapshot(attempt)
         self._queues.waits_before_done.pop(attempt, None)
         self._queues.precedence.discard(record.entry.uid)  # later entries no longer have to wait for this one
+        self._offers.end(record.entry.pool, record.entry.uid)
         self._classes.refresh_signature(record, now)
         return True
 
@@ -317,9 +365,21 @@ class PendingQueue:
             self._queues.waits_before_done[attempt] = wait
 
     def is_outranked(self, attempt: int, now: float) -> bool:
-        """Whether the attempt must be postponed, because a woken entry of higher priority would be planned after it."""
+        """Whether the attempt must be postponed, because an earlier, woken entry would be planned after it."""
         record = self._queues.in_flight.get(attempt)
-        return record is not None and self._outranking.is_outranked(record, now)
+        if record is None:
+            return False
+        self._classes.review_probes(now)
+        for pool in record.entry.all_pools:
+            self._classes.make_offer(pool, now)  # a place may have been freed since the Pop
+        return self._outranking.is_outranked(record, now)
+
+    def may_fit_before(self, entry: QueueEntry, now: float) -> bool:
+        """Whether this or an earlier entry of the pool is woken, and has yet to be planned or ruled out."""
+        self._classes.make_offer(entry.pool, now)
+        first = self._queues.precedence.first_woken_in_pools_of(entry)
+        is_earlier = first is not None and self.shares.order_of(first) <= self.shares.order_of(entry)
+        return is_earlier or entry.pool in self._offers.to_search
 
     def reserved(self, attempt: int, now: float) -> None:
         """Record that the attempt made a reservation, so that the next entry of its class is tried."""
@@ -345,6 +405,8 @@ class PendingQueue:
         has_missed_event = self._queues.log.has_missed_event(attempt, record.entry, hints)
         self._queues.leave(record)
         self._charge_if_wasted(record, wait, now)
+        if self._has_other_cause(record, wait):
+            self._offers.ask_for_refresh(record.entry.pool)  # the messages in line may well be as wrong
         if wait.reason in (WaitReason.PREEMPTING, WaitReason.NOMINATED):
             self._classes.record_success(record, now)  # the next entry of its class may be able to preempt too
 
@@ -353,6 +415,9 @@ class PendingQueue:
         if record.was_activated_in_flight:
             self._requeue_alone(record, wait, now)
             self._activate(record, now, reset=record.must_reset_at_done)
+        elif has_missed_event and wait.shared and self._offers.has_line(record.entry.pool):
+            self._requeue_to_wait(record, wait, hints, now)
+            self._classes.clear_class_of(record, now)
         elif has_missed_event:
             self._requeue_alone(record, wait, now)
             self._end_wait(record, now, has_new_backoff=False)
@@ -361,6 +426,13 @@ class PendingQueue:
         record.was_activated_in_flight = False
         record.must_reset_at_done = False
         return True
+
+    def _has_other_cause(self, record: EntryRecord, wait: Wait) -> bool:
+        """Whether an entry's reasons have changed, other than from one lack of capacity to another."""
+        if record.wait.reason not in REJECTED or wait.reason not in REJECTED or record.wait.reasons == wait.reasons:
+            return False
+        common_hints = self._hints.of_wait(record.wait) & self._hints.of_wait(wait)
+        return not any(hint.kind in _CHANGES_WHEN_AN_ITEM_ENDS for hint in common_hints)
 
     def _charge_if_wasted(self, record: EntryRecord, wait: Wait, now: float) -> None:
         """Charge the allowance for an attempt that was spent on keeping the queue order, and placed nothing.
@@ -426,8 +498,13 @@ class PendingQueue:
         return record.entry.uid if record else None
 
     def ready(self, now: float) -> bool:
-        """Whether `pop` would return something."""
-        return self._queues.has_next(now)
+        """Whether `pop` may return something."""
+        return self._queues.has_next(now) or self.has_line_to_serve
+
+    @property
+    def has_line_to_serve(self) -> bool:
+        """Whether `pop` has yet to search or to refresh the woken classes of a pool."""
+        return bool(self._offers.to_search) or self._offers.pool_to_refresh() is not None
 
     def pass_time(self, now: float) -> None:
         """End the probes, backoffs and retry delays that are due."""
@@ -448,7 +525,7 @@ class PendingQueue:
         return len(self._queues.log)
 
     def unschedulable(self) -> list[str]:
-        """Return the UIDs of the entries that wait for an event, unordered. Members of a cleared class are left out."""
+        """Return the UIDs of the entries that wait for an event or for an offer, unordered."""
         return list(self._queues.waiting.blocked_uids())
 
     def short_of_capacity(self, whole_class_if_first: Container[str] = ()) -> Iterator[QueueEntry]:
@@ -466,15 +543,24 @@ class PendingQueue:
         for uid in self._queues.precedence.uids():
             yield self._queues.records[uid].entry
 
-    def first_by_pool(self) -> dict[PoolKey, QueueEntry]:
-        """Return the entry to which each pool offers its next free capacity."""
-        return self._queues.first_by_pool()
+    def heads(self) -> list[QueueEntry]:
+        """Return the rejected entries that no equal entry of their own share is ahead of, unordered."""
+        woken = [self._queues.records[uid].entry for uid in self._queues.precedence.uids()]
+        rejected = (each.waiting for each in self._queues.waiting.classes() if each.wait.reason in REJECTED)
+        return [*woken, *(members.first_of(lane) for members in rejected for lane in members.lanes)]
 
-    def is_in_line(self, uid: str) -> bool:
-        """Whether the entry competes for the free capacity of its pool."""
+    def first_active(self, pool: PoolKey, count: int) -> Iterator[QueueEntry]:
+        """Yield a pool's first active entries at each level. Without a driver, all entries are active."""
+        return self._queues.first_active(pool, count)
+
+    def pinned_candidate(self, uid: str) -> str | None:
+        """Return the name of the only candidate that a waiting entry can use, if the queue knows of one."""
         entry_class = self._queues.waiting.class_of(uid)
-        if entry_class is not None:
-            return entry_class.is_in_line
+        pin = entry_class.heads.footprint.pin if entry_class and entry_class.heads else None
+        return pin.candidate if pin else None
+
+    def competes(self, uid: str) -> bool:
+        """Whether nothing but the filters holds the entry back."""
         wait = self.wait_of(uid)
         return wait is None or wait.reason in REJECTED
 
@@ -495,7 +581,10 @@ class PendingQueue:
     def waits_for_event(self, uid: str) -> bool:
         """Whether the entry is retried only after an event, a change of the item itself, or the end of its wait."""
         entry_class = self._queues.waiting.class_of(uid)
-        return entry_class is not None and not entry_class.is_clear
+        if entry_class is None:
+            return False
+        is_ruled_out = entry_class.is_in_line and not self._offers.is_searching(entry_class.pools[0])
+        return is_ruled_out or not entry_class.is_clear
 
     @property
     def has_unreported(self) -> bool:

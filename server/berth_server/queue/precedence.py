@@ -4,8 +4,7 @@ An entry is a Pod, a Run or a tree of groups. Suppose that a freed Node wakes a 
 left. If a younger Pod of the same pool were tried meanwhile, it could take that Node. Two things prevent that:
 
 - `ahead_of`: when an entry is about to be popped, a woken entry that is earlier in queue order ends its backoff early.
-- `outranking`: an attempt that was already popped is postponed, but only for a woken entry of a higher level or
-  a smaller share.
+- `outranking`: an attempt that was already popped is postponed.
 
 Early attempts that fail, and postponed attempts, are wasted work. `Allowance` limits that work.
 
@@ -17,7 +16,8 @@ from typing import TYPE_CHECKING, Final
 
 from berth_server.objects.token_bucket import TokenBucket
 from berth_server.queue.entry import QueueEntry
-from berth_server.queue.order import EntryHeap, Shares
+from berth_server.queue.heap import EntryHeap
+from berth_server.queue.order import Shares
 
 if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
@@ -27,6 +27,8 @@ POSTPONED_WORK: Final = 15
 """The work of an attempt that is postponed, and so evaluates nothing."""
 REJECTED_WORK: Final = 75
 """The work of an attempt that finds no place, besides its steps."""
+SCREENED_WORK: Final = 5
+"""The work of ruling a class out by the filters, without an attempt."""
 BURST_WORK: Final = 60_000
 """The largest allowance."""
 WORK_PER_SECOND: Final = 6_000
@@ -79,8 +81,13 @@ class Precedence:
         first = self.first_woken_in_pools_of(entry)
         if first is None or self._shares.order_of(first) >= self._shares.order_of(entry):
             return None
-        needed_work = 0 if first.level > entry.level else _KEPT_FOR_HIGHER_LEVELS
-        return first.uid if self.allowance.work_left(now) > needed_work else None
+        return first.uid if self.can_afford(first, entry, now) else None
+
+    def can_afford(self, first: QueueEntry, later: QueueEntry, now: float) -> bool:
+        """Whether the allowance lets `first` go before `later`."""
+        if first.level > later.level:
+            return not self.allowance.is_spent(now)
+        return self.allowance.covers_equal_levels(now)
 
     def first_woken_in_pools_of(self, entry: QueueEntry) -> QueueEntry | None:
         """Return the first woken entry, in queue order, that shares a pool with `entry`."""
@@ -113,6 +120,10 @@ class Allowance:
     def is_spent(self, now: float) -> bool:
         """Whether no work is left."""
         return self.work_left(now) <= 0
+
+    def covers_equal_levels(self, now: float) -> bool:
+        """Whether more is left than is kept for the order between levels."""
+        return self.work_left(now) > _KEPT_FOR_HIGHER_LEVELS
 
     def charge(self, work: int, started_at: float, now: float) -> None:
         """Charge the work of an attempt that placed nothing.

@@ -51,7 +51,7 @@ class EntryRecord(Mutable, eq=False):
     must_be_tried: bool = False
     """Whether this very entry was activated, as by a change of its item. It is tried even if its class is blocked."""
     was_ever_unschedulable: bool = False
-    """Whether the entry has ever been unschedulable. Only such an entry can go ahead of others during a backoff."""
+    """Whether the entry has ever been unschedulable, or is a postponed Run. Only such an entry gets precedence."""
 
     # The latest attempt, which may have ended.
     started_at: float = 0.0
@@ -85,6 +85,8 @@ class EntryRecord(Mutable, eq=False):
             # The group has made progress, so its earlier rejections no longer count.
             self.reset_failures()
             self.wait = NOT_TRIED
+        if wait.reason is WaitReason.POSTPONED and self.entry.pool.is_of_runs:
+            self.was_ever_unschedulable = True  # the Runs that were popped after it must not pass it now
         if wait.reason in IMMEDIATE:  # such as a conflict, after which the entry is tried again at once
             return EntryState.ACTIVE
 

@@ -15,7 +15,7 @@ A *share* is the Runs with one value of the label `shareBy`, such as a team. Its
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from math import inf
 
@@ -25,10 +25,10 @@ from berth_server.objects.heap import LazyHeap
 from berth_server.queue.active import ActiveQueue
 from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.in_flight import InFlightLog
-from berth_server.queue.order import Shares
+from berth_server.queue.order import Order, Shares
 from berth_server.queue.precedence import Precedence
 from berth_server.queue.record import EntryRecord
-from berth_server.queue.unschedulable import UnschedulablePool
+from berth_server.queue.unschedulable import EntryClass, UnschedulablePool
 from berth_server.queue.wait import IMMEDIATE, Wait, WaitReason
 
 _Timers = LazyHeap[str, tuple[float, int, int, str]]
@@ -60,12 +60,12 @@ class SubQueues:
         "waits_before_done",
     )
 
-    def __init__(self, schedule_wakeup: ScheduleWakeup, notify: Callable[[], None]) -> None:
+    def __init__(self, schedule_wakeup: ScheduleWakeup, notify: Callable[[], None], shares: Shares) -> None:
         """`schedule_wakeup` is called with each timer's end, and `notify` when an entry enters ACTIVE or BACKOFF."""
         self._notify = notify
         self._schedule_wakeup = schedule_wakeup
         self._last_attempt = 0
-        self.shares = Shares()
+        self.shares = shares
         self._unplanned: dict[int, QueueEntry] = {}
         """The attempts that count for their share until they are planned, because a driver may pop far ahead."""
         self.precedence = Precedence(self.shares)
@@ -136,23 +136,36 @@ class SubQueues:
         entry = record.entry
         if entry.share is not None:
             self._unplanned[record.attempt] = entry
-            self.shares.add(entry.pool, entry.share, entry.slots)
+            self.shares.expect(entry)
 
-    def slots_before(self, record: EntryRecord) -> int:
-        """Return what the entry's share uses, without the entry's own attempt and those that were popped later."""
+    def order_before(self, record: EntryRecord) -> Order:
+        """Return the entry's order, without the use of its own attempt and of those that were popped later."""
         entry = record.entry
-        slots = self.shares.slots_of(entry)
-        if record.state is EntryState.IN_FLIGHT:
-            for attempt, other in self._unplanned.items():
-                if attempt >= record.attempt and (other.pool, other.share) == (entry.pool, entry.share):
-                    slots -= other.slots
-        return slots
+        if record.state is not EntryState.IN_FLIGHT or entry.share is None:
+            return self.shares.order_of(entry)
+        later = [other for attempt, other in self._unplanned.items() if attempt >= record.attempt]
+        of_own_share = [other for other in later if (other.pool, other.share) == (entry.pool, entry.share)]
+        return self.shares.order_without(entry, of_own_share)
+
+    def first_popped_after(self, record: EntryRecord) -> Iterable[EntryRecord]:
+        """Return for each share of the entry's pool its first unplanned attempt that was popped after this one."""
+        firsts: dict[str | None, EntryRecord] = {}
+        if self.shares.has_competitor(record.entry):
+            for attempt, entry in self._unplanned.items():
+                if attempt > record.attempt and entry.pool == record.entry.pool:
+                    firsts.setdefault(entry.share, self.in_flight[attempt])
+        return firsts.values()
+
+    def clear_again_at(self, entry_class: EntryClass, at: float) -> None:
+        """Let a cleared class back off until that time."""
+        self.waiting.set_deadline(entry_class, at)
+        self._schedule_wakeup(at)
 
     def note_planned(self, attempt: int) -> None:
         """Stop counting an attempt for its share. If it has made a reservation, that counts instead."""
         entry = self._unplanned.pop(attempt, None)
         if entry is not None:
-            self.shares.add(entry.pool, entry.share, -entry.slots)
+            self.shares.expect(entry, -1)
 
     def leave(self, record: EntryRecord) -> None:
         """Remove a record from its container, leaving `record.state` unchanged."""
@@ -258,13 +271,9 @@ class SubQueues:
         """Yield the UIDs of the active entries in pop order, as they are when the iteration starts."""
         return self._active.in_order()
 
-    def first_by_pool(self) -> dict[PoolKey, QueueEntry]:
-        """Return the entry to which each pool offers its next free capacity. A class costs the same at any size."""
-        contenders = list(self._active.first_entries())
-        contenders += [self.records[uid].entry for uid in self.precedence.uids()]
-        contenders += [each.waiting.first() for each in self.waiting.classes() if each.is_in_line]
-        contenders.sort(key=self.shares.order_of, reverse=True)
-        return {entry.pool: entry for entry in contenders}  # the last of each pool stays
+    def first_active(self, pool: PoolKey, count: int) -> Iterator[QueueEntry]:
+        """Yield a pool's first active entries at each level."""
+        return self._active.first_entries(pool, count)
 
     def counts(self) -> dict[EntryState, int]:
         """Return how many entries are in each state."""

@@ -13,19 +13,20 @@ then tries one member for all. The event costs the same whether ten items or a h
 """
 
 from collections import Counter
-from collections.abc import Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from itertools import chain, count, product
 from typing import Final
 
 import msgspec
 
 from berth_server.objects.candidate import PoolKey
-from berth_server.objects.changes import ChangeKind
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.heap import LazyHeap
+from berth_server.queue.backlog import Heads
 from berth_server.queue.entry import QueueEntry
 from berth_server.queue.events import ClusterEvent, EventIndexKey, QueueingHint, QueueingHints, Scope, index_key
-from berth_server.queue.order import EntryHeap, Shares
+from berth_server.queue.heap import EntryHeap
+from berth_server.queue.order import Shares
 from berth_server.queue.wait import NOT_TRIED, REJECTED, Wait
 
 NO_HINTS: Final[frozenset[QueueingHint]] = frozenset()
@@ -62,13 +63,10 @@ class EntryClass(Mutable, eq=False):
     """The UID of the member that is being tried, or NOBODY. It is out of the unschedulable pool meanwhile."""
     backoffs: LazyHeap[str, float] = msgspec.field(default_factory=LazyHeap)
     """The members, by the end of their backoff in monotonic seconds."""
-
-    @property
-    def is_in_line(self) -> bool:
-        """Whether the members compete for their pool's capacity, unlike Runs that wait only for their workspace."""
-        changes = {hint.kind for hint in self.hints}
-        waits_only_for_object = ChangeKind.RELATED_CHANGED in changes and ChangeKind.CAPACITY_RELEASED not in changes
-        return self.wait.reason in REJECTED and (self.is_of_groups or not waits_only_for_object)
+    heads: Heads | None = None
+    """Set if the class can be ruled out without an attempt. See `queue.offers`."""
+    is_in_line: bool = False
+    """Whether the class is clear, and waits for an offer."""
 
     @property
     def signature(self) -> Signature:
@@ -85,7 +83,16 @@ class EntryClass(Mutable, eq=False):
 class UnschedulablePool:
     """Holds each waiting entry once, and each class while it has members. Only the queue's own parts change it."""
 
-    __slots__ = ("_class_counts", "_class_of", "_classes", "_serials", "_shares", "_wake_index", "deadlines")
+    __slots__ = (
+        "_class_counts",
+        "_class_of",
+        "_classes",
+        "_serials",
+        "_shares",
+        "_wake_index",
+        "deadlines",
+        "on_class_removed",
+    )
 
     def __init__(self, shares: Shares) -> None:
         self._shares = shares
@@ -102,6 +109,7 @@ class UnschedulablePool:
         self._serials = count()
         """Breaks ties in `deadlines`, because classes cannot be compared."""
         self._wake_index = _WakeIndex()
+        self.on_class_removed: Callable[[EntryClass], None] = lambda _: None
 
     def __len__(self) -> int:
         return len(self._class_of)
@@ -111,7 +119,9 @@ class UnschedulablePool:
         entry_class = self._classes.get(class_id)
         if entry_class is None:
             entry_class = self._create_class(entry, class_id)
-        entry_class.waiting.push(entry)
+        lane = entry_class.waiting.push(entry)
+        if entry_class.heads is not None:
+            entry_class.heads.update(lane)
         entry_class.backoffs.push(entry.uid, backoff_until)
         self._class_of[entry.uid] = entry_class
         return entry_class
@@ -126,12 +136,15 @@ class UnschedulablePool:
     def discard(self, uid: str) -> None:
         """Remove an entry, which must be present."""
         entry_class = self._class_of.pop(uid)
-        entry_class.waiting.discard(uid)
+        lane = entry_class.waiting.discard(uid)
+        if entry_class.heads is not None:
+            entry_class.heads.update(lane)
         entry_class.backoffs.discard(uid)
         if not entry_class.waiting:
             self._remove_class(entry_class)
 
     def _remove_class(self, entry_class: EntryClass) -> None:
+        self.on_class_removed(entry_class)
         self._wake_index.remove(entry_class)
         self.deadlines.discard(entry_class)
         del self._classes[entry_class.id]
@@ -150,12 +163,20 @@ class UnschedulablePool:
         if hints != entry_class.hints:
             self._wake_index.remove(entry_class)
             entry_class.hints = hints
-            self._wake_index.add(entry_class)
+        self._wake_index.add(entry_class)
         entry_class.wait = wait
         entry_class.is_clear = False
         self.deadlines.discard(entry_class)
         if wait.until is not None:
-            self.deadlines.push(entry_class, (wait.until, next(self._serials)))
+            self.set_deadline(entry_class, wait.until)
+
+    def set_deadline(self, entry_class: EntryClass, at: float) -> None:
+        """Have the class cleared at that time."""
+        self.deadlines.push(entry_class, (at, next(self._serials)))
+
+    def stop_waking(self, entry_class: EntryClass) -> None:
+        """Leave the class out of `woken_by` until it is blocked again."""
+        self._wake_index.remove(entry_class)
 
     def may_have_class_for(self, entry: QueueEntry) -> bool:
         """Whether the entry's pool has a waiting class of the same sort: of items for an item, of trees for a tree."""
@@ -178,8 +199,8 @@ class UnschedulablePool:
         return self._wake_index.classes_woken_by(event)
 
     def blocked_uids(self) -> Iterator[str]:
-        """Return the UIDs of the entries that wait for an event, leaving out the members of cleared classes."""
-        blocked_classes = (entry_class for entry_class in self._classes.values() if not entry_class.is_clear)
+        """Return the UIDs of the entries that wait for an event, or for an offer."""
+        blocked_classes = (each for each in self._classes.values() if each.is_in_line or not each.is_clear)
         return chain.from_iterable(entry_class.members for entry_class in blocked_classes)
 
 
@@ -230,8 +251,10 @@ class _WakeIndex:
 
     def remove(self, entry_class: EntryClass) -> None:
         bucket_key = entry_class.pools, entry_class.hints
-        bucket = self._buckets[bucket_key]
-        del bucket.classes[entry_class]
+        bucket = self._buckets.get(bucket_key)
+        if bucket is None:
+            return
+        bucket.classes.pop(entry_class, None)
         if not bucket.classes:
             del self._buckets[bucket_key]
             self._unindex_bucket(bucket)

@@ -19,6 +19,7 @@ Three sorts of change take a less direct way:
   `_relocate_items_on_name` moves the Pod's usage.
 """
 
+from collections.abc import Callable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 
@@ -113,6 +114,8 @@ class ClusterState:
             removed=self.removed,
         )
         self._events: list[StateEvent] = []
+        self.on_share_served: Callable[[PoolKey, str | None], None] = lambda *_: None
+        """Called with the pool and the share of each item that is reserved."""
 
     # --- observations ---------------------------------------------------------------------------------------------
 
@@ -312,6 +315,7 @@ class ClusterState:
         if by_name:
             self._reserved_names[item.uid] = (item.kind, item.pool.namespace, by_name)
         self.occupancy.place(item, self.reserved_on(item.uid))
+        self.on_share_served(item.pool, item.share)
         self._emit_kept_place_ended(self.kept_places.remove_nominee(item.uid))
 
     def unreserve(self, item_uid: str) -> None:
@@ -351,6 +355,11 @@ class ClusterState:
             return candidate.unavailable
         code_if_stale, code_if_skewed = codes_without_heartbeat
         return code_if_stale if pulse is Pulse.STALE else code_if_skewed
+
+    def capacities_of(self, key: PoolKey) -> Mapping[str, Mapping[str, int]]:
+        """Return the capacity of each candidate of a pool, by its UID."""
+        candidates = self.pools[key].candidates() if key in self.pools else ()
+        return {candidate.uid: candidate.capacity or {} for candidate in candidates}
 
     def candidate_named(self, near: PoolKey, name: str) -> Candidate | None:
         """Return the candidate with that name in any pool with the kind and namespace of `near`, or None."""

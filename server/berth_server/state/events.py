@@ -134,4 +134,4 @@ def may_admit_more_items(old: Standing, new: Standing | None) -> bool:
         return True
     has_moved = new.kept != old.kept or new.assignments != old.assignments
     allows_longer_backfill = new.window > old.window
-    return has_moved or allows_longer_backfill
+    return has_moved or allows_longer_backfill or new.priority < old.priority

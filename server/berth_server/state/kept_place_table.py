@@ -22,7 +22,7 @@ from math import inf
 from operator import attrgetter
 from typing import Final
 
-from berth_server.objects.candidate import Candidate
+from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item, Stage, is_waiting
 from berth_server.objects.related import Related
@@ -59,6 +59,8 @@ class KeptPlaceTable:
         "_items",
         "_nominees",
         "_records",
+        "_standing_of_member",
+        "_standings_by_pool",
         "_wanted",
         "all_standings",
         "standings",
@@ -71,9 +73,11 @@ class KeptPlaceTable:
         self._records: dict[tuple[str, str], Related] = {}
         """All records, by (kind of the record, the recipient's UID)."""
         self.all_standings: tuple[Standing, ...] = ()
-        """All standing reservations, in the queue order of their recipients. There are only a few."""
+        """All standing reservations, in the queue order of their recipients. A pool has only a few."""
         self.standings: tuple[Standing, ...] = ()
         """The standing reservations that block other items, that is, all but the soft ones."""
+        self._standings_by_pool: dict[PoolKey, list[Standing]] = {}
+        self._standing_of_member: dict[str, Standing] = {}
         self.waiting_gangs: dict[str, WaitingGang] = {}
         """By the UID of the root group. There may be thousands."""
         self._gang_of_member: dict[str, WaitingGang] = {}
@@ -111,6 +115,11 @@ class KeptPlaceTable:
             standings.append(record.value)
         self.all_standings = tuple(sorted(standings, key=attrgetter("order")))
         self.standings = tuple(standing for standing in self.all_standings if not standing.is_soft)
+        self._standings_by_pool = {}
+        for standing in self.standings:
+            for pool in standing.pools:
+                self._standings_by_pool.setdefault(pool, []).append(standing)
+        self._standing_of_member = {member: each for each in reversed(self.all_standings) for member in each.members}
         self._wanted = {}
 
     def records(self) -> Iterable[Related]:
@@ -162,18 +171,21 @@ class KeptPlaceTable:
 
     def standing(self, recipient: str) -> Standing | None:
         """Return the standing reservation of the item or root group with this UID, soft or not."""
-        for standing in self.all_standings:
-            if standing.uid == recipient:
-                return standing
-        return None
+        record = self._records.get((STANDING, recipient))
+        return None if record is None else record.value
+
+    def standings_in(self, pool: PoolKey) -> Sequence[Standing]:
+        """Return the standing reservations that block items of a pool, in queue order."""
+        return self._standings_by_pool.get(pool, ())
 
     def standing_of(self, member: str) -> Standing | None:
         """Return the standing reservation, soft or not, that has the item with this UID among its members."""
-        return _find_by_member(self.all_standings, member)
+        return self._standing_of_member.get(member)
 
     def is_recipient(self, member: str) -> bool:
         """Whether a standing reservation blocks other items for the item with this UID."""
-        return any(member in standing.members for standing in self.standings)
+        standing = self.standing_of(member)
+        return standing is not None and not standing.is_soft
 
     def standings_against(self, item: Item) -> tuple[Standing, ...]:
         """Return the standing reservations whose capacity the item may not use.
@@ -185,25 +197,9 @@ class KeptPlaceTable:
             return ()
         run_seconds = item.max_run_time or inf
         priority = self._groups.priority_of(item)
-        own = _find_by_member(self.standings, item.uid)
-        ahead = (standing for standing in self.standings if _is_ahead(standing, item, own))
-        if item.share is not None:
-            ahead = (standing for standing in ahead if not self._is_left_to_shares(standing, item, priority))
-        return tuple(standing for standing in ahead if standing.priority >= priority and run_seconds > standing.window)
-
-    def _is_left_to_shares(self, standing: Standing, item: Item, priority: int) -> bool:
-        """Whether the order of the shares decides between the item and the recipient, in place of the reservation.
-
-        A reservation protects its recipient from smaller items. Where an item fits that is at least as large, the
-        recipient fits too, and the queue offers that place to the smaller share first.
-        """
-        recipient = self._items.get(standing.uid)
-        if recipient is None or standing.priority != priority:
-            return False  # a group needs several places
-        if not set(recipient.effects) <= set(item.effects):
-            return False  # a session, or a Run with anti-affinity, needs more than its requests
-        requests = dict(item.requests)
-        return all(requests.get(resource, 0) >= amount for resource, amount in recipient.requests)
+        own = self.standing_of(item.uid) if self.is_recipient(item.uid) else None
+        ahead = (standing for standing in self.standings_in(item.pool) if _is_ahead(standing, item, own))
+        return tuple(standing for standing in ahead if standing.blocks(priority) and run_seconds > standing.window)
 
     def wanted_by_others(self, item: Item, pool: Pool, profile: str, find_new_rows: FindNewRows) -> Wanted | None:
         """Return the capacity that the item should use last, whatever its priority. None if there is no such capacity.
@@ -296,13 +292,6 @@ class KeptPlaceTable:
 def _is_ahead(standing: Standing, item: Item, own: Standing | None) -> bool:
     """Whether a reservation is in the item's pool, and earlier in the queue than the item's `own`, if it has one."""
     return item.pool in standing.pools and (own is None or standing.order < own.order)
-
-
-def _find_by_member(standings: Iterable[Standing], member_uid: str) -> Standing | None:
-    for standing in standings:
-        if member_uid in standing.members:
-            return standing
-    return None
 
 
 def _effect_on_others(item: Item) -> object:

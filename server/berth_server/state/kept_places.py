@@ -108,6 +108,12 @@ class Standing(Frozen):
 
     For example, an autoscaler has added the first of the four Nodes that the gang needs.
     """
+    is_early: bool = False
+    """True if the recipient is a Run that is not due yet, and so keeps the capacity only from lower priorities."""
+
+    def blocks(self, priority: int) -> bool:
+        """Whether the hard form counts against items of this priority."""
+        return priority < self.priority if self.is_early else priority <= self.priority
 
     @property
     def title(self) -> str:

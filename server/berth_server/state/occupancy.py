@@ -45,8 +45,8 @@ class Presence(Struct, frozen=True):
     """The item's requests, followed by its `tally`: amounts that are summed up too, but that no capacity limits."""
     target: Target
     priority: int
-    share: tuple[PoolKey, str, int] | None = None
-    """The item's pool, share and slots, if it has a share."""
+    share: tuple[PoolKey, str, bool] | None = None
+    """If the item has a share: its pool, the share, and whether the item holds the whole candidate."""
 
 
 class Occupancy:
@@ -73,8 +73,8 @@ class Occupancy:
         """The index over the `targets` of all namespaces, by the kind of the items."""
         self.priorities: dict[tuple[str, int], int] = {}
         """The number of presences for each (kind, priority) that has any. It shows cheaply if preemption can help."""
-        self.on_share_change: Callable[[PoolKey, str, int], None] = lambda *_: None
-        """Called with the slots that a share has gained, or lost if negative. The queue keeps the sums."""
+        self.on_share_change: Callable[[PoolKey, str, Requests, int, str | None], None] = lambda *_: None
+        """Called with what a share has gained or lost. The queue keeps the sums: see `Shares.add`."""
         self._resolve = resolve
         self._on_change = on_change
         self._where: dict[str, dict[str, Presence]] = {}
@@ -179,22 +179,22 @@ class Occupancy:
     def _remove_presence(self, uid: str, candidate: str, presence: Presence) -> None:
         self.ledger.discharge(candidate, uid)
         self._count_priority(presence, -1)
-        self._count_share(presence, -1)
+        self._count_share(presence, candidate, -1)
         self.targets[presence.scope].remove(presence.target, candidate)
 
     def _add_presence(self, uid: str, candidate: str, presence: Presence) -> None:
         self.ledger.charge(candidate, uid, presence.requests)
         self._count_priority(presence, 1)
-        self._count_share(presence, 1)
+        self._count_share(presence, candidate, 1)
         if presence.scope not in self.targets:
             kind, namespace = presence.scope
             self.targets[presence.scope] = Targets(self.catalogs[kind], namespace)
         self.targets[presence.scope].add(presence.target, candidate)
 
-    def _count_share(self, presence: Presence, sign: int) -> None:
+    def _count_share(self, presence: Presence, candidate: str, sign: int) -> None:
         if presence.share is not None:
-            pool, share, slots = presence.share
-            self.on_share_change(pool, share, sign * slots)
+            pool, share, is_exclusive = presence.share
+            self.on_share_change(pool, share, presence.requests, sign, candidate if is_exclusive else None)
 
     def _count_priority(self, presence: Presence, change: int) -> None:
         kind, _namespace = presence.scope
@@ -208,7 +208,7 @@ def presence_of(item: Item) -> Presence:
     """Return what an item contributes to any candidate that it occupies."""
     labels = _label_set(tuple(item.labels.items()))
     target = Target(labels, item.effects, leaving=item.terminating)
-    share = None if item.share is None else (item.pool, item.share, item.slots)
+    share = None if item.share is None else (item.pool, item.share, item.is_exclusive)
     return Presence((item.kind, item.namespace), item.requests + item.tally, target, item.priority, share)
 
 

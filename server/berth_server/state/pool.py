@@ -124,13 +124,6 @@ class Pool(Mutable):
     """
     health_changed: set[str] = msgspec.field(default_factory=set)
     """The names of the candidates on which an item's phase or readiness has changed. `occupants` consumes them."""
-    has_had_blocking_standing: bool = False
-    """Whether the pool has ever had a blocking standing reservation.
-
-    The items of a class (see `framework.classes`) share cached results. Once this flag is set, they must also agree in
-    what decides whether such a reservation blocks them, such as the maximum run time. The flag is never reset, so that
-    the classes stay valid while reservations come and go.
-    """
     _image_facets: dict[tuple[str, tuple[str, ...]], Any] = msgspec.field(default_factory=dict)
     """The results of `image_facet`, by its arguments `name` and `images`."""
     _rows: dict[str, _Row] = msgspec.field(default_factory=dict)
@@ -237,7 +230,6 @@ class Pool(Mutable):
 
     def standing_changed(self) -> None:
         """Drop what was cached about free capacity, because a standing reservation in this pool changed."""
-        self.has_had_blocking_standing = True
         self._forget_capacity_caches()
 
     def position(self) -> int:

@@ -426,7 +426,7 @@ async def test_a_check_takes_short_steps(waiting, monkeypatch):
 
 
 async def test_an_owner_gets_its_try_behind_many_that_can_never_fit(monkeypatch):
-    monkeypatch.setattr("berth_server.placement.standing.keeper.TRIES_A_CHECK", 1)
+    monkeypatch.setattr("berth_server.placement.standing.creator.TRIES_A_CHECK", 1)
     too_large = [pod_json(f"a{number}", cpu="100") for number in range(30)]
     harness = await stage(*serving("a"), *too_large, *large(6))
     assert kept(await checked_for(harness, 170)) == {"large0": ["a"]}

@@ -72,14 +72,19 @@ def test_the_budget_recovers():
     assert [allowance.work_left(NOW + seconds) for seconds in (30, 31, 99)] == [0, WORK_PER_SECOND, BURST_WORK]
 
 
-@pytest.mark.parametrize(("priority", "want"), [(5, True), (0, False)], ids=["higher priority", "equal priority"])
-def test_an_attempt_is_postponed_for_an_entry_that_is_woken_after_its_pop(priority, want):
-    queue = queue_of(entry("a", priority=priority))
+@pytest.mark.parametrize(
+    ("kind", "priority", "want"),
+    [("Pod", 5, True), ("Pod", 0, False), ("Run", 0, True)],
+    ids=["higher priority", "an older Pod", "an older Run"],
+)
+def test_an_attempt_is_postponed_for_an_entry_that_is_woken_after_its_pop(kind, priority, want):
+    pool = RELEASED.pool._replace(kind=kind)
+    queue = queue_of(replace(entry("a", priority=priority), pool=pool))
     fail(queue, NOW)
-    queue.add(entry("b", arrival=1), NOW)
+    queue.add(replace(entry("b", arrival=1), pool=pool), NOW)
     number = attempt(queue, NOW, "b")
     assert not queue.is_outranked(number, NOW)
-    queue.happened(RELEASED, NOW)
+    queue.happened(type(RELEASED)(RELEASED.kind, pool), NOW)
     assert queue.is_outranked(number, NOW) is want
     queue.done(number, Wait(WaitReason.POSTPONED), NOW)
     popped = queue.pop(NOW, 1) + queue.pop(NOW, 1)
@@ -126,7 +131,8 @@ def quiet(_):
         pytest.param(Wait(WaitReason.POSTPONED), quiet, entry("b"), True, id="it was postponed itself"),
         pytest.param(FULL, quiet, entry("b"), False, id="nothing happens"),
         pytest.param(failed(), changed, entry("b"), False, id="it backs off after an error"),
-        pytest.param(FULL, freed, entry("b", priority=5, arrival=9), False, id="equal priority"),
+        pytest.param(FULL, freed, entry("b", priority=5, arrival=9), True, id="a younger Run"),
+        pytest.param(FULL, freed, entry("b", priority=5, arrival=-9), False, id="an older Run"),
         pytest.param(FULL, freed, entry("b", pool="ns/js"), False, id="another pool"),
     ],
 )

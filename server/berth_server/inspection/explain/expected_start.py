@@ -136,7 +136,7 @@ class _CompetitorTally:
 
     def _always_starts_later(self, other: Item) -> bool:
         """Whether `other` is later in the queue, and the filters treat it like the item. Else it may fit first."""
-        if other.group is not None:
+        if other.group is not None or other.share != self._item.share:
             return False
         is_later = self._reader.queue_entry(other).order > self._order_in_queue
         return is_later and all(plugin.class_key(other) == key for plugin, key in self._class_keys)

@@ -8,13 +8,14 @@ from typing import NamedTuple
 from berth_server.api.explanation import QueuePlace
 from berth_server.framework.eligibility import Member
 from berth_server.groups.model.assembly import root_of
+from berth_server.inspection.explain.ahead import Ahead
 from berth_server.inspection.explain.reason import QueueSource
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
-from berth_server.placement.queueing.pending_rows import pending_item_of_row, what_is_ahead
+from berth_server.placement.queueing.pending_rows import pending_item_of_row
 from berth_server.queue.listing import ListedEntry
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import PREEMPTION_LEAD, Wait
@@ -35,6 +36,9 @@ class QueueView:
         self._reader = reader
         self._queue = queue
         self._source_if_leader = source_if_leader
+        self._ahead: Ahead | None = None
+        """Kept while nothing changes, because an overview explains many Runs of one pool."""
+        self._ahead_version = (0, 0)
 
     @property
     def source(self) -> QueueSource:
@@ -70,9 +74,13 @@ class QueueView:
     def what_is_ahead_of(self, item: Item) -> str:
         """Return what goes before a Run, such as "a higher priority (1000)". Any replica knows that from the state."""
         entry = self._queue.entry(self.entry_uid_of(item))
-        if entry is None or not entry.pool.namespace or item.uid in self._reader.state.reserved:
+        if entry is None or item.uid in self._reader.state.reserved:
             return ""
-        return what_is_ahead(self._queue, entry, self._queue.first_by_pool())
+        version = self._reader.state.generation, self._queue.shares.version()
+        if self._ahead is None or self._ahead_version != version:
+            self._ahead = Ahead(self._reader, self._queue)
+            self._ahead_version = version
+        return self._ahead.of(entry)
 
     async def position_of(self, item: Item) -> QueuePlace | None:
         """Return the queue position of the item or its tree, or None if this replica has not queued it."""

@@ -25,7 +25,8 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.placement.groups.trees import Trees
 from berth_server.queue.entry import QueueEntry
-from berth_server.queue.order import EntryHeap, Shares
+from berth_server.queue.heap import EntryHeap
+from berth_server.queue.order import Shares
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
@@ -118,9 +119,11 @@ class Backlogs:
         """
         trial = Trial(reader.state, [item.uid for item in ended])
         context = PlacementContext(reader.state, reader.engines_of(self._profile), reader.kinds, trial, self._pause)
-        shares = self._queue.shares.copy()
+        shares = self._queue.shares.copy(reader.state.capacities_of)
         for item in ended:
-            shares.add(item.pool, item.share, -item.slots)
+            if item.share is not None:
+                holds = reader.state.occupancy.assigned_to(item) if item.is_exclusive else None
+                shares.add(item.pool, item.share, item.requests, -1, holds)
         return await _Play(reader.state, context, shares, effort).run(backlog, until)
 
 
@@ -134,6 +137,7 @@ class _Play:
         self._effort = effort
         self._heap = EntryHeap(shares)
         self._work_by_uid: dict[str, WaitingWork] = {}
+        self._turns_before: dict[str, float] = {}
         self._rejected_classes: set[Hashable] = set()
         self._labels_matter = False
         """Runs often have unique labels, but a filter reads those only if some Run has an anti-affinity."""
@@ -162,7 +166,7 @@ class _Play:
         batch_class = self._class_of(self._heap.first())
         while self._heap and self._class_of(self._heap.first()) == batch_class:
             entry = self._heap.pop()
-            self._shares.add(entry.pool, entry.share, entry.slots)
+            self._turns_before[entry.uid] = self._shares.play(entry)
             batch.append(self._work_by_uid[entry.uid])
             await self._context.pause()
             if entry.uid in until:
@@ -192,9 +196,9 @@ class _Play:
             self._context.trial.place(member.item, member.candidate, member.assumed)
             await self._context.pause()
         placed_uids = {member.item.uid for member in placed}
-        for entry, items, _tree in batch:
+        for entry, items, _tree in reversed(batch):
             if placed_uids.isdisjoint(item.uid for item in items):
-                self._shares.add(entry.pool, entry.share, -entry.slots)
+                self._shares.take_back(entry, self._turns_before[entry.uid])
         return placed
 
     async def _evaluate(self, tree: Tree | None, members: tuple[Item, ...]) -> Sequence[Placed]:

@@ -317,8 +317,7 @@ def _attempt_over_error(attempt_id: str) -> PlacementError:
 def _postponed_error() -> PlacementError:
     return PlacementError(
         Reason.RESERVATION_CONFLICT,
-        "a waiting item of higher priority or a smaller share may fit now, and is tried first."
-        " Call Done; this key keeps its position.",
+        "an earlier item of the queue may fit now, and is tried first. Call Done; this key keeps its position.",
         metadata={"why": POSTPONED},
     )
 

@@ -132,6 +132,7 @@ class Ingest(Timed):
                 task.result()  # raises if the task has crashed
             else:
                 self._go_on_without(kind, task)
+        await self._objects.priorities.finish()
 
     async def _wait_while_progressing(self, updates: Mapping[str, asyncio.Task[object]]) -> None:
         # The server has already given up waiting for an overdue kind, and does not wait for it again.

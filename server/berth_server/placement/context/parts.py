@@ -25,6 +25,7 @@ from berth_server.placement.context.replica import Replica
 from berth_server.placement.context.timers import Timers
 from berth_server.queue.backoff import Jitter
 from berth_server.queue.events import QueueingHints
+from berth_server.queue.order import Shares
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.unschedulable import Signature
 from berth_server.state.cluster import ClusterState
@@ -96,9 +97,16 @@ class ContextParts:
         self.notifier = Notifier(clock)
         """The queue notifies it to wake the calls of Pop that wait for an entry."""
         self.queue = PendingQueue(
-            hints, given.jitter, wakeup, signature, self.notifier.notify, order_lapsed=given.metrics.order_lapses.inc
+            hints,
+            given.jitter,
+            wakeup,
+            signature,
+            self.notifier.notify,
+            order_lapsed=given.metrics.order_lapses.inc,
+            shares=Shares(self.state.capacities_of),
         )
         self.state.occupancy.on_share_change = self.queue.shares.add
+        self.state.on_share_served = self.queue.shares.serve
         # Timers run in the order in which they are added: the state first, so that the others see it up to date.
         self.timers.add(self.ingest, self.reservations, self.queue)
         self.attempts = Attempts(self.queue, clock, self.timers, lease_expired)

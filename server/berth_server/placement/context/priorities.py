@@ -4,6 +4,7 @@ The API server writes a Pod's priority into the Pod, but nothing does that for a
 the state, and changes when the class is created or deleted. An unknown class gives priority 0 and a warning.
 """
 
+import asyncio
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
@@ -69,6 +70,12 @@ class PriorityUpdater:
             if item.priority_class is not None and item.priority_class.name == name:
                 self._outdated_uids.append(item.uid)
         self._update_some()
+
+    async def finish(self) -> None:
+        """Update the remaining items now, so that a new leader's first placement knows all priorities."""
+        while self._outdated_uids:
+            self._update_some()
+            await asyncio.sleep(0)
 
     def _update_some(self) -> None:
         step = ShortSteps(self._clock)

@@ -239,7 +239,8 @@ class Reader:
             sort_key=self.sort_key(item),
             ordinal=ordinal,
             share=item.share,
-            slots=item.slots,
+            requests=() if item.share is None else item.requests,
+            is_exclusive=item.share is not None and item.is_exclusive,
         )
 
     def sort_key(self, item: Item) -> int:

@@ -9,7 +9,7 @@ PostFilter or gives way to others. A request without one comes from a caller, an
 A row is the index of a candidate in the item's pool.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from berth_server.api import results
@@ -89,7 +89,14 @@ class _EarlierDryRuns(NamedTuple):
 class Planner:
     """Implements Plan and PlanBatch. Each item is decided atomically."""
 
-    def __init__(self, context: ContextParts, cycle: CycleParts, post_filter: PostFilter) -> None:
+    def __init__(
+        self,
+        context: ContextParts,
+        cycle: CycleParts,
+        post_filter: PostFilter,
+        before_attempt: Callable[[str], Awaitable[None]],
+    ) -> None:
+        self._before_attempt = before_attempt
         self._context = context
         self._reader = context.reader
         self._reservations = context.reservations
@@ -111,6 +118,8 @@ class Planner:
         # Slow work ahead of the cycle, such as evaluating device selectors, would hold up a driver's queue. So a driver
         # waits here only for the indexes that all items share, and `_run_attempt` limits the rest of that work.
         is_from_driver = bool(request.attempt_id)
+        if is_from_driver:
+            await self._before_attempt(request.attempt_id)  # an earlier Run may have to get a standing reservation
         item = await self._reader.locate_for_cycle(request.item, request.read, indexes_only=is_from_driver)
 
         with self._telemetry.tracer.span("scheduling_cycle", run_uid=item.uid) as trace:

@@ -194,6 +194,21 @@ class DefaultPreemption(PostFilter):
             return self._wait_without_plan(preemptor, plan)
         return await self._start_if_allowed(request, plan)
 
+    @override
+    def may_evict_for(self, item: Item) -> bool:
+        may_preempt = item.preempts and self._reader.profile_of(item).preempts
+        if not may_preempt or not self._may_have_victims(item.priority, {item.kind}):
+            return False
+        if not item.pool.is_of_runs:
+            return True
+        # A Run can be a victim only until it starts, so a busy pool seldom has one.
+        state = self._reader.state
+        can_evict = self._reader.kind(item).eligibility.can_evict
+        placed_uids = (uid for pod in state.capacities_of(item.pool) for uid in state.occupancy.ledger.items_on(pod))
+        placed = filter(None, map(state.items.get, placed_uids))
+        lower = (other for other in placed if state.groups.priority_of(other) < item.priority)
+        return any(other.uid in state.reserved or can_evict(other) for other in lower)
+
     def _may_have_victims(self, priority: int, kinds: set[str]) -> bool:
         """Whether anything of a lower priority exists. Most failed attempts end here, without a search."""
         state = self._reader.state

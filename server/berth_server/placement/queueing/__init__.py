@@ -15,6 +15,7 @@ The parts of `group_entries`:
 
 - `waiting_members`: the unassigned members of each PodGroup, with their retry delays.
 - `completeness`: whether a tree is worth an attempt yet.
+- `screening`: tells the queue which waiting items cannot fit, without an attempt.
 - `tree_signature`: which trees get the same verdict.
 
 Also:

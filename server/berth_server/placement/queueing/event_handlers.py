@@ -7,7 +7,7 @@ A queue entry is one item or one tree of groups. An attempt is a driver's work o
 queue itself decides whether an entry waits, and in which sub-queue.
 """
 
-from collections.abc import Iterable
+from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -81,9 +81,23 @@ class EventHandlers:
         if change.group:  # the UID of a group that was added, updated or deleted
             self._group_changed(change)
 
+        self._queue.unpin(self._causes_of_pins(change), self._reader.clock.monotonic())
         events = change.events if len(change.events) < MANY_EVENTS else _without_duplicates(change.events)
         for event in events:
             self._apply_event(event)
+
+    def _causes_of_pins(self, change: Update) -> Iterator[Hashable]:
+        """Yield the related object that has changed, and the labels of new targets. See `queue.screen.Pin`."""
+        state = self._reader.state
+        yield change.related
+        for event in change.events:
+            uids: Iterable[str] = ()
+            if event.change is ChangeKind.TARGET_ADDED:
+                uids = [event.subject]
+            elif event.change is ChangeKind.CANDIDATE_ADDED:
+                uids = state.occupancy.ledger.items_on(event.subject)
+            for item in filter(None, map(state.items.get, uids)):
+                yield from item.labels.items()
 
     def leave_to_other(self, kind: str, why: Ineligible | None) -> None:
         """Take all items of a kind out of the queue, because another scheduler places them. None puts them back."""

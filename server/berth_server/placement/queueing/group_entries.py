@@ -12,6 +12,7 @@ An entry has the UID of the tree's top.
 A tree's *top* is its topmost group that exists, which is the root unless a parent is missing. A *leaf* is a PodGroup.
 """
 
+from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import Final
@@ -137,6 +138,9 @@ class GroupEntries:
         first_pool, *other_pools = self._pools_of_tree(top, members)
         with_share = [item for item in members if item.share is not None and item.pool == first_pool]
         oldest = min(with_share, key=lambda item: (item.arrival, item.name), default=None)
+        requested = Counter[str]()
+        for item in with_share:
+            requested.update(dict(item.requests))
         return QueueEntry(
             uid,
             pool=first_pool,
@@ -148,7 +152,7 @@ class GroupEntries:
             sort_key=min(map(self._reader.sort_key, members)) if self._reader.sorts_queue else 0,
             ordinal=self._reader.arrivals.ordinal(uid),
             share=None if oldest is None else oldest.share,
-            slots=sum(item.slots for item in with_share),
+            requests=tuple(sorted(requested.items())),
         )
 
     def _pools_of_tree(self, top: Group, members: Sequence[Item]) -> list[PoolKey]:

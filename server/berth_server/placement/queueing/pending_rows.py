@@ -3,21 +3,17 @@
 The queue keeps monotonic times, which mean nothing to a client, so they become wall times here.
 """
 
-from collections.abc import Mapping
 from datetime import datetime
 
 from berth_server.api import results
 from berth_server.api.results import PendingState
 from berth_server.groups.model.assembly import members_below
-from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
-from berth_server.objects.plural import counted
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.reader import Reader
-from berth_server.queue.entry import PendingRow, QueueEntry
-from berth_server.queue.pending import PendingQueue
+from berth_server.queue.entry import PendingRow
 from berth_server.queue.wait import WaitReason
 from berth_server.state.cluster import ClusterState
 
@@ -59,21 +55,6 @@ def pending_item_of_row(reader: Reader, row: PendingRow, behind: str = "") -> re
         share=row.entry.share or "",
         behind=behind,
     )
-
-
-def what_is_ahead(queue: PendingQueue, entry: QueueEntry, first_by_pool: Mapping[PoolKey, QueueEntry]) -> str:
-    """Return what goes before a Run in its pool, however old the Run is. Return "" if nothing does."""
-    first = first_by_pool.get(entry.pool)
-    # All Nodes are one pool, which has no namespace. Two Pods may well wait for different Nodes.
-    if first is None or not entry.pool.namespace or not queue.is_in_line(entry.uid):
-        return ""
-    if first.priority > entry.priority:
-        return f"a higher priority ({first.priority})"
-    fewest_slots = queue.shares.slots_of(first)
-    own_slots = queue.shares.slots_of(entry)
-    if first.level == entry.level and fewest_slots < own_slots:
-        return f"a smaller share ({counted(fewest_slots, 'slot')} in use, against {own_slots})"
-    return ""
 
 
 def _is_reserved(state: ClusterState, subject: Item | Group) -> bool:

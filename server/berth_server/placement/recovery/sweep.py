@@ -3,8 +3,12 @@
 This is a safety net for queueing hints, the rules that name the cluster events after which an item is retried. If an
 item fits, a hint failed to wake it. That is a bug, so it is counted in a metric and logged. Normal scheduling does not
 depend on the sweep, so the sweep can be slow.
+
+The queue rules out most woken items without an attempt. If such an item waits for other reasons than its status says,
+the sweep has it tried.
 """
 
+from contextlib import suppress
 from typing import Final
 
 from berth_server.api.verdict import VerdictCode
@@ -48,9 +52,15 @@ class Sweeper:
         batch = self._take_next_batch()
         async for uid in ShortSteps(self._reader.clock).each(batch):
             item = await self._item_after_warm_up(uid)
-            if item is not None and self._queue.waits_for_event(uid) and self._fits(item):
-                self._activate(item)
-                activated += 1
+            evaluation = self._evaluate(item) if item is not None and self._queue.waits_for_event(uid) else None
+            if evaluation is None:
+                continue
+            with suppress(PluginError):  # the item's next attempt reports the error
+                if evaluation.verdict().code is VerdictCode.FITS:
+                    self._activate(evaluation.item)
+                    activated += 1
+                elif self._has_outdated_message(evaluation):
+                    self._queue.refresh(uid, self._reader.clock.monotonic())
         return activated
 
     def _take_next_batch(self) -> list[str]:
@@ -73,20 +83,20 @@ class Sweeper:
         self._telemetry.metrics.queue_activations["sweep"].inc()
         self._telemetry.log.warning("a wake-up was lost", item=item.title, run_uid=item.uid, namespace=item.namespace)
 
-    def _fits(self, item: Item) -> bool:
-        """Whether a driver's attempt would place the item now. Nothing is reserved."""
+    def _has_outdated_message(self, evaluation: Evaluation) -> bool:
+        wait = self._queue.wait_of(evaluation.item.uid)
+        return wait is not None and wait.reasons != tuple(each.reason for each in evaluation.summary().reasons)
+
+    def _evaluate(self, item: Item) -> Evaluation | None:
+        """Return what a driver's attempt would evaluate now, or None if it would stop before the filters."""
         if item.uid in self._reader.state.reserved:
-            return False
+            return None
         if not self._warm_ups.try_now(item.namespace, [item]):
-            return False  # its device selectors are too slow to evaluate now
+            return None  # its device selectors are too slow to evaluate now
         if self._reader.ineligibility(item) is not None:
-            return False
+            return None
         if why_left_to_caller(self._reader, [item]):
-            return False  # a label leaves the item to a caller
+            return None  # a label leaves the item to a caller
         cycle = self._reader.new_cycle(item)
         engine = self._reader.engine(profile="", kind=item.kind)  # without a name, the item gets its own profile
-        evaluation = Evaluation(self._reader, cycle, engine=engine)
-        try:
-            return evaluation.verdict().code is VerdictCode.FITS
-        except PluginError:
-            return False  # the item's next attempt reports the error
+        return Evaluation(self._reader, cycle, engine=engine)

@@ -7,6 +7,7 @@ until the large Pod starts. Nothing is evicted. The item or tree that waits is t
 The life of a reservation:
 
 - `keeper`: makes reservations, in their two forms. Start here.
+- `creator`: plans and makes a new one.
 - `maintainer`: updates, moves and ends the existing ones.
 - `records`: stores the reservations in the state.
 
@@ -14,6 +15,8 @@ Who gets one, and for how long:
 
 - `recipients`: finds what an entry of the queue has to place, and whether keeping capacity could help that entry.
 - `rules`: which entries may get a reservation now, and on which candidates.
+- `large_runs`: which Runs need one, and when it is their turn.
+- `due`: which Runs have been the oldest of their share for long.
 - `progress`: whether a reservation is getting nearer to its start.
 
 Where it goes:

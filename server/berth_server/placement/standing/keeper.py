@@ -8,7 +8,9 @@ reservation has two forms:
 - The soft form only steers other items away. A gang has it whenever it cannot have the hard form. So has any other
   recipient that only the Pods of services keep from the hard form.
 
-Both count towards `maxReservations`, and a soft one always gives way to a hard one. A reservation is planned where the
+Runs get the hard form by the rules of `large_runs`.
+
+Both count towards a pool's `maxReservations`, and a soft one yields to a hard one. A reservation is planned where the
 whole recipient is expected to fit soonest. A gang also has *gathered* places: where some of its members fit right now.
 
 docs/design/queue.md has the whole policy.
@@ -16,9 +18,9 @@ docs/design/queue.md has the whole policy.
 
 from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
+from functools import partial
 from math import inf
-from typing import Final
 
 from typing_extensions import override
 
@@ -26,16 +28,18 @@ from berth_server.config.file import QueueConfig
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.assembly import ReadyTree, members_below
 from berth_server.groups.model.seats import counted_seat
+from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.left_to_callers import keep_places
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
+from berth_server.placement.standing.creator import StandingCreator
 from berth_server.placement.standing.forecast import OutdatedError
 from berth_server.placement.standing.gathering import gather_places
+from berth_server.placement.standing.large_runs import LargeRuns
 from berth_server.placement.standing.maintainer import StandingMaintainer
-from berth_server.placement.standing.planner import StandingPlan, StandingPlanner, places_on_kept_capacity
+from berth_server.placement.standing.planner import StandingPlanner, places_on_kept_capacity
 from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import StandingRecords
 from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
@@ -75,6 +79,7 @@ class StandingKeeper:
         self._waiting_gangs = WaitingGangs(context, self._recipients, self._rules)
         self._creator = StandingCreator(context.reader, self._recipients, self._rules, self._records)
         self._maintainer = StandingMaintainer(context, self._recipients, self._rules, self._records)
+        self._large_runs = LargeRuns(context, self._recipients, self._rules, self._records, self._creator)
         self._inherited_gangs: set[str] = set()
         """The UIDs of the trees that have been below their minimum ever since this leader took over."""
 
@@ -96,16 +101,17 @@ class StandingKeeper:
             given_up_priorities = await self._maintainer.maintain_all(planner)
             # The items that a given-up reservation has blocked go first, so only a higher priority gets a hard one in
             # this check. A new one elsewhere could block them again: a gang may need that candidate too.
-            entries_for_hard_form = self._waiting_entries_above(max(given_up_priorities, default=-inf))
+            entries_for_hard_form = self._waiting_pods_above(max(given_up_priorities, default=-inf))
             await self._creator.create(entries_for_hard_form, planner, is_soft=False)
+            await self._large_runs.check(pause)
             await self._creator.create(self._waiting_entries(), planner, is_soft=True)
         except OutdatedError:
             pass  # a candidate was added or removed meanwhile, so the next check starts again
         finally:
             self._ingest.flush_events()
 
-    def _waiting_entries_above(self, priority: float) -> list[QueueEntry]:
-        return [entry for entry in self._rules.of_smallest_shares(self._waiting_entries()) if entry.priority > priority]
+    def _waiting_pods_above(self, priority: float) -> list[QueueEntry]:
+        return [entry for entry in self._waiting_entries() if entry.priority > priority and not entry.pool.is_of_runs]
 
     def _waiting_entries(self) -> list[QueueEntry]:
         """Return the entries that wait for capacity, each once."""
@@ -115,6 +121,13 @@ class StandingKeeper:
         entries_with_repeats = self._queue.short_of_capacity(whole_class_if_first=soft_recipient_uids)
         entries_by_uid = {entry.uid: entry for entry in entries_with_repeats}
         return list(entries_by_uid.values())
+
+    async def before_attempt(self, attempt_id: str) -> None:
+        """Keep room for the large Runs that go before an attempt's entry."""
+        attempt = self._context.attempts.find(attempt_id)
+        entry = None if attempt is None else self._queue.entry(attempt.uid)
+        if entry is not None and entry.pool.is_of_runs and self._rules.are_reservations_on:
+            await self._large_runs.before_attempt(entry)
 
     # --- a failed attempt of a gang ---------------------------------------------------------------------------------
 
@@ -184,6 +197,8 @@ class StandingKeeper:
             self._waiting_gangs.forget(queued_entry.uid)
             return
         await self._waiting_gangs.note(recipient, pause)
+        if queued_entry.pool.is_of_runs:
+            self._large_runs.note(queued_entry)
 
         # A gang whose soft reservation was given up counts as if it had arrived only then.
         entry = self._rules.ranked_entry(queued_entry, is_soft=True)
@@ -218,7 +233,9 @@ class StandingKeeper:
         # Leave time for the reservations.
         await self._note_waiting_gangs(entries, pause, deadline - PERIOD_SECONDS / 2)
         planner = StandingPlanner(self._reader, pause)
-        await self._inherit_all(entries, planner, pause, deadline, is_soft=False)
+        pods = [entry for entry in entries if not entry.pool.is_of_runs]
+        runs = await self._large_runs.first_in_line([entry for entry in entries if entry.pool.is_of_runs], pause)
+        await self._inherit_all([*pods, *runs], planner, pause, deadline, is_soft=False)
         await self._inherit_all(entries, planner, pause, deadline, is_soft=True)
         self._ingest.flush_events()
 
@@ -255,11 +272,8 @@ class StandingKeeper:
         """Derive the reservations of one form, entry by entry, until `maxReservations` or the deadline is reached."""
         # Thousands of replicas may wait behind one that cannot have a reservation. They are not tried.
         hopeless_templates: set[Hashable] = set()
-        async for entry in pause.each(entries):
-            if not self._rules.is_worth_a_try(entry, is_soft=is_soft):
-                continue
-            if not self._rules.is_within_limit(entry, is_soft=is_soft):
-                return
+        worth_a_try = await pause.filtered(entries, partial(self._rules.is_worth_a_try, is_soft=is_soft))
+        async for entry in pause.each(self._rules.within_limit(worth_a_try, is_soft=is_soft)):
             if self._clock.monotonic() > deadline:
                 self._log.warning("not all standing reservations were derived in time")
                 return
@@ -270,7 +284,7 @@ class StandingKeeper:
             recipient = await self._recipients.of_entry(entry, pause)
             if recipient is None or not _was_tried_by_last_leader(recipient):
                 continue
-            if not await self._creator.inherit(recipient, planner, is_soft=is_soft):
+            if not await self._creator.reserve_on_emptiest(recipient, planner, is_soft=is_soft):
                 hopeless_templates.add(template)
 
     def _template_of(self, entry: QueueEntry) -> Hashable:
@@ -295,6 +309,10 @@ class Gatherer(PostFilter):
         return await self._then.run(request)
 
     @override
+    def may_evict_for(self, item: Item) -> bool:
+        return self._then.may_evict_for(item)
+
+    @override
     def class_key(self, uid: str) -> Hashable:
         return self._then.class_key(uid)
 
@@ -306,120 +324,3 @@ def _partly_bound(entries: Iterable[QueueEntry | None]) -> set[str]:
 def _was_tried_by_last_leader(recipient: Recipient) -> bool:
     """Whether a member has a status message. This leader has tried no entry yet, so the last leader has written it."""
     return any(member.message for member in recipient.members)
-
-
-HOPELESS_SECONDS: Final = 120.0
-"""How long an entry is passed over after it was found not to fit even on empty candidates."""
-TRIES_A_CHECK: Final = 8
-"""For how many entries a check tries to plan a new reservation, in each form."""
-_TRIES_TO_INHERIT: Final = 2
-"""A new leader plans once more if a candidate is added or removed during its first try."""
-
-
-@dataclass(eq=False)
-class StandingCreator:
-    """Makes new standing reservations for the entries that wait for capacity.
-
-    The hard form of a reservation blocks other items. It needs a plan: the candidates on which the whole recipient is
-    expected to fit soonest. The soft form only steers other items away, so it is enough that some members of the gang
-    fit right now. Planning is costly, so each check tries only a few entries.
-
-    A try has three possible results:
-
-    - The reservation is made.
-    - The entry cannot have one, for example because it would not fit even on empty candidates. It is passed over for a
-      while.
-    - The entry qualifies, but the cluster has changed during the planning, which pauses. Nothing is stored, and the
-      entry is not passed over, so the next check can try it again.
-
-    A new leader calls `inherit` instead of `create`, to find the candidates that the last leader has kept.
-    """
-
-    _reader: Reader
-    _recipients: Recipients
-    _rules: StandingRules
-    _records: StandingRecords
-
-    async def create(self, entries: Iterable[QueueEntry], planner: StandingPlanner, *, is_soft: bool) -> None:
-        """Make reservations for the first entries, in queue order, that could ever fit. Make at most one hard one."""
-        ranked = self._rank_entries(entries, is_soft=is_soft)
-        # A hopeless entry returns only after all others have had their try. Otherwise the first entries would use up
-        # every try.
-        checks_for_all = len(ranked) // TRIES_A_CHECK
-        hopeless_seconds = HOPELESS_SECONDS + PERIOD_SECONDS * checks_for_all
-
-        for entry in ranked[:TRIES_A_CHECK]:
-            if not self._rules.is_within_limit(entry, is_soft=is_soft):
-                return
-            recipient = await self._recipients.of_entry(entry, planner.pause)
-            if recipient is None:
-                self._rules.pass_over(entry, hopeless_seconds, is_soft=is_soft)
-                continue
-
-            seconds_until_due = 0.0 if is_soft else self._rules.seconds_until_due(recipient)
-            has_qualified = await self._try_to_reserve(recipient, planner, is_soft=is_soft)
-            if not has_qualified:
-                # A recipient that is too young for the hard form is passed over only until it is due.
-                seconds = seconds_until_due if seconds_until_due > 0 else hopeless_seconds
-                self._rules.pass_over(entry, seconds, is_soft=is_soft)
-            elif not is_soft and self._reader.state.kept_places.is_recipient(recipient.members[0].uid):
-                return  # the hard reservation was made
-
-    def _rank_entries(self, entries: Iterable[QueueEntry], *, is_soft: bool) -> list[QueueEntry]:
-        """Return the entries that are worth a try, in the order in which to try them."""
-        worth_a_try = (entry for entry in entries if self._rules.is_worth_a_try(entry, is_soft=is_soft))
-        ranked = [self._rules.ranked_entry(entry, is_soft=is_soft) for entry in worth_a_try]
-        return sorted(ranked, key=lambda entry: entry.order)
-
-    async def _try_to_reserve(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
-        """Plan a reservation, and make it if the recipient still waits. Return whether the recipient qualifies."""
-        if not await self._rules.is_entitled(recipient, planner, is_soft=is_soft):
-            return False
-        closed = await self._rules.closed_candidates(recipient, planner, is_soft=is_soft)
-        plan = await planner.soonest_plan(recipient, closed, is_soft=is_soft)
-        return await self._try_to_reserve_by_plan(recipient, plan, planner, is_soft=is_soft)
-
-    async def inherit(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
-        """Make a reservation on the candidates that the last leader has most likely kept for the recipient.
-
-        Return False if the recipient cannot have one.
-        """
-        for _ in range(_TRIES_TO_INHERIT):
-            try:
-                return await self._inherit_once(recipient, planner, is_soft=is_soft)
-            except OutdatedError:
-                planner.forget_forecast()
-        return False
-
-    async def _inherit_once(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
-        if not await self._rules.is_entitled(recipient, planner, is_soft=is_soft):
-            return False
-        closed = await self._rules.closed_candidates(recipient, planner, is_soft=is_soft)
-        plan = await planner.soonest_plan(recipient, closed, is_soft=is_soft)
-        if plan is not None:
-            # The last leader has drained some candidates. The forecast alone may prefer others with younger items.
-            emptiest = await planner.soonest_plan(recipient, closed, is_soft=is_soft, by_use=True)
-            if emptiest is not None and await planner.is_better(emptiest, plan):
-                plan = emptiest
-        return await self._try_to_reserve_by_plan(recipient, plan, planner, is_soft=is_soft)
-
-    async def _try_to_reserve_by_plan(
-        self, recipient: Recipient, found_plan: StandingPlan | None, planner: StandingPlanner, *, is_soft: bool
-    ) -> bool:
-        """Make the reservation if the recipient still waits. Return whether the recipient qualifies.
-
-        The hard form needs a plan. The soft form needs a plan, or members that fit right now.
-        """
-        if found_plan is None and not is_soft:
-            return False
-        gathered = await gather_places(self._reader, recipient, planner.pause)
-        if found_plan is None and not gathered:
-            return False
-
-        plan = found_plan or StandingPlan()
-        outlook = await planner.outlook_of(plan)
-        # The cluster may have changed during the pauses above.
-        is_current = plan.has_all_candidates(self._reader.state) and self._recipients.still_waits(recipient)
-        if is_current and self._rules.is_within_limit(recipient.entry, is_soft=is_soft):
-            self._records.begin(recipient, plan, gathered, outlook, is_soft=is_soft)
-        return True

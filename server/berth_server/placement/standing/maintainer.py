@@ -153,7 +153,9 @@ class StandingMaintainer:
             return None
         # A recipient whose earlier reservation was given up ranks as if it had arrived at that time.
         ranked_entry = self._rules.ranked_entry(entry, is_soft=is_soft)
-        return await self._recipients.of_entry(ranked_entry, planner.pause)
+        recipient = await self._recipients.of_entry(ranked_entry, planner.pause)
+        standing = self._state.kept_places.standing(uid)
+        return None if recipient is None or standing is None else replace(recipient, is_early=standing.is_early)
 
     async def _should_move(
         self,

@@ -27,6 +27,10 @@ class Recipient(Frozen):
     tree: Tree
     members: list[Item]
     """The pending items of `tree`."""
+    is_early: bool = False
+    """See `Standing.is_early`."""
+    closed: frozenset[str] = frozenset()
+    """The UIDs of the candidates for which earlier entries may wait."""
 
     @property
     def is_gang(self) -> bool:

@@ -60,7 +60,7 @@ class StandingRecords:
         )
         standing = build_standing(recipient, plan, gathered, created_at=self._clock.wall(), is_soft=is_soft)
         self.store_with_outlook(standing, outlook)
-        for displaced in self._rules.beyond_limit():
+        for displaced in self._rules.beyond_limit(standing.pools):
             self.end(displaced, "displaced")
 
         if not is_soft:
@@ -179,6 +179,7 @@ def build_standing(
         assignments=_uid_pairs(plan.members),
         is_soft=is_soft,
         gathered=_uid_pairs(gathered),
+        is_early=recipient.is_early,
     )
 
 

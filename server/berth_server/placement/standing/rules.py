@@ -8,9 +8,11 @@ Earlier failures count against an entry, separately for each form:
 - An entry whose reservation was given up goes to the back of the line.
 """
 
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final, NamedTuple
 
+from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.standing.planner import StandingPlanner
@@ -31,6 +33,8 @@ class StandingRules:
         """Each check replaces this with the current configuration."""
         self.patience = Patience()
         """How long hard reservations have kept each candidate without progress."""
+        self.oldest_since: dict[str, int] = {}
+        """By the UID of each due entry: when it became the oldest of its share, in wall microseconds."""
         self._reader = context.reader
         self._clock = context.reader.clock
         self._kept_places = context.state.kept_places
@@ -55,39 +59,53 @@ class StandingRules:
         if is_soft:
             was_denied_hard_form = (entry.uid, False) in self._passed_over_until
             return existing is None and (entry.is_group or was_denied_hard_form)
-        has_hard_form = existing is not None and not existing.is_soft
-        return entry.arrival <= self.latest_due_arrival() and not has_hard_form
+        has_hard_form = existing is not None and not existing.is_soft and not existing.is_early
+        return self.is_due(entry) and not has_hard_form
 
-    def of_smallest_shares(self, entries: list[QueueEntry]) -> list[QueueEntry]:
-        """Return the entries that no smaller share waits ahead of. Otherwise a team's backlog would win by its age.
+    def is_due(self, entry: QueueEntry) -> bool:
+        """Whether the entry has waited for `reserveAfter`. With shares, only its time as the oldest counts."""
+        if entry.share is None:
+            return entry.arrival <= self.latest_due_arrival()
+        return self._queue.shares.is_due(entry.uid)
 
-        An entry that was passed over, such as a Run that fits nowhere, holds up no other.
-        """
-        slots_of = self._queue.shares.slots_of
-        contenders = [entry for entry in entries if (entry.uid, False) not in self._passed_over_until]
-        smallest_last = sorted(contenders, key=slots_of, reverse=True)
-        fewest_slots = {(entry.pool, entry.level): slots_of(entry) for entry in smallest_last}
-        return [entry for entry in contenders if slots_of(entry) == fewest_slots[entry.pool, entry.level]]
+    def is_passed_over(self, entry: QueueEntry) -> bool:
+        """Whether a try to give the entry the hard form has failed lately."""
+        return (entry.uid, False) in self._passed_over_until
 
     async def is_entitled(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
         """Whether the recipient qualifies for this form, if there is a place for it. Raises OutdatedError."""
         is_due = self.seconds_until_due(recipient) == 0
         if not is_soft:
-            return is_due
+            return is_due or recipient.is_early
         if recipient.is_gang:
             return True
         return is_due and await planner.soonest_plan(recipient, frozenset(), is_soft=False) is None
 
     def is_within_limit(self, entry: QueueEntry, *, is_soft: bool, has_gathered: bool = False) -> bool:
-        """Whether a reservation for the entry would be among the first `maxReservations`. It displaces later ones."""
+        """Whether a reservation for the entry would be among the first `maxReservations` of each of its pools."""
         rank = _Rank(is_soft, is_soft and not has_gathered, entry.order)
-        others = [standing for standing in self._kept_places.all_standings if standing.uid != entry.uid]
-        ahead = [standing for standing in others if _rank_of(standing) < rank]
-        return len(ahead) < self.config.max_reservations
+        for pool in entry.all_pools:
+            ahead = [each for each in self._standings_in(pool) if each.uid != entry.uid and _rank_of(each) < rank]
+            if len(ahead) >= self.config.max_reservations:
+                return False
+        return True
 
-    def beyond_limit(self) -> list[Standing]:
-        """Return the reservations that are not among the first `maxReservations`."""
-        return sorted(self._kept_places.all_standings, key=_rank_of)[self.config.max_reservations :]
+    def within_limit(self, entries: Iterable[QueueEntry], *, is_soft: bool) -> Iterator[QueueEntry]:
+        """Of entries in queue order, yield those that are within the limit when their turn comes."""
+        full: set[tuple[PoolKey, ...]] = set()
+        for entry in entries:
+            if entry.all_pools not in full and self.is_within_limit(entry, is_soft=is_soft):
+                yield entry
+            else:
+                full.add(entry.all_pools)
+
+    def beyond_limit(self, pools: Iterable[PoolKey]) -> Iterator[Standing]:
+        """Yield the reservations that are not among the first `maxReservations` of one of these pools."""
+        for pool in pools:
+            yield from sorted(self._standings_in(pool), key=_rank_of)[self.config.max_reservations :]
+
+    def _standings_in(self, pool: PoolKey) -> list[Standing]:
+        return [standing for standing in self._kept_places.all_standings if pool in standing.pools]
 
     def latest_due_arrival(self) -> int:
         """Return when, in wall microseconds, an entry must have arrived to have waited for `reserveAfter`."""
@@ -105,9 +123,13 @@ class StandingRules:
         """Return the entry as if it had arrived when its last reservation was given up, if one was.
 
         Otherwise an old recipient that never fits would get its candidates every time, and starve those that could fit.
+
+        A reservation's order cannot follow the shares. So a due entry counts from when it became the oldest of its
+        share, and any other entry with a share comes after all due ones, as in the queue.
         """
-        given_up_at = self._given_up_at.get((entry.uid, is_soft))
-        return entry if given_up_at is None else replace(entry, arrival=given_up_at)
+        arrival = self._given_up_at.get((entry.uid, is_soft), self.oldest_since.get(entry.uid))
+        ranked = entry if arrival is None else replace(entry, arrival=arrival)
+        return ranked.last_of_level() if entry.share is not None and not self.is_due(entry) else ranked
 
     async def closed_candidates(
         self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool
@@ -116,7 +138,14 @@ class StandingRules:
         if is_soft:
             return frozenset()
         kept_in_vain = self.patience.closed(recipient.entry.priority, self.config.give_up_after)
-        return kept_in_vain | await planner.autoscaled_nodes()
+        entry = recipient.entry
+        if not entry.pool.is_of_runs:
+            return kept_in_vain | await planner.autoscaled_nodes()
+        if not recipient.is_early:
+            return kept_in_vain | recipient.closed
+        # Early reservations of one priority do not block each other, so the filters would put all on the same Pod.
+        others = [each for each in self._kept_places.standings_in(entry.pool) if each.uid != entry.uid]
+        return kept_in_vain.union(*(each.kept for each in others if each.is_early and each.priority == entry.priority))
 
     # --- earlier failures -------------------------------------------------------------------------------------------
 

@@ -100,3 +100,10 @@ async def test_the_count_of_pods_follows_the_order_of_the_queue(team, priority, 
     harness = Harness(priority_class("urgent", 9), pod, *others, team_run("r", team, *priority), kinds=BY_TEAM)
     remedy = (await explain(await harness.start())).remedies[0]
     assert (remedy.count, remedy.steps) == (want, ["4 more Runtime Pods would start all 4 waiting Runs."])
+
+
+async def test_a_run_that_ends_leaves_its_share() -> None:
+    """Without its running Run, team a is level with team b, and has the older Run."""
+    pod = runtime_pod(capacity={"runs": 1})
+    harness = Harness(pod, team_run("busy", "a", on=pod), team_run("r", "a", age=90), team_run("x", "b"), kinds=BY_TEAM)
+    assert "the end of 1 Run on p1" in (await explain(await harness.start())).would_fit_if

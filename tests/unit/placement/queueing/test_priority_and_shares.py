@@ -9,13 +9,14 @@ import pytest
 from berth_server.api.requests import WaitRequest
 from berth_server.config.file import PreemptionConfig, QueueConfig
 from berth_server.inspection import pool_gauges
+from berth_server.inspection.explain.ahead import Ahead
 from berth_server.kinds.run.objects import GROUP_ANNOTATION, PRIORITY_LABEL
 from berth_server.objects.followed import Absence
 from berth_server.objects.item import PLACED_BY
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.absence import mark_absence
-from berth_server.placement.queueing.pending_rows import what_is_ahead
-from testkit.builders import runtime_pod, workspace
+from berth_server.state.kept_places import KeptPlace
+from testkit.builders import cycle_of, reasons_in, runtime_pod, workspace
 from testkit.cli import berth
 from testkit.groups.group_objects import pod_group, room
 from testkit.harness import Harness
@@ -25,6 +26,7 @@ URGENT = priority_class("urgent", 1000)
 POD = room(4)
 RUNNING = [team_run(f"running-{number}", "a", on=POD) for number in range(4)]
 SESSION = {"session": {}}
+ALWAYS_USED_UP = SimpleNamespace(is_used_up=lambda: True)
 STANDING = QueueConfig(reserve_after=300)
 
 
@@ -44,43 +46,116 @@ async def free(harness, slots):
     await harness.drive()
 
 
+async def checked_for(harness, seconds):
+    for wait in (0, *[100] * (seconds // 100)):
+        await harness.advance(wait)
+        await harness.service.standing.check(STANDING)
+        await harness.drive()
+
+
+def recipients(harness):
+    return [standing.name for standing in harness.service.state.kept_places.standings]
+
+
 @pytest.mark.parametrize(
-    ("old_slots", "newcomer", "want"),
+    ("old_slots", "seconds", "newcomer", "want"),
     [
-        pytest.param(1, team_run("new", "b"), ["new"], id="a smaller share passes an equal Run"),
-        pytest.param(1, team_run("new", "a"), ["old"], id="the same share does not"),
-        pytest.param(2, team_run("new", "b"), [], id="a large Run keeps its place"),
-        pytest.param(2, team_run("new", "a", "urgent"), ["new"], id="but not from a higher priority"),
+        pytest.param(1, 200, team_run("new", "b"), ["new"], id="a smaller share passes an old Run"),
+        pytest.param(1, 300, team_run("new", "b"), ["old"], id="until that is due"),
+        pytest.param(1, 200, team_run("new", "a"), ["old"], id="the same share does not"),
+        pytest.param(2, 300, team_run("new", "b"), [], id="a large Run keeps its place"),
+        pytest.param(2, 300, team_run("new", "a", "urgent"), ["new"], id="but not from a higher priority"),
     ],
 )
-async def test_against_a_standing_reservation(old_slots, newcomer, want):
+async def test_against_the_oldest_run_of_a_share(old_slots, seconds, newcomer, want):
     harness = await driven(POD, *RUNNING, team_run("old", "a", age=900, requests={"runs": old_slots}))
-    await harness.service.standing.check(STANDING)
-    assert harness.service.state.kept_places.standings
+    await checked_for(harness, seconds)
+    assert recipients(harness) == (["old"] if old_slots > 1 else [])
     harness.put(newcomer)
     await harness.drive()
     await free(harness, 1)
     assert scheduled(harness) == want
 
 
+async def test_only_the_oldest_run_of_a_share_becomes_due():
+    harness = await driven(POD, *RUNNING, *(team_run(f"old{number}", "a", age=900) for number in range(3)))
+    await checked_for(harness, 1500)
+    harness.put(team_run("new", "b"))
+    await harness.drive()
+    await free(harness, 2)
+    assert scheduled(harness) == ["new", "old0"]
+
+
+async def test_a_run_whose_gpu_is_never_freed_does_not_starve_its_share():
+    gpu_pod = runtime_pod("gpu", capacity={"runs": 1, "gpu": 1})
+    gpu = {"requests": {"gpu": 1}}
+    waiting = *(team_run(f"stuck{n}", "b", age=900, **gpu) for n in range(2)), team_run("plain", "b")
+    others = (team_run(f"a{number}", "a") for number in range(9))
+    harness = await driven(POD, gpu_pod, *RUNNING, team_run("user", "b", on=gpu_pod, **gpu), *waiting, *others)
+    await checked_for(harness, 300)
+    await free(harness, 1)
+    await checked_for(harness, 600)
+    shares = harness.service.queue.shares
+    assert [shares.is_due(f"ns/{name}") for name in ("stuck0", "stuck1", "plain")] == [True, False, True]
+
+
 @pytest.mark.parametrize(
     ("other", "want"),
     [
-        pytest.param(team_run("other", "b"), 0, id="a smaller share waits"),
-        pytest.param(team_run("other", "b", age=800, requests={"runs": 99}), 1, id="its Run fits nowhere"),
-        pytest.param(team_run("other", "b", runtime="go"), 1, id="it waits for another pool"),
+        pytest.param(team_run("other", "a", age=999), [], id="an older Run of its share waits"),
+        pytest.param(team_run("other", "a", age=999, requests={"runs": 99}), ["old"], id="that Run fits nowhere"),
+        pytest.param(team_run("other", "a", age=999, runtime="go"), ["old"], id="it waits for another pool"),
     ],
 )
 async def test_a_standing_reservation_begins_in_its_turn(other, want):
     harness = await driven(POD, *RUNNING, team_run("old", "a", age=900, requests={"runs": 2}), other)
-    for _ in range(2):
-        await harness.service.standing.check(STANDING)
-    assert len(harness.service.state.kept_places.standings) == want
+    await checked_for(harness, 300)
+    assert recipients(harness) == want
+
+
+@pytest.mark.parametrize("need", [{"mode": SESSION}, {"requests": {"runs": 2}}], ids=["a session", "two slots"])
+@pytest.mark.parametrize(("priority", "want"), [(None, []), ("urgent", ["small"])], ids=["lower", "equal"])
+async def test_a_large_run_keeps_room_at_once_only_from_lower_priorities(need, priority, want):
+    waiting = team_run("large", "a", "urgent", age=9, **need), team_run("small", "a", priority, age=5)
+    harness = await driven(POD, *RUNNING, *waiting, team_run("batch", "a"), queue=STANDING)
+    await free(harness, 1)
+    assert scheduled(harness) == want
+
+
+async def test_each_pool_has_its_own_reservations():
+    pods = {runtime: runtime_pod(runtime, runtime=runtime) for runtime in "abcdef"}
+    running = [team_run(f"on-{runtime}", on=pod, runtime=runtime) for runtime, pod in pods.items()]
+    harness = await driven(*pods.values(), *running, *(team_run(name, runtime=name, mode=SESSION) for name in pods))
+    await checked_for(harness, 300)
+    assert sorted(recipients(harness)) == list(pods)
+
+
+async def test_a_done_without_a_plan_leaves_no_use_behind():
+    service = (await Harness(POD, team_run("a", "a"), kinds=BY_TEAM).start()).service
+    (popped,) = await service.pop(max_items=1, wait=0)
+    await service.done(popped.attempt_id)
+    assert service.queue.shares.size_of(service.queue.entry("ns/a")) == (0, "runs")
+
+
+async def test_no_run_joins_the_pod_that_is_kept_for_a_session():
+    harness = await Harness(POD, team_run("session", mode=SESSION), team_run("task"), kinds=BY_TEAM).start()
+    state = harness.service.state
+    state.put_related(KeptPlace("p1").related(harness.item("session")))
+    assert reasons_in(cycle_of(state, harness.item("task"))) == {"p1": "HeldBySession"}
+
+
+async def test_a_start_knows_all_priorities(monkeypatch):
+    monkeypatch.setattr("berth_server.placement.context.priorities.ShortSteps", lambda _: ALWAYS_USED_UP)
+    service = Harness(URGENT, *(team_run(name, priority="urgent") for name in "abc"), kinds=BY_TEAM).service
+    await service.ingest.start(needs_all=False)
+    priorities = [entry.priority for entry in service.queue.all_entries()]
+    await service.ingest.stop()
+    assert priorities == [1000] * 3
 
 
 async def test_a_standing_reservation_follows_the_label():
     harness = await driven(POD, *RUNNING, team_run("old", "a", "urgent", age=900, requests={"runs": 2}))
-    await harness.service.standing.check(STANDING)
+    await checked_for(harness, 300)
     await harness.label("Run", "old", **{PRIORITY_LABEL: None})
     await harness.drive()
     await harness.service.standing.check(STANDING)
@@ -178,7 +253,10 @@ async def test_waiting_runs_are_listed_in_the_order_of_their_placement():
     [
         pytest.param(team_run("new", "a", "urgent"), "a higher priority (1000)", "has priority 1000", id="priority"),
         pytest.param(
-            team_run("new", "secret", "typo"), "a smaller share (0 slots in use, against 4)", "not exist", id="share"
+            team_run("new", "secret", "typo"),
+            "a smaller share (its own team uses 100% of the pool's slots, the other 0%)",
+            "not exist",
+            id="share",
         ),
     ],
 )
@@ -234,25 +312,24 @@ async def test_the_gauges_count_all_slots_of_a_pod_with_a_session():
         pytest.param([], {}, {}, True, id="both wait for any Pod"),
         pytest.param([POD], {"workspace": "w"}, {"mode": SESSION}, False, id="the urgent Run has lost its workspace"),
         pytest.param([POD], {"mode": SESSION}, {"workspace": "w"}, False, id="the other Run has"),
+        pytest.param([room(1)], {"requests": {"gpus": 1}}, {}, False, id="no Pod has the resource"),
+        pytest.param([room(1)], {"requests": {"runs": 2}}, {}, False, id="no Pod is large enough"),
+        pytest.param([room(1)], {"workspace": "w"}, {}, False, id="a full Pod hides the lost workspace"),
     ],
 )
 async def test_only_runs_that_compete_wait_behind_each_other(pods, urgent_spec, own_spec, want_behind):
     waiting = team_run("first", "a", "urgent", **urgent_spec), team_run("own", "a", **own_spec)
-    queue = (await driven(*pods, RUNNING[0], workspace(phase="Lost"), *waiting)).service.queue
-    assert bool(what_is_ahead(queue, queue.entry("ns/own"), queue.first_by_pool())) is want_behind
+    service = (await driven(*pods, RUNNING[0], workspace(phase="Lost"), *waiting)).service
+    assert bool(Ahead(service.reader, service.queue).of(service.queue.entry("ns/own"))) is want_behind
 
 
-@pytest.mark.parametrize(
-    ("mode", "want"), [({"task": {}}, "old"), (SESSION, "new")], ids=["a task waits", "a session passes"]
-)
-async def test_a_smaller_share_against_the_standing_reservation_of_a_session(mode, want):
+@pytest.mark.parametrize("mode", [{"task": {}}, SESSION], ids=["a task", "a session"])
+async def test_a_smaller_share_waits_for_a_due_session(mode):
     other_pod = runtime_pod("other", capacity={"runs": 1}, ready="False")
     lasting = team_run("lasting", "a", on=other_pod)
     harness = await driven(POD, other_pod, lasting, RUNNING[0], team_run("old", "a", age=900, mode=SESSION))
-    await harness.service.standing.check(STANDING)
+    await checked_for(harness, 300)
     harness.put(team_run("new", "b", mode=mode))
     await harness.drive()
     await free(harness, 1)
-    await harness.advance(10)
-    await harness.drive()
-    assert scheduled(harness) == [want]
+    assert scheduled(harness) == ["old"]

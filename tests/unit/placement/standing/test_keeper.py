@@ -9,7 +9,7 @@ from berth_server.config.file import QueueConfig
 from berth_server.groups.model.tree import Composite, Leaf
 from berth_server.objects.clock import SECOND
 from berth_server.objects.steps import ShortSteps
-from berth_server.placement.standing.keeper import HOPELESS_SECONDS
+from berth_server.placement.standing.creator import HOPELESS_SECONDS
 from berth_server.placement.standing.planner import StandingPlanner
 from berth_server.placement.standing.progress import REVIEW_SECONDS
 from berth_server.placement.standing.recipients import Recipient

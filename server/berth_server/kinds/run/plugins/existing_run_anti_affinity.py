@@ -5,7 +5,7 @@ although it has no terms of its own. The kruntimes scheduler does not have this 
 """
 
 from collections.abc import Hashable, Mapping, Sequence
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import numpy as np
 from typing_extensions import override
@@ -20,7 +20,7 @@ from berth_server.state.view import Rows, View
 
 
 class ExistingRunAntiAffinity(Alike):
-    """Filter: rejects Pods with an active or reserved Run whose anti-affinity selects this Run."""
+    """Filter: rejects Pods with a Run, or kept for a Run, whose anti-affinity selects this Run."""
 
     NAME: ClassVar[str] = "ExistingRunAntiAffinity"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
@@ -36,11 +36,17 @@ class ExistingRunAntiAffinity(Alike):
     @override
     def prepare(self, item: Item, view: View) -> Rows | None:
         """Find the rows with a Run whose anti-affinity selects this Run. Return None if there are none."""
-        # A placed Run "bears" its required anti-affinity terms, each of which is a selector.
-        has_placed_anti_affinity = view.has_effects
-        if not has_placed_anti_affinity:
+        if not (view.has_effects or view.standings or view.nominees):
             return None
-        repelling_rows = view.with_effect(lambda effect: effect != SESSION and effect.matches(item.labels)).rows
+
+        def repels(effect: Any) -> bool:
+            return bool(effect != SESSION and effect.matches(item.labels))
+
+        # A stream of matching Runs would otherwise keep a waiting Run from the Pod that is kept for it.
+        kept_rows = [row for row, recipient in view.kept_places if any(map(repels, recipient.effects))]
+        repelling_rows = view.with_effect(repels).rows
+        if kept_rows:
+            repelling_rows = np.union1d(repelling_rows, kept_rows)
         return repelling_rows if len(repelling_rows) else None
 
     @override

@@ -18,8 +18,9 @@ from berth_server.kinds.run.spec import parsed
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
-from berth_server.objects.selectors import Selector
+from berth_server.objects.selectors import Operator, Selector
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
+from berth_server.queue.screen import Pin
 from berth_server.state.view import Rows, View
 
 # A filter returns a code for each row: FEASIBLE, or else the position in REASONS, counted from 1.
@@ -82,7 +83,19 @@ class RunAffinity(Filter):
         violates_anti_affinity = np.zeros(row_count, np.bool_)
         for selector in spec.required_anti:
             violates_anti_affinity[view.targets(selector).rows] = True
+            violates_anti_affinity[[row for row, kept in view.kept_places if selector.matches(kept.labels)]] = True
         return _Terms(satisfies_affinity, violates_anti_affinity, target_rows)
+
+    def pin(self, item: Item, view: View) -> Pin | None:
+        """Implement `Pinning`. A term that the Run cannot seed allows no further Pod until a match is placed."""
+        for selector, rows in _find_affinity_targets(item, view).items():
+            if len(rows) > 1 or selector.matches(item.labels):
+                continue
+            for requirement in selector.requirements or ():
+                if requirement.operator is Operator.IN and len(requirement.values) == 1:
+                    pod = view.columns.names[rows[0]] if len(rows) else ""
+                    return Pin(pod, cause=(requirement.key, *requirement.values))
+        return None
 
     @override
     def class_key(self, item: Item) -> Hashable:

@@ -21,7 +21,7 @@ class RuntimePodStandingReservations(StandingReservations):
     NAME: ClassVar[str] = "RuntimePodStandingReservations"
 
     @override
-    def _kept_from(self, item: Item, view: View) -> Int64s:
+    def kept_from(self, item: Item, view: View) -> Int64s:
         """Keep all that a recipient needs if either Run has anti-affinity, which could shut the recipient out."""
         if item.effects:
             return view.kept()
@@ -34,5 +34,5 @@ class RuntimePodStandingReservations(StandingReservations):
 
     @override
     def class_key(self, item: Item) -> Hashable:
-        """Add the Run's effects. They decide how much is kept from it and, with shares, by which reservations."""
+        """Add the Run's effects. They decide how much is kept from it."""
         return super().class_key(item), item.effects

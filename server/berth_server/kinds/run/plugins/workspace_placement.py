@@ -14,6 +14,7 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHint, QueueingHints, Scope
+from berth_server.queue.screen import Pin
 from berth_server.state.view import Rows, View
 
 # A filter returns a code for each row: FEASIBLE, or else the position in REASONS, counted from 1.
@@ -71,6 +72,16 @@ class WorkspacePlacement(Filter):
         filtered = _filter_by_workspace(item, view)
         is_unbound = filtered is not None and filtered.code in (_NOT_FOUND, _PENDING)
         return None if is_unbound and not self._waits_if_unbound(view) else filtered
+
+    def pin(self, item: Item, view: View) -> Pin | None:
+        """Implement `Pinning`. A Run with a bound workspace can use only its Pod, and with a lost one none."""
+        name = parsed(item).workspace_name
+        workspace: Workspace | None = view.related(PersistentWorkspace.kind, item.namespace, name) if name else None
+        if workspace is None or not (workspace.is_bound or workspace.phase in _LOST_PHASES):
+            return None
+        is_usable = workspace.phase not in _LOST_PHASES and workspace.runtime == parsed(item).runtime
+        key = item.kind, PersistentWorkspace.kind, item.namespace, name
+        return Pin(workspace.bound_pod if is_usable else "", cause=key)
 
     def _waits_if_unbound(self, view: View) -> bool:
         if self._unbound != "auto":

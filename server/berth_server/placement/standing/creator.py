@@ -1,0 +1,129 @@
+"""Plans and makes new standing reservations. `keeper` and `large_runs` say for which entries."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final
+
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.standing.forecast import OutdatedError
+from berth_server.placement.standing.gathering import gather_places
+from berth_server.placement.standing.planner import StandingPlan, StandingPlanner
+from berth_server.placement.standing.recipients import Recipient, Recipients
+from berth_server.placement.standing.records import StandingRecords
+from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
+from berth_server.queue.entry import QueueEntry
+
+HOPELESS_SECONDS: Final = 120.0
+"""How long an entry is passed over after it was found not to fit even on empty candidates."""
+TRIES_A_CHECK: Final = 8
+"""For how many entries a check tries to plan a new reservation, in each form."""
+_TRIES_TO_PLAN: Final = 2
+"""A plan is made once more if a candidate is added or removed during the first try."""
+
+
+@dataclass(eq=False)
+class StandingCreator:
+    """Makes new standing reservations for the entries that wait for capacity.
+
+    The hard form of a reservation blocks other items. It needs a plan: the candidates on which the whole recipient is
+    expected to fit soonest. The soft form only steers other items away, so it is enough that some members of the gang
+    fit right now. Planning is costly, so each check tries only a few entries.
+
+    A try has three possible results:
+
+    - The reservation is made.
+    - The entry cannot have one, for example because it would not fit even on empty candidates. It is passed over for a
+      while.
+    - The entry qualifies, but the cluster has changed during the planning, which pauses. Nothing is stored, and the
+      entry is not passed over, so the next check can try it again.
+
+    A new leader calls `reserve_on_emptiest`, to find the candidates that the last leader has kept.
+    """
+
+    _reader: Reader
+    _recipients: Recipients
+    _rules: StandingRules
+    _records: StandingRecords
+
+    async def create(self, entries: Iterable[QueueEntry], planner: StandingPlanner, *, is_soft: bool) -> None:
+        """Make reservations for the first entries, in queue order, that could ever fit. Make at most one hard one."""
+        ranked = self._rank_entries(entries, is_soft=is_soft)
+        # A hopeless entry returns only after all others have had their try. Otherwise the first entries would use up
+        # every try.
+        checks_for_all = len(ranked) // TRIES_A_CHECK
+        hopeless_seconds = HOPELESS_SECONDS + PERIOD_SECONDS * checks_for_all
+
+        for entry in islice(self._rules.within_limit(ranked, is_soft=is_soft), TRIES_A_CHECK):
+            recipient = await self._recipients.of_entry(entry, planner.pause)
+            if recipient is None:
+                self._rules.pass_over(entry, hopeless_seconds, is_soft=is_soft)
+                continue
+
+            seconds_until_due = 0.0 if is_soft else self._rules.seconds_until_due(recipient)
+            has_qualified = await self._try_to_reserve(recipient, planner, is_soft=is_soft)
+            if not has_qualified:
+                # A recipient that is too young for the hard form is passed over only until it is due.
+                seconds = seconds_until_due if seconds_until_due > 0 else hopeless_seconds
+                self._rules.pass_over(entry, seconds, is_soft=is_soft)
+            elif not is_soft and self._reader.state.kept_places.is_recipient(recipient.members[0].uid):
+                return  # the hard reservation was made
+
+    def _rank_entries(self, entries: Iterable[QueueEntry], *, is_soft: bool) -> list[QueueEntry]:
+        """Return the entries that are worth a try, in the order in which to try them."""
+        worth_a_try = (entry for entry in entries if self._rules.is_worth_a_try(entry, is_soft=is_soft))
+        ranked = [self._rules.ranked_entry(entry, is_soft=is_soft) for entry in worth_a_try]
+        return sorted(ranked, key=lambda entry: entry.order)
+
+    async def _try_to_reserve(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
+        """Plan a reservation, and make it if the recipient still waits. Return whether the recipient qualifies."""
+        if not await self._rules.is_entitled(recipient, planner, is_soft=is_soft):
+            return False
+        closed = await self._rules.closed_candidates(recipient, planner, is_soft=is_soft)
+        plan = await planner.soonest_plan(recipient, closed, is_soft=is_soft)
+        return await self._try_to_reserve_by_plan(recipient, plan, planner, is_soft=is_soft)
+
+    async def reserve_on_emptiest(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
+        """Make a reservation, and prefer the candidates that have been drained already.
+
+        Return False if the recipient cannot have one.
+        """
+        for _ in range(_TRIES_TO_PLAN):
+            try:
+                return await self._try_emptiest(recipient, planner, is_soft=is_soft)
+            except OutdatedError:
+                planner.forget_forecast()
+        return False
+
+    async def _try_emptiest(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
+        if not await self._rules.is_entitled(recipient, planner, is_soft=is_soft):
+            return False
+        closed = await self._rules.closed_candidates(recipient, planner, is_soft=is_soft)
+        plan = await planner.soonest_plan(recipient, closed, is_soft=is_soft)
+        if plan is not None:
+            # The forecast alone may prefer full candidates whose items are younger.
+            emptiest = await planner.soonest_plan(recipient, closed, is_soft=is_soft, by_use=True)
+            if emptiest is not None and await planner.is_better(emptiest, plan):
+                plan = emptiest
+        return await self._try_to_reserve_by_plan(recipient, plan, planner, is_soft=is_soft)
+
+    async def _try_to_reserve_by_plan(
+        self, recipient: Recipient, found_plan: StandingPlan | None, planner: StandingPlanner, *, is_soft: bool
+    ) -> bool:
+        """Make the reservation if the recipient still waits. Return whether the recipient qualifies.
+
+        The hard form needs a plan. The soft form needs a plan, or members that fit right now.
+        """
+        if found_plan is None and not is_soft:
+            return False
+        gathered = await gather_places(self._reader, recipient, planner.pause)
+        if found_plan is None and not gathered:
+            return False
+
+        plan = found_plan or StandingPlan()
+        outlook = await planner.outlook_of(plan)
+        # The cluster may have changed during the pauses above.
+        is_current = plan.has_all_candidates(self._reader.state) and self._recipients.still_waits(recipient)
+        if is_current and self._rules.is_within_limit(recipient.entry, is_soft=is_soft):
+            self._records.begin(recipient, plan, gathered, outlook, is_soft=is_soft)
+        return True

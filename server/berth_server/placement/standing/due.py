@@ -1,0 +1,107 @@
+"""Finds the Runs that have been the oldest of their share for `reserveAfter`, and makes them *due* in the queue.
+
+A due Run goes before smaller shares. Otherwise a team that uses many slots would never get the pool's only GPU. Each
+priority of a share has its own oldest Run. Two sorts of Run do not count as the oldest:
+
+- A Run that can never fit, such as one that requests a misspelled resource.
+- A Run that has been due for a further `reserveAfter` while others were placed, and the Runs that wait for the same.
+  For example, they need a GPU that a session holds for hours.
+"""
+
+from collections import defaultdict
+from collections.abc import Hashable, Iterable
+from math import inf
+
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.clock import SECOND
+from berth_server.objects.steps import ShortSteps
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.cycle.left_to_callers import why_left_to_caller
+from berth_server.placement.cycle.prospect import Prospect
+from berth_server.placement.standing.progress import REVIEW_SECONDS
+from berth_server.placement.standing.rules import StandingRules
+from berth_server.queue.entry import QueueEntry
+
+
+class DueRuns:
+    """Times the oldest Run of each share. A new leader starts afresh."""
+
+    def __init__(self, context: ContextParts, rules: StandingRules) -> None:
+        self._reader = context.reader
+        self._clock = context.reader.clock
+        self._state = context.state
+        self._queue = context.queue
+        self._rules = rules
+        self._timed: dict[str, tuple[QueueEntry, float]] = {}
+        """By UID: an entry, and since when it is the oldest, in monotonic seconds."""
+        self._could_fit: dict[PoolKey, dict[str, bool]] = defaultdict(dict)
+        """By pool and UID. Thousands of shares may wait, so this is kept for a while."""
+        self._review_at = -inf
+
+    async def check(self, waiting: Iterable[QueueEntry], pause: ShortSteps) -> None:
+        """Start and end the timing. `waiting` must have the first entry of each class and share."""
+        if self._clock.monotonic() >= self._review_at:
+            self._review_at = self._clock.monotonic() + REVIEW_SECONDS
+            self._could_fit.clear()
+
+        async for entry, since in pause.each(list(self._timed.values())):
+            self._update(entry, since)
+
+        lanes: dict[Hashable, list[QueueEntry]] = defaultdict(list)
+        async for entry in pause.each([*waiting, *(entry for entry, _since in self._timed.values())]):
+            if entry.share is not None:
+                lanes[_lane_of(entry)].append(entry)
+        for entries in lanes.values():
+            await self._time_oldest(entries, pause)
+
+    def _update(self, entry: QueueEntry, since: float) -> None:
+        now = self._clock.monotonic()
+        current = self._queue.entry(entry.uid)
+        if current is None or _lane_of(current) != _lane_of(entry) or not self.could_fit(entry):
+            del self._timed[entry.uid]
+            self._rules.oldest_since.pop(entry.uid, None)
+            self._queue.set_due(entry.uid, now, is_due=False)
+        elif now - since >= self._rules.config.reserve_after:
+            self._rules.oldest_since.setdefault(entry.uid, self._clock.wall() - round((now - since) * SECOND))
+            self._queue.set_due(entry.uid, now, is_due=True)
+
+    async def _time_oldest(self, entries: list[QueueEntry], pause: ShortSteps) -> None:
+        stuck: set[Hashable] = set()
+        async for entry in pause.each(sorted(entries, key=lambda entry: entry.order)):
+            if self._is_stuck(entry):
+                stuck.add(self._what_it_waits_for(entry))
+            elif not (stuck and self._what_it_waits_for(entry) in stuck) and self.could_fit(entry):
+                self._timed.setdefault(entry.uid, (entry, self._clock.monotonic()))
+                return
+
+    def _is_stuck(self, entry: QueueEntry) -> bool:
+        if entry.uid not in self._timed or not self._queue.shares.is_passed(entry):
+            return False
+        _entry, since = self._timed[entry.uid]
+        return self._clock.monotonic() - since >= 2 * self._rules.config.reserve_after
+
+    def _what_it_waits_for(self, entry: QueueEntry) -> Hashable:
+        """Requests within a factor of two count as alike."""
+        sizes = tuple((resource, amount.bit_length()) for resource, amount in entry.requests)
+        item = self._state.items.get(entry.uid)
+        return sizes, item and item.effects, self._queue.pinned_candidate(entry.uid)
+
+    def could_fit(self, entry: QueueEntry) -> bool:
+        """Whether the entry waits only for Runs to end. A group is taken to."""
+        if entry.is_group:
+            return self._queue.competes(entry.uid)
+        item = self._state.items.get(entry.uid)
+        if item is None or item.uid not in self._queue or why_left_to_caller(self._reader, [item]):
+            return False
+        known = self._could_fit[entry.pool]
+        if item.uid not in known:
+            known[item.uid] = self._reader.ineligibility(item) is None and Prospect(self._reader, item).could_fit
+        return known[item.uid]
+
+    def forget_prospects(self, pool: PoolKey) -> None:
+        """Note that a pool has other Pods now."""
+        self._could_fit.pop(pool, None)
+
+
+def _lane_of(entry: QueueEntry) -> tuple[PoolKey, str | None, int]:
+    return entry.pool, entry.share, entry.priority

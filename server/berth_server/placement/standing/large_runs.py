@@ -1,0 +1,268 @@
+"""Gives standing reservations to the Runs that need room to gather, in their turn.
+
+A Run that needs one slot gets the next one anyway. But a session needs an empty Runtime Pod, and later Runs would take
+each slot as it is freed. Such a *large* Run, or a gang of Runs, gets a reservation in two cases:
+
+- It is due, and no earlier Run waits for the place: it is first in line, or a slot there is free.
+- A lower priority is queued for its pool. The reservation is then *early*, and blocks only lower priorities.
+
+A Run that lacks one GPU is not large, but a later Run with anti-affinity could shut it out. It gets a reservation once
+it is due and the very first in line.
+
+That is checked periodically, and before each attempt on a later Run, which could take the slot.
+"""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import compress
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.changes import ChangeKind
+from berth_server.objects.heap import LazyHeap
+from berth_server.objects.item import SLOTS, Item, is_waiting
+from berth_server.objects.steps import ShortSteps
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.context.updates import Update
+from berth_server.placement.cycle.prospect import Prospect
+from berth_server.placement.standing.creator import TRIES_A_CHECK, StandingCreator
+from berth_server.placement.standing.due import DueRuns
+from berth_server.placement.standing.forecast import items_placed_on
+from berth_server.placement.standing.planner import StandingPlanner
+from berth_server.placement.standing.progress import REVIEW_SECONDS
+from berth_server.placement.standing.recipients import Recipients
+from berth_server.placement.standing.records import StandingRecords
+from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
+from berth_server.queue.entry import EntryState, QueueEntry
+from berth_server.state.events import AVAILABLE
+
+if TYPE_CHECKING:
+    from berth_server.queue.order import Order
+
+_MORE_PODS: Final = (ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_AVAILABLE, ChangeKind.CANDIDATE_CAPACITY)
+_ALL_OPEN: Final[frozenset[str]] = frozenset()
+
+
+class LargeRuns:
+    """Knows which waiting Runs may be large, so that an attempt need not look at the whole backlog."""
+
+    def __init__(
+        self,
+        context: ContextParts,
+        recipients: Recipients,
+        rules: StandingRules,
+        records: StandingRecords,
+        creator: StandingCreator,
+    ) -> None:
+        self._reader = context.reader
+        self._state = context.state
+        self._queue = context.queue
+        self._ingest = context.ingest
+        self._recipients = recipients
+        self._rules = rules
+        self._records = records
+        self._creator = creator
+        self._due = DueRuns(context, rules)
+        self._unchecked: dict[PoolKey, LazyHeap[str, Order]] = {}
+        """The entries that may be large. One that turns out to need no reservation returns with the next `check`."""
+        self._needless: dict[PoolKey, dict[str, QueueEntry]] = {}
+        """Those that have turned out so since the last `check`. A new Pod may change that."""
+        context.ingest.subscribe(self._updated)
+
+    # --- who may be large -------------------------------------------------------------------------------------------
+
+    def _updated(self, change: Update) -> None:
+        for event in change.events:
+            if event.change in _MORE_PODS and event.pool.is_of_runs:
+                self._pod_came(event.pool)
+        item = change.after or change.before
+        if item is None or not item.pool.is_of_runs:
+            return
+        if not is_waiting(change.after):
+            self._forget(item.pool, item.uid)
+        elif _may_be_large(item, {}) and (entry := self._queue.entry(item.uid)):
+            self.note(entry)
+
+    def _pod_came(self, pool: PoolKey) -> None:
+        self._due.forget_prospects(pool)
+        for entry in self._needless.pop(pool, {}).values():
+            self.note(entry)
+
+    def note(self, entry: QueueEntry) -> None:
+        """Remember an entry that may be large."""
+        if entry.pool not in self._unchecked:
+            self._unchecked[entry.pool] = LazyHeap()
+        self._unchecked[entry.pool].push(entry.uid, self._queue.shares.order_of(entry))
+
+    def _forget(self, pool: PoolKey, uid: str) -> None:
+        if pool in self._unchecked:
+            self._unchecked[pool].discard(uid)
+            if not self._unchecked[pool]:
+                del self._unchecked[pool]
+
+    def _may_be_large(self, entry: QueueEntry, least_free: dict[str, int]) -> bool:
+        item = self._state.items.get(entry.uid)
+        return entry.is_group if item is None else _may_be_large(item, least_free)
+
+    def _least_free(self, pool: PoolKey) -> dict[str, int]:
+        """Return how much of each resource is free on every Pod that has the resource."""
+        if pool not in self._state.pools:
+            return {}
+        columns = self._state.pools[pool].columns()
+        free = columns.capacity - columns.used
+        least = free.min(axis=1, where=columns.capacity > 0, initial=np.iinfo(np.int64).max)
+        return dict(zip(columns.resources, least.tolist(), strict=True)) | {SLOTS: 0}
+
+    # --- when they get a reservation --------------------------------------------------------------------------------
+
+    async def check(self, pause: ShortSteps) -> None:
+        """Find the due Runs, and make the reservations that need no attempt on a later Run."""
+        waiting = [entry for entry in self._queue.heads() if entry.pool.is_of_runs]
+        self._needless.clear()
+        await self._due.check(waiting, pause)
+        by_pool: dict[PoolKey, list[QueueEntry]] = defaultdict(list, {pool: [] for pool in self._unchecked})
+        for entry in waiting:
+            by_pool[entry.pool].append(entry)
+        for pool, entries in by_pool.items():
+            for entry in await self.first_in_line(entries, pause):
+                await self._reserve(entry, pause, is_early=False)
+            least_free = self._least_free(pool)
+            for entry in await pause.filtered(entries, partial(self._may_be_large, least_free=least_free)):
+                self.note(entry)
+            lowest_priority = min((entry.priority for entry in entries), default=inf)
+            await self._reserve_in_order(pool, lowest_priority, pause)
+
+    async def before_attempt(self, later: QueueEntry) -> None:
+        """Make the reservations that must keep this entry from a free slot."""
+        if self._first_entitled(later.pool, later.priority, later) and self._pods_with_free_slot(later):
+            self._records.forget_ended()
+            await self._reserve_in_order(later.pool, later.priority, ShortSteps(self._reader.clock), later=later)
+            self._ingest.flush_events()
+
+    async def first_in_line(self, entries: Sequence[QueueEntry], pause: ShortSteps) -> list[QueueEntry]:
+        """Return the due entries that lack a reservation, and before which only large Runs of their pool wait."""
+        firsts = []
+        due_pools = {entry.pool for entry in entries if self._rules.is_due(entry)}
+        tries_left = dict.fromkeys(due_pools, TRIES_A_CHECK)
+        in_order = sorted((entry for entry in entries if entry.pool in due_pools), key=self._queue.shares.order_of)
+        async for entry in pause.each(in_order):
+            if not tries_left[entry.pool] or not self._due.could_fit(entry):
+                continue
+            prospect = None if entry.is_group else Prospect(self._reader, self._state.items[entry.uid])
+            is_large = prospect is None or prospect.needs_room
+            if (prospect is None or is_large or prospect.scarce) and self._rules.is_worth_a_try(entry, is_soft=False):
+                firsts.append(entry)
+            tries_left[entry.pool] = tries_left[entry.pool] - 1 if is_large else 0
+        return firsts
+
+    async def _reserve_in_order(
+        self, pool: PoolKey, lowest_priority: float, pause: ShortSteps, *, later: QueueEntry | None = None
+    ) -> None:
+        """Make reservations for the unchecked entries before `later` that are due, or above `lowest_priority`."""
+        unserved: list[QueueEntry] = []
+        least_free = self._least_free(pool)
+        while len(unserved) < TRIES_A_CHECK and (entry := self._first_entitled(pool, lowest_priority, later)):
+            if not self._rules.is_within_limit(self._ranked(entry), is_soft=False):
+                break
+            self._forget(pool, entry.uid)
+            if self._may_be_large(entry, least_free) and not await self._serve(entry, lowest_priority, pause):
+                unserved.append(entry)
+            await pause()
+        for entry in unserved:
+            self.note(entry)
+
+    def _first_entitled(self, pool: PoolKey, lowest_priority: float, later: QueueEntry | None) -> QueueEntry | None:
+        """Return the first unchecked entry, if it is due or has a higher priority. If not, no later entry is or has."""
+        while pool in self._unchecked:
+            uid = self._unchecked[pool].first()
+            entry = self._queue.entry(uid)
+            if entry is None or entry.pool != pool or uid in self._state.reserved:
+                self._forget(pool, uid)
+                continue
+            if entry.priority <= lowest_priority and not self._rules.is_due(entry):
+                return None
+            order_of = self._queue.shares.order_of
+            return entry if later is None or order_of(entry) < order_of(later) else None
+        return None
+
+    def _pods_to_gather_on(self, entry: QueueEntry) -> frozenset[str]:
+        """Return the UIDs of the Pods that the entry could use, or nothing if it needs no new reservation."""
+        existing = self._state.kept_places.standing(entry.uid)
+        if existing is not None and not existing.is_soft:
+            return frozenset(existing.kept if existing.is_early and self._rules.is_due(entry) else ())
+        if entry.pool not in self._state.pools:
+            return frozenset()
+        uids = self._state.pools[entry.pool].columns().uids
+        if entry.is_group:
+            return frozenset(uids)
+        prospect = Prospect(self._reader, self._state.items[entry.uid])
+        return frozenset(compress(uids, prospect.is_usable) if prospect.needs_room else ())
+
+    def _pods_with_free_slot(self, entry: QueueEntry) -> frozenset[str]:
+        """Return the UIDs of the Pods with a slot that is neither used nor kept from the entry."""
+        pool = self._state.pools.get(entry.pool)
+        if pool is None or SLOTS not in pool.columns().resources:
+            return frozenset()
+        columns = pool.columns()
+        index = columns.resources[SLOTS]
+        rows = np.flatnonzero((columns.capacity[index] > columns.used[index]) & (columns.availability == AVAILABLE))
+        uids = {columns.uids[row] for row in rows}
+        for standing in self._state.kept_places.standings_in(entry.pool):
+            if standing.blocks(entry.priority) and standing.uid != entry.uid:
+                uids.difference_update(standing.kept)
+        return frozenset(uid for uid in uids if not self._has_session(uid))
+
+    def _has_session(self, pod_uid: str) -> bool:
+        return any(item.is_exclusive for item in items_placed_on(self._state, pod_uid))
+
+    async def _serve(self, entry: QueueEntry, lowest_priority: float, pause: ShortSteps) -> bool:
+        """Give an entry the reservation that it may have now. Return False if it still needs one."""
+        if self._queue.state_of(entry.uid) is EntryState.ACTIVE:
+            return False  # it may fit
+        if self._rules.is_passed_over(entry):
+            return entry.is_group  # a gang may never fit, but a Run has only found all its Pods kept
+        usable = self._pods_to_gather_on(entry)
+        if not usable:
+            self._needless.setdefault(entry.pool, {})[entry.uid] = entry
+            return True
+        if self._rules.is_due(entry) and not self._queue.may_fit_before(entry, self._reader.clock.monotonic()):
+            in_turn = usable & self._pods_with_free_slot(entry)  # no earlier Run has a use for these slots
+            if in_turn:
+                closed = _ALL_OPEN if entry.is_group else usable - in_turn
+                return await self._reserve(entry, pause, is_early=False, closed=closed)
+        return entry.priority > lowest_priority and await self._reserve(entry, pause, is_early=True)
+
+    async def _reserve(
+        self, entry: QueueEntry, pause: ShortSteps, *, is_early: bool, closed: frozenset[str] = _ALL_OPEN
+    ) -> bool:
+        """Make a reservation, or let an early one block its own priority too. Return whether that has happened."""
+        ranked = self._ranked(entry)
+        existing = self._state.kept_places.standing(entry.uid)
+        if existing is not None and not existing.is_soft:
+            if not is_early:
+                self._records.store(replace(existing, is_early=False, order=ranked.order))
+            return not is_early
+        if not self._rules.is_within_limit(ranked, is_soft=False):
+            return False
+
+        recipient = await self._recipients.of_entry(ranked, pause)
+        if recipient is not None:
+            recipient = replace(recipient, is_early=is_early, closed=closed)
+            if await self._creator.reserve_on_emptiest(recipient, StandingPlanner(self._reader, pause), is_soft=False):
+                return True
+        self._rules.pass_over(entry, PERIOD_SECONDS if closed else REVIEW_SECONDS, is_soft=False)
+        return False
+
+    def _ranked(self, entry: QueueEntry) -> QueueEntry:
+        return self._rules.ranked_entry(entry, is_soft=False)
+
+
+def _may_be_large(item: Item, least_free: dict[str, int]) -> bool:
+    """A cheap test that spares most Runs a `Prospect`."""
+    scarce = [amount for resource, amount in item.requests if amount > least_free.get(resource, 0)]
+    return bool(item.effects) or len(scarce) > 2 or max(scarce, default=0) > 1

@@ -1,0 +1,28 @@
+"""Busy pools keep their order, leave no slot idle and starve nobody. `testkit/busy/model.py` has the rules."""
+
+from collections import Counter
+
+import pytest
+
+from testkit.busy.world import SHAPES, play
+
+NEVER_FIT = ("typo", "orphan")
+WANT_EVENTS = (
+    *(f"placed: {shape.replace(' ', '-')}" for shape in SHAPES if shape not in NEVER_FIT),
+    "placed at priority 10",
+    "placed when due",
+    "ticks with a standing reservation",
+    "callers served in line",
+    "Pods replaced",
+)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("part", range(4))
+async def test_each_place_goes_to_the_first_run_that_fits(seed, part):
+    counts = Counter()
+    for number in range(5):
+        counts += await play(1000 * seed + 5 * part + number)
+    assert [event for event in WANT_EVENTS if not counts[event]] == []
+    assert counts["placed"] > 500
+    assert counts["cycles"] <= 10 * counts["placed"]
