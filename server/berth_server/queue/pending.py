@@ -525,8 +525,8 @@ class PendingQueue:
         return len(self._queues.log)
 
     def unschedulable(self) -> list[str]:
-        """Return the UIDs of the entries that wait for an event or for an offer, unordered."""
-        return list(self._queues.waiting.blocked_uids())
+        """Return the UIDs of the entries that `waits_for_event` is true of, unordered."""
+        return [uid for each in self._queues.waiting.classes() if self._waits_for_event(each) for uid in each.members]
 
     def short_of_capacity(self, whole_class_if_first: Container[str] = ()) -> Iterator[QueueEntry]:
         """Yield the entries that wait for capacity, from which the owners of standing reservations are chosen.
@@ -581,8 +581,9 @@ class PendingQueue:
     def waits_for_event(self, uid: str) -> bool:
         """Whether the entry is retried only after an event, a change of the item itself, or the end of its wait."""
         entry_class = self._queues.waiting.class_of(uid)
-        if entry_class is None:
-            return False
+        return entry_class is not None and self._waits_for_event(entry_class)
+
+    def _waits_for_event(self, entry_class: EntryClass) -> bool:
         is_ruled_out = entry_class.is_in_line and not self._offers.is_searching(entry_class.pools[0])
         return is_ruled_out or not entry_class.is_clear
 

@@ -14,7 +14,7 @@ then tries one member for all. The event costs the same whether ten items or a h
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator
-from itertools import chain, count, product
+from itertools import count, product
 from typing import Final
 
 import msgspec
@@ -197,11 +197,6 @@ class UnschedulablePool:
     def woken_by(self, event: ClusterEvent) -> list[EntryClass]:
         """Return all classes with a hint that matches `event`."""
         return self._wake_index.classes_woken_by(event)
-
-    def blocked_uids(self) -> Iterator[str]:
-        """Return the UIDs of the entries that wait for an event, or for an offer."""
-        blocked_classes = (each for each in self._classes.values() if each.is_in_line or not each.is_clear)
-        return chain.from_iterable(entry_class.members for entry_class in blocked_classes)
 
 
 class _Bucket(Mutable, eq=False):
