@@ -118,6 +118,7 @@ class Harness:
                 preemption=preemption or PreemptionConfig(),
                 reservations=reservations or ReservationsConfig(),
                 queue=queue or QueueConfig(reserve_after=0.0),
+                pauses_failing_pods=bool(config and config.pause_failing_pods),
                 recorder=recorder or NoEvents(),
             )
         )

@@ -57,6 +57,10 @@ leaderElection:
   # -- With `rbac.create`, create a FlowSchema that gives Lease requests the priority level `leader-election`.
   flowSchema: true
 
+rescuePolicy:
+  # -- Install a ValidatingAdmissionPolicy that keeps a Runtime Pod from writing to a Run that Berth has taken back from it. It is left out where the cluster has no such policies.
+  enabled: false
+
 kinds:
   run:
     # -- `auto` (schedule Runs whenever kruntimes is installed), `schedule` (also stay unready until it is) or `off`.
@@ -65,6 +69,8 @@ kinds:
     shareBy: ""
     # -- How many pools of Runtime Pods get gauges of their own, such as `berth_pool_waiting_runs`.
     poolMetrics: 0
+    # -- Give a Runtime Pod one Run at a time while its Runs keep failing or stay unclaimed.
+    pauseFailingPods: false
   pod:
     # -- `off`, `read` (answer questions about Pods) or `schedule` (also bind them). `auto` is `off` if Runs are on, the cluster serves them and neither the extender nor `schedulerConfig` is used, else `read`.
     mode: auto

@@ -8,3 +8,6 @@ leaderElection:
 kinds:
   run: {mode: schedule, poolMetrics: 200}
   pod: {mode: "off"}
+
+# A Runtime Pod may not write to a Run that Berth has taken back from it.
+rescuePolicy: {enabled: true}

@@ -63,12 +63,15 @@ def judge(
     verdicts = {pod.name: first_rejection(question, pod) for pod in pool}
     rejections = {name: rejection for name, rejection in verdicts.items() if rejection}
     scores = score_pods(question, [pod for pod in pool if pod.name not in rejections])
+    bound = [status for each in view.workspaces.values() if (status := part(each, "status")).get("phase") == "Bound"]
+    hosts = [(status.get("boundPod"), status.get("boundPodUID") or "") for status in bound if ask.session]
+    in_the_way = {pod.name: hosts.count((pod.name, "")) + hosts.count((pod.name, pod.uid)) for pod in pool}
     loss = "; its workspace was lost" if workspace_placement(question, None) == "WorkspaceLost" else ""
     return Verdict(
         eligibility=eligibility,
         rejections=rejections,
         scores=scores,
-        chosen=min(scores, key=lambda name: (-scores[name].total, name), default=None),
+        chosen=min(scores, key=lambda name: (in_the_way[name], -scores[name].total, name), default=None),
         considered=len(pool),
         feasible=len(scores),
         message="" if scores else waiting_message(rejections) + loss,

@@ -83,3 +83,15 @@ read
 {{- end -}}
 {{- toYaml $context -}}
 {{- end -}}
+
+{{/* Not empty if the policy for rescued Runs is wanted and served. Only `helm template` knows no kinds. */}}
+{{- define "berth.rescuePolicy" -}}
+{{- $apis := .Capabilities.APIVersions -}}
+{{- $served := semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version -}}
+{{- if $apis.Has "v1/Pod" -}}
+{{- $served = $apis.Has "admissionregistration.k8s.io/v1/ValidatingAdmissionPolicy" -}}
+{{- end -}}
+{{- if and (.Values.rescuePolicy).enabled $served -}}
+true
+{{- end -}}
+{{- end -}}

@@ -27,6 +27,12 @@ rules:
   - apiGroups: [scheduling.k8s.io]
     resources: [priorityclasses]
     verbs: [list, watch]
+  {{- if include "berth.rescuePolicy" . }}
+  # For doctor.
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [validatingadmissionpolicybindings]
+    verbs: [list]
+  {{- end }}
   {{- if ne $pods "off" }}
   - apiGroups: [""]
     resources: [namespaces, persistentvolumes, persistentvolumeclaims]

@@ -55,6 +55,13 @@ from berth_server.objects.reports import LIMITATIONS
 from berth_server.objects.timestamps import micros
 from berth_server.observability.memory import memory_limit
 
+_POLICY_BINDINGS: Final = Api(
+    "ValidatingAdmissionPolicyBinding",
+    "admissionregistration.k8s.io",
+    "v1",
+    "validatingadmissionpolicybindings",
+    namespaced=False,
+)
 _PRINT_ORDER: Final = (State.FAILED, State.WARNING, State.OK)
 _SUMMARY_BY_CHECK: Final = {"rights": "rights that Berth needs and has", "served": "APIs that are served"}
 """The checks with many findings. Their passed findings are printed as one count, after this text."""
@@ -148,10 +155,24 @@ async def _check_objects(
     async for finding in lease_checks.run(settings, config, has_runs=api_checks.has_runs):
         yield finding
 
+    if settings.role == "scheduler" and settings.rescue_scheduled and api_checks.has_runs:
+        yield await _check_rescue_policy(checkup)
+
     async for finding in neighbours(settings, config, kinds, checkup):
         yield finding
     for finding in await check_memory(kinds, checkup):
         yield finding
+
+
+async def _check_rescue_policy(checkup: Checkup) -> Finding:
+    """The chart grants the right to look for the policy only together with the policy."""
+    bindings = []
+    if await checkup.may(NeededRight("list", _POLICY_BINDINGS)):
+        bindings = [each async for each in checkup.objects(_POLICY_BINDINGS, labelSelector="berth.dev/rescue=true")]
+    if bindings:
+        return Finding("rescue", State.OK, "a policy keeps Runtime Pods from the Runs that Berth has taken back")
+    risk = "found no policy for rescued Runs: a frozen runtimed that returns can fail them, or execute them twice"
+    return Finding("rescue", State.WARNING, risk, "Set the chart's rescuePolicy.enabled, or --rescue-scheduled off.")
 
 
 # --- served resources and rights ----------------------------------------------------------------------------------

@@ -70,6 +70,7 @@ from berth_server.queue.entry import EntryState, PendingRow, QueueEntry, Rank
 from berth_server.queue.wait import WaitReason
 from berth_server.state.journal import Table
 from berth_server.state.kept_places import KeepCause, KeptPlace, Standing, WaitingGang
+from berth_server.state.pauses import PodPause
 from berth_server.state.refusals import RefusedPlace
 from berth_server.state.reservation_records import Reservation, State
 
@@ -162,6 +163,7 @@ RECORDS: Final = Registry(
     Record("WaitingGang", WaitingGang),
     Record("RetryHold", KeptPlace),
     Record("HoldCause", KeepCause),
+    Record("PodPause", PodPause),
     Record("RefusedPlace", RefusedPlace),
     Record("QueueEntry", PendingRow, renamed={"entry": "key"}),
     Record("QueueKey", QueueEntry),

@@ -140,6 +140,7 @@ def build_parts(
         preemption=preemption,
         reservations=config.reservations,
         queue=config.queue,
+        pauses_failing_pods=config.pause_failing_pods,
         recorder=cluster.recorder,
         tracer=NoTracer() if tracer is None else tracer,
     )

@@ -109,6 +109,7 @@ def parse_config(text: str, imported: SchedulerImport | None = None) -> Config:
         groups=sections.groups,
         warnings=tuple(warnings),
         run_mode=sections.kinds.run.mode,
+        pause_failing_pods=sections.kinds.run.pause_failing_pods,
         share_by=sections.kinds.run.share_by,
         pool_metrics=sections.kinds.run.pool_metrics,
         queue=sections.queue,
@@ -290,6 +291,8 @@ class _RunsSection(Frozen):
     """The label whose values get fair shares of each pool."""
     pool_metrics: Annotated[int, Meta(ge=0, le=10_000)] = 0
     """How many pools have gauges of their own."""
+    pause_failing_pods: bool = False
+    """Give a Runtime Pod one Run at a time while its Runs keep failing or stay unclaimed."""
 
 
 class _KindsSection(Frozen):

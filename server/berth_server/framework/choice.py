@@ -3,7 +3,8 @@
 Among the feasible candidates (the rows of the pool), the order is:
 
 1. The candidate that the item is nominated to, for example because it has evicted others there.
-2. The other candidates, by score. Those that a waiting gang wants come late; see `framework.steering`.
+2. The other candidates, by score. Those that a waiting gang wants come late; see `framework.steering`. So do those
+   of a `Reluctant` filter, such as a Pod with workspaces for a session.
 3. The candidates that have refused this item or a similar one, even if nominated; see `state.refusals`.
 """
 
@@ -30,6 +31,8 @@ def choose_final_row(cycle: Cycle, top_scoring_row: int, feasible: Rows | None =
     refused_uids = candidates_that_refused(cycle.item, cycle.view.index(Refusals))
     if best_row == NO_ROW:
         return NO_ROW
+    if cycle.profile.reluctant:
+        best_row = _least_reluctant_row(cycle, best_row, feasible)
     if not cycle.item.nominated and not refused_uids:
         return best_row  # the usual case: nothing overrides the scores
 
@@ -60,6 +63,16 @@ def _apply_steering(cycle: Cycle, best_row: int, feasible: Rows | None) -> int:
     if steering.costs()[best_row] == 0:
         return best_row  # a gang wants the row, but the item would not be in its way
     return ranking(cycle, _feasible_rows(cycle, feasible)).best()
+
+
+def _least_reluctant_row(cycle: Cycle, best_row: int, feasible: Rows | None) -> int:
+    asked = (plugin.reluctance(cycle.item, cycle.view) for plugin in cycle.profile.reluctant)
+    reluctances = [reluctance for reluctance in asked if reluctance is not None]
+    if not any(reluctance[best_row] for reluctance in reluctances):
+        return best_row
+    rows = _feasible_rows(cycle, feasible)
+    totals = np.sum(reluctances, axis=0)[rows]
+    return ranking(cycle, rows[totals == totals.min()]).best()
 
 
 def _best_row_avoiding(cycle: Cycle, refused_rows: list[int], feasible: Rows | None) -> int:

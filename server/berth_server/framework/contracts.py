@@ -167,6 +167,15 @@ class CapacityFilter(Protocol):
 
 
 @runtime_checkable
+class Reluctant(Protocol):
+    """A filter that accepts some rows only if the item has no better one, whatever the scores."""
+
+    def reluctance(self, item: Item, view: View) -> Int64s | None:
+        """Return a number for each row, or None if all are alike. The feasible rows with the lowest go first."""
+        ...
+
+
+@runtime_checkable
 class Configurable(Protocol):
     """A filter whose arguments can change what the rest of the scheduler may assume about it."""
 

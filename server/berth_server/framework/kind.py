@@ -31,7 +31,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item, Requests, Stage
 from berth_server.objects.related import Related, RelatedKey
 from berth_server.objects.resources import Resource
-from berth_server.objects.writes import EvictionWrites, StatusPatch, Write
+from berth_server.objects.writes import EvictionWrites, StatusPatch, Unassignment, Write
 from berth_server.state.cluster import ClusterState
 from berth_server.state.indexes import Indexes
 from berth_server.state.view import Rows, View
@@ -226,7 +226,7 @@ class KindWrites(Protocol):
         """Return the write that ends an item which will never be placed."""
         ...
 
-    def unassigned(self, reason: str, message: str) -> StatusPatch:
+    def unassigned(self, item: Item, reason: str, message: str) -> StatusPatch:
         """Return the write that unassigns an item which has not started. Call it only if `can_unassign`."""
         raise TypeError("the assignments of this kind are final")
 
@@ -239,7 +239,7 @@ class KindWrites(Protocol):
             mark: If the victim's whole group is evicted, the time and a digest of the members, which the watch later
                 shows as `Item.eviction_mark`. It is "" if the victim is evicted alone.
         """
-        write = self.unassigned(PREEMPTED, f"preempted to accommodate a higher priority {preemptor}")
+        write = Unassignment(PREEMPTED, f"preempted to accommodate a higher priority {preemptor}")
         return EvictionWrites(announce=None, remove=write, withdraw=None)
 
     def invalidate(self, sent: int, message: str = "", cause: str = "") -> StatusPatch:

@@ -22,6 +22,7 @@ from berth_server.framework.contracts import (
     QueueOrder,
     RefusingFilter,
     Releaser,
+    Reluctant,
     Reserve,
     ResolvableFilter,
     Score,
@@ -131,6 +132,11 @@ class Profile:
     def alike(self) -> list[tuple[Filter, Alike | None]]:
         """Each filter, paired with itself if it can say which parts of an item matter on a view, else with None."""
         return [(plugin, plugin if implements(plugin, Alike) else None) for plugin in self.filters]
+
+    @cached_property
+    def reluctant(self) -> list[Reluctant]:
+        """The filters that accept some rows only as a last resort."""
+        return [plugin for plugin in self.filters if implements(plugin, Reluctant)]
 
     @cached_property
     def pinning(self) -> list[Pinning]:

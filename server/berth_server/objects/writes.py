@@ -36,6 +36,13 @@ class Deletion(Frozen):
 Write = StatusPatch | Binding | Deletion
 
 
+class Unassignment(Frozen):
+    """Stands for the result of `KindWrites.unassigned`, which differs for each item."""
+
+    reason: str
+    message: str
+
+
 class EvictionWrites(Frozen):
     """The writes that evict an item: first `announce` in its status, then `remove`.
 
@@ -43,7 +50,7 @@ class EvictionWrites(Frozen):
     """
 
     announce: StatusPatch | None
-    remove: Write
+    remove: Write | Unassignment
     withdraw: StatusPatch | None
 
 

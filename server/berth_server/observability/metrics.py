@@ -334,6 +334,9 @@ class Metrics:
             "berth_partly_bound_oldest_age_seconds",
             "Longest time that a group has been bound below its minimum, in seconds.",
         )
+        self.paused_pods = self._gauge(
+            "berth_paused_runtime_pods", "Runtime Pods that take one Run at a time, because their Runs keep failing."
+        )
         self.scheduled_on_missing_pod = self._gauge(
             "berth_scheduled_on_missing_pod", "Runs in phase Scheduled whose Runtime Pod is gone or cannot claim them."
         )

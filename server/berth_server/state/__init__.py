@@ -26,6 +26,7 @@ What is kept for items that are not assigned yet:
 - `kept_places`: the records of nominations, retries and standing reservations. `kept_place_table` indexes them.
 - `shortfall`: how much of the free capacity a standing reservation has to keep.
 - `wanted`: the capacity that other items should use last, because standing reservations want it.
+- `pauses`: the Runtime Pods that take only one Run at a time.
 - `refusals`: the candidates on which a bind has failed, which similar items avoid.
 
 Indexes for affinity, topology spread and related objects:

@@ -15,6 +15,8 @@ from berth_server.objects.priority_classes import NamedPriority
 from berth_server.objects.resources import Condition
 from berth_server.objects.timestamps import micros
 
+TAKEN_BACK: Final = "TakenBack"
+"""The type of the condition whose message names the Runtime Pods from which Berth has unassigned the Run."""
 NEVER: Final = 2**62
 """A time that is never reached, in wall-clock microseconds."""
 
@@ -30,7 +32,13 @@ _STAGE_OF_PHASE: Final = {
     "Timeout": Stage.TERMINAL,
     "Cancelled": Stage.TERMINAL,
 }
-_CONDITIONS_DECODER: Final = msgspec.json.Decoder(list[Condition])
+
+
+class _RunCondition(Condition, frozen=True):
+    message: str | None = None
+
+
+_CONDITIONS_DECODER: Final = msgspec.json.Decoder(list[_RunCondition])
 
 
 @read_only
@@ -135,8 +143,8 @@ def _start_of(status: RunStatus, spec: ParsedSpec) -> int | None:
 def _retry_state(raw_conditions: bytes, attempt: int, monotonic: float, before: Item | None) -> Retry | None:
     """Return when the Run began to wait for a retry, or None if it has neither failed nor been reset."""
     conditions = _conditions_by_type(raw_conditions)
-    scheduled = conditions.get("Scheduled", Condition())
-    running = conditions.get("Running", Condition())
+    scheduled = conditions.get("Scheduled", _RunCondition())
+    running = conditions.get("Running", _RunCondition())
     # Each assignment makes the condition Scheduled true, so a reset is later than any failed attempt.
     is_reset = scheduled.status == "False" and scheduled.reason in RESETS_FROM_LIVE_POD
     has_failed = running.status == "False" and attempt > 1
@@ -158,11 +166,18 @@ def _retry_state(raw_conditions: bytes, attempt: int, monotonic: float, before: 
 
 def assigned_at(item: Item) -> int | None:
     """Return when an assigned Run got its Runtime Pod, in wall microseconds, or None if its status does not say."""
-    scheduled = _conditions_by_type(item.conditions).get("Scheduled", Condition())
+    scheduled = _conditions_by_type(item.conditions).get("Scheduled", _RunCondition())
     return micros(scheduled.last_transition_time)
 
 
-def _conditions_by_type(raw_conditions: bytes) -> dict[str, Condition]:
+def former_pods(item: Item) -> list[str]:
+    """Return the names in the Run's condition TAKEN_BACK, the latest last."""
+    if TAKEN_BACK.encode() not in item.conditions:
+        return []  # nearly every Run, whose conditions need not be decoded
+    return (_conditions_by_type(item.conditions).get(TAKEN_BACK, _RunCondition()).message or "").split()
+
+
+def _conditions_by_type(raw_conditions: bytes) -> dict[str, _RunCondition]:
     """Return the last condition of each type, or nothing if the JSON is malformed."""
     try:
         conditions = _CONDITIONS_DECODER.decode(raw_conditions or b"[]")

@@ -51,6 +51,7 @@ REMEDIES: Final = {
     "WorkspacePinned": "the Runtime Pod of its workspace able to accept it",
     "WorkspaceNotFound": "its workspace created",
     "WorkspacePending": "its workspace bound to a Runtime Pod",
+    "RuntimePodPaused": "a paused Runtime Pod on which a Run succeeds again (check its logs, or delete it)",
     "HeldBySession": "a Runtime Pod without a session",
     "SessionNeedsEmptyPod": "a Runtime Pod without any Run",
     "UnsatisfiedRunAffinity": "a Run that matches its affinity, on a Runtime Pod where it fits",

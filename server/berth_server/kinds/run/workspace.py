@@ -3,6 +3,7 @@
 A workspace is storage on one Runtime Pod. While the workspace is bound, the Runs that use it must go to that Pod.
 """
 
+from collections import Counter
 from typing import ClassVar, Final
 
 from berth_server.kinds.run.objects import RUN, PersistentWorkspace, WorkspaceStatus
@@ -59,10 +60,18 @@ class BoundWorkspaces:
 
     def __init__(self) -> None:
         self.count = 0
+        self.on_pod = Counter[tuple[str, str, str]]()
+        """Those that are bound now, by the namespace, name and UID of their Pod. The UID may be empty."""
 
     def apply(self, before: Related | None, after: Related | None) -> None:
         """Count the change of one workspace."""
         self.count += _was_ever_bound(after) - _was_ever_bound(before)
+        for related, change in ((before, -1), (after, 1)):
+            if related is not None and related.value.is_bound:
+                pod = related.namespace, related.value.bound_pod, related.value.bound_pod_uid
+                self.on_pod[pod] += change
+                if not self.on_pod[pod]:
+                    del self.on_pod[pod]
 
 
 def _was_ever_bound(workspace: Related | None) -> bool:

@@ -9,6 +9,7 @@ from typing import Final
 from typing_extensions import override
 
 from berth_server.framework.kind import KindWrites
+from berth_server.kinds.run.item import TAKEN_BACK, former_pods
 from berth_server.kinds.run.messages import MESSAGES, WAITING_SUFFIX
 from berth_server.kinds.run.spec import parsed
 from berth_server.objects.candidate import Candidate
@@ -17,6 +18,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.writes import NOW, StatusPatch
 
 _MAX_MESSAGE_BYTES: Final = 1024
+_MAX_FORMER_PODS: Final = 32
 _DIAGNOSIS: Final = re.compile(rf"0/\d+ {MESSAGES.candidates}: ")
 """Matches the start of a message that says why no Runtime Pod fits."""
 
@@ -32,7 +34,11 @@ class RunWrites(KindWrites):
         status = {"phase": "Scheduled", "assignedPod": candidate.name, "assignedPodUID": candidate.uid, "message": ""}
         if mode := parsed(item).mode:
             status["mode"] = mode  # the API server drops it if the CRD has no such field
-        return StatusPatch(status, [OwnCondition("Scheduled", "True", "Assigned", f"assigned to {candidate.name}")])
+        conditions = [OwnCondition("Scheduled", "True", "Assigned", f"assigned to {candidate.name}")]
+        pods = former_pods(item)
+        if candidate.name in pods:
+            conditions.append(_taken_back_from([pod for pod in pods if pod != candidate.name]))
+        return StatusPatch(status, conditions)
 
     @override
     def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
@@ -55,11 +61,13 @@ class RunWrites(KindWrites):
         return StatusPatch({"phase": phase, "message": text, "completionTime": NOW}, conditions)
 
     @override
-    def unassigned(self, reason: str, message: str) -> StatusPatch:
+    def unassigned(self, item: Item, reason: str, message: str) -> StatusPatch:
         """The attempt number does not change, because the Run never started."""
         text = _shorten(message)
         status = {"phase": "Pending", "assignedPod": None, "assignedPodUID": None, "message": text}
-        return StatusPatch(status, [OwnCondition("Scheduled", "False", reason, text)])
+        # Even a Pod that is gone from the API may still run, on a Node that is cut off.
+        pods = [*(pod for pod in former_pods(item) if pod != item.assigned_name), item.assigned_name]
+        return StatusPatch(status, [OwnCondition("Scheduled", "False", reason, text), _taken_back_from(pods)])
 
     @override
     def invalidate(self, sent: int, message: str = "", cause: str = "") -> StatusPatch:
@@ -72,6 +80,11 @@ class RunWrites(KindWrites):
         if cause:
             text += f" ({cause})"
         return StatusPatch({"message": f"{text}: scheduling again"})
+
+
+def _taken_back_from(pods: list[str]) -> OwnCondition:
+    """The chart's admission policy refuses the writes of the Pods that the message names."""
+    return OwnCondition(TAKEN_BACK, str(bool(pods)), "FormerPods", " ".join(pods[-_MAX_FORMER_PODS:]))
 
 
 def _shorten(message: str, ending: str = "") -> str:

@@ -55,6 +55,7 @@ class Dependencies(Frozen):
     reservations: ReservationsConfig = msgspec.field(default_factory=ReservationsConfig)
     queue: QueueConfig = msgspec.field(default_factory=lambda: QueueConfig(reserve_after=0.0))
     """The policy of standing reservations. Without one, there are none."""
+    pauses_failing_pods: bool = False
 
 
 class Telemetry(Frozen):

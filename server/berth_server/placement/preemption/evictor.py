@@ -25,7 +25,7 @@ from berth_server.api.ports import ConflictError, KubeError, NotFoundError, Outc
 from berth_server.objects.clock import Clock
 from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.item import Item
-from berth_server.objects.writes import Write
+from berth_server.objects.writes import Unassignment, Write
 from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Timers
@@ -196,7 +196,11 @@ class Evictor:
         def may_remove(item: Item) -> bool:
             return is_wanted() and self._reader.kind(item).eligibility.can_evict(item)
 
-        result = await self._send(eviction, uid, eviction.writes.remove, may_remove)
+        write = eviction.writes.remove
+        if isinstance(write, Unassignment):
+            victim = self._reader.state.items.get(uid) or eviction.remaining[uid]
+            write = self._reader.kind(victim).writes.unassigned(victim, write.reason, write.message)
+        result = await self._send(eviction, uid, write, may_remove)
         if isinstance(result.error, OutcomeUnknownError):
             eviction.maybe_removed.add(uid)
             self._commit(eviction)

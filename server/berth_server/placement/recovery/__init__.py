@@ -2,6 +2,7 @@
 
 - `sweep`: wakes unschedulable items that would fit, which means that a wake-up was lost.
 - `group_sweep`: does the same for trees of groups.
+- `failing_pods`: pauses the Runtime Pods whose Runs keep failing.
 - `rescue`: unassigns the Runs that their Runtime Pod cannot claim.
 - `partial`: unassigns the members of gangs that are stuck below their minimum.
 - `conflicts`: reports devices that are allocated twice.

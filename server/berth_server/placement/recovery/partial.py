@@ -152,7 +152,7 @@ class PartialGroups:
 
     async def _unassign(self, item: Item, message: str) -> bool:
         """Unassign one item, and return whether that succeeded. The write fails if the item has started meanwhile."""
-        write = self._reader.kind(item).writes.unassigned(GROUP_BELOW_MIN_COUNT, message)
+        write = self._reader.kind(item).writes.unassigned(item, GROUP_BELOW_MIN_COUNT, message)
         try:
             await self._dispatcher.send(change_item(item, write), Lane.EVICT)
         except (ConflictError, NotFoundError):

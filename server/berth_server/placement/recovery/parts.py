@@ -5,6 +5,7 @@ from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.groups.parts import GroupParts
 from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.recovery.conflicts import ConflictReporter
+from berth_server.placement.recovery.failing_pods import FailingPods
 from berth_server.placement.recovery.group_sweep import GroupSweeper
 from berth_server.placement.recovery.partial import PartialGroups
 from berth_server.placement.recovery.rescue import Rescuer
@@ -23,7 +24,8 @@ class RecoveryParts:
         self.sweeper = Sweeper(reader, context.queue, telemetry, cycle.warm_ups)
         self.group_sweeper = GroupSweeper(reader, context.queue, telemetry, entries, groups.placer.would_fit)
         self.conflicts = ConflictReporter(reader, telemetry)
-        self.rescuer = Rescuer(reader, writes.reconciler, telemetry)
+        failing_pods = FailingPods(context) if context.given.pauses_failing_pods else None
+        self.rescuer = Rescuer(reader, writes.reconciler, telemetry, failing_pods)
         self.partial_groups = PartialGroups(
             reader, writes.dispatcher, telemetry, entries, timeout=context.given.partial_timeout
         )

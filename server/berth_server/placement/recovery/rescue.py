@@ -7,7 +7,7 @@ The unassignment is conditional on the observed resourceVersion, so it and a lat
 that lives may retry its claim, so `kinds.run.eligibility` keeps the Run Pending for a while if the Pod still exists.
 """
 
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 from functools import partial
 from typing import Final
 
@@ -16,6 +16,7 @@ from berth_server.framework.kind import CANDIDATE_GONE, CANDIDATE_UNAVAILABLE
 from berth_server.objects.item import Item
 from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.recovery.failing_pods import FailingPods
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import WriteRequest, change_item
@@ -34,18 +35,22 @@ _FINAL_FATES: Final = (Fate.GONE, Fate.ENDED)
 class Rescuer:
     """Finds lost assignments when `check` is called, every few seconds. Only the leader writes."""
 
-    def __init__(self, reader: Reader, reconciler: Reconciler, telemetry: Telemetry) -> None:
+    def __init__(
+        self, reader: Reader, reconciler: Reconciler, telemetry: Telemetry, failing_pods: FailingPods | None = None
+    ) -> None:
+        """With `failing_pods`, a Run is also rescued from a ready Pod that does not claim it."""
+        self._failing_pods = failing_pods
         self._reader = reader
         self._reconciler = reconciler
         self._telemetry = telemetry
-        self._lost_since: dict[tuple[str, str], float] = {}
+        self._lost_since: dict[Hashable, float] = {}
         """When each assignment was first seen to be lost, in monotonic seconds."""
 
     def check(self) -> None:
         """Unassign the items that have been lost for at least PATIENCE_SECONDS."""
         now = self._reader.clock.monotonic()
         lost_items = list(self._items_to_rescue())
-        self._lost_since = {key: self._lost_since.get(key, now) for key in map(_assignment_of, lost_items)}
+        self._lost_since = {key: self._lost_since.get(key, now) for key in map(self._assignment_of, lost_items)}
         if not self._reader.replica.leader:
             return
         for item in filter(self._is_overdue, lost_items):
@@ -61,10 +66,26 @@ class Rescuer:
             # A deleted Run may have a finalizer that only the runtimed of its Pod removes.
             if fate in _FINAL_FATES or not (may_be_outage or item.terminating):
                 yield item
+        if self._failing_pods is not None and is_view_current:
+            yield from self._unclaimed_on_ready_pods()
+
+    def _unclaimed_on_ready_pods(self) -> Iterator[Item]:
+        state = self._reader.state
+        pods = [pod for pod in state.candidates.values() if pod.pool.is_of_runs]
+        uids = (uid for pod in pods for uid in state.occupancy.ledger.items_on(pod.uid))
+        for item in filter(None, map(state.items.get, uids)):
+            eligibility = self._reader.kind(item).eligibility
+            is_unclaimed = eligibility.is_unstarted(item) and eligibility.is_ours(item) and not item.terminating
+            if is_unclaimed and fate_of(self._reader, item) is None:
+                yield item
+
+    def _assignment_of(self, item: Item) -> Hashable:
+        """A Pod that has become ready again gets a whole new minute."""
+        return item.uid, item.attempt, item.assigned_uid or item.assigned_name, fate_of(self._reader, item) is None
 
     def _is_overdue(self, item: Item) -> bool:
         now = self._reader.clock.monotonic()
-        since = self._lost_since.get(_assignment_of(item), now)
+        since = self._lost_since.get(self._assignment_of(item), now)
         # The watches must also have been up to date at some time since the item was found. During an API server
         # outage, a candidate may seem missing only because it is new.
         return now >= since + PATIENCE_SECONDS and now - self._reader.view_age() >= since
@@ -75,21 +96,19 @@ class Rescuer:
         if self._reader.state.items.get(item.uid) is not item or not self._is_overdue(item):
             return None
         fate = fate_of(self._reader, item)
-        if fate is None:
-            return None
         reason = CANDIDATE_GONE if fate in _FINAL_FATES else CANDIDATE_UNAVAILABLE
-        message = f"{item.assigned_name} {fate.value} before the {item.kind} started"
-        write = self._reader.kind(item).writes.unassigned(reason, message)
-        return change_item(item, write).then(lambda _: self._log_rescue(item, message))
+        message = f"{item.assigned_name} is ready, but did not claim the {item.kind} within a minute"
+        if fate is not None:
+            message = f"{item.assigned_name} {fate.value} before the {item.kind} started"
+        write = self._reader.kind(item).writes.unassigned(item, reason, message)
+        return change_item(item, write).then(lambda _: self._rescued(item, fate, message))
 
-    def _log_rescue(self, item: Item, message: str) -> None:
+    def _rescued(self, item: Item, fate: Fate | None, message: str) -> None:
+        if fate is None and self._failing_pods is not None:
+            self._failing_pods.record_unclaimed(item)
         self._telemetry.log.warning(
             "unassigned an unclaimed item", item=item.title, run_uid=item.uid, namespace=item.namespace, reason=message
         )
-
-
-def _assignment_of(item: Item) -> tuple[str, str]:
-    return item.uid, item.assigned_uid or item.assigned_name
 
 
 def _are_all_pods_silent(reader: Reader) -> bool:

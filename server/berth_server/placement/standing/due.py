@@ -44,7 +44,9 @@ class DueRuns:
             self._review_at = self._clock.monotonic() + REVIEW_SECONDS
             self._could_fit.clear()
 
-        async for entry, since in pause.each(list(self._timed.values())):
+        # Entries that become due together keep their order.
+        timed = sorted(self._timed.values(), key=lambda each: self._queue.shares.order_of(each[0]))
+        async for entry, since in pause.each(timed):
             self._update(entry, since)
 
         lanes: dict[Hashable, list[QueueEntry]] = defaultdict(list)

@@ -40,6 +40,7 @@ from berth_server.placement.standing.records import StandingRecords
 from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
 from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.state.events import AVAILABLE
+from berth_server.state.pauses import Pauses
 
 if TYPE_CHECKING:
     from berth_server.queue.order import Order
@@ -211,7 +212,7 @@ class LargeRuns:
         columns = pool.columns()
         index = columns.resources[SLOTS]
         rows = np.flatnonzero((columns.capacity[index] > columns.used[index]) & (columns.availability == AVAILABLE))
-        uids = {columns.uids[row] for row in rows}
+        uids = {columns.uids[row] for row in rows} - self._state.indexes.get(Pauses).of(entry.pool).keys()
         for standing in self._state.kept_places.standings_in(entry.pool):
             if standing.blocks(entry.priority) and standing.uid != entry.uid:
                 uids.difference_update(standing.kept)

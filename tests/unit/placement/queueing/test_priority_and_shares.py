@@ -144,6 +144,23 @@ async def test_no_run_joins_the_pod_that_is_kept_for_a_session():
     assert reasons_in(cycle_of(state, harness.item("task"))) == {"p1": "HeldBySession"}
 
 
+@pytest.mark.parametrize(
+    ("mode", "workspaces", "want"),
+    [
+        pytest.param(SESSION, [workspace(bound="a")], "b", id="a session avoids a workspace"),
+        pytest.param(SESSION, [workspace(f"w{n}", bound=pod) for n, pod in enumerate("aab")], "b", id="the fewest"),
+        pytest.param(SESSION, [workspace(bound="a", bound_uid="old")], "a", id="that of an earlier Pod"),
+        pytest.param(SESSION, [workspace(bound="a", phase="Released")], "a", id="a released one"),
+        pytest.param({"task": {}}, [workspace(bound="a")], "a", id="a task does not care"),
+    ],
+)
+async def test_a_session_leaves_a_workflow_its_pod(mode, workspaces, want):
+    harness = await driven(
+        runtime_pod("a", capacity={"runs": 9}), runtime_pod("b"), *workspaces, team_run("r", mode=mode)
+    )
+    assert harness.status("r")["assignedPod"] == want
+
+
 async def test_a_start_knows_all_priorities(monkeypatch):
     monkeypatch.setattr("berth_server.placement.context.priorities.ShortSteps", lambda _: ALWAYS_USED_UP)
     service = Harness(URGENT, *(team_run(name, priority="urgent") for name in "abc"), kinds=BY_TEAM).service

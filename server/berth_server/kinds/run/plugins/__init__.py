@@ -9,6 +9,7 @@ those Pods. The filters:
 - `existing_run_anti_affinity`: the required anti-affinity of the Runs on the Pod holds.
 - `session_isolation`: a session has its Pod to itself.
 - `standing`: the Run leaves alone the capacity that is kept for items that have waited long.
+- `failing_pod_pause`: the Pod is not paused because its Runs keep failing.
 
 The scores:
 
@@ -25,6 +26,7 @@ A Pod's *load* is the pair (largest utilization, sum of utilizations) over the r
 
 from berth_server.framework.enabled_plugins import Factory
 from berth_server.kinds.run.plugins.existing_run_anti_affinity import ExistingRunAntiAffinity
+from berth_server.kinds.run.plugins.failing_pod_pause import FailingPodPause
 from berth_server.kinds.run.plugins.least_loaded import LeastLoaded
 from berth_server.kinds.run.plugins.preferred_run_affinity import PreferredRunAffinity
 from berth_server.kinds.run.plugins.run_affinity import RunAffinity
@@ -40,6 +42,7 @@ PLUGINS: tuple[Factory, ...] = (
     ExistingRunAntiAffinity,
     SessionIsolation,
     RuntimePodStandingReservations,
+    FailingPodPause,
     PreferredRunAffinity,
     LeastLoaded,
 )

@@ -71,7 +71,7 @@ class RunAffinity(Filter):
         spec = parsed(item)
         if not spec.required_affinity and not spec.required_anti:
             return None
-        target_rows = _find_affinity_targets(item, view)
+        target_rows = find_affinity_targets(item, view)
 
         row_count = len(view.columns)
         satisfies_affinity = np.ones(row_count, np.bool_)
@@ -88,7 +88,7 @@ class RunAffinity(Filter):
 
     def pin(self, item: Item, view: View) -> Pin | None:
         """Implement `Pinning`. A term that the Run cannot seed allows no further Pod until a match is placed."""
-        for selector, rows in _find_affinity_targets(item, view).items():
+        for selector, rows in find_affinity_targets(item, view).items():
             if len(rows) > 1 or selector.matches(item.labels):
                 continue
             for requirement in selector.requirements or ():
@@ -133,7 +133,7 @@ class RunAffinity(Filter):
         return Nearest(row=NO_ROW, note=f"target {selector_text} is on {pods}")
 
 
-def _find_affinity_targets(item: Item, view: View) -> dict[Selector, Rows]:
+def find_affinity_targets(item: Item, view: View) -> dict[Selector, Rows]:
     """Return the rows with a target of each required affinity term. The terms that the Run seeds are left out."""
     target_rows = {}
     for selector in parsed(item).required_affinity:

@@ -15,6 +15,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHint, QueueingHints, Scope
 from berth_server.queue.screen import Pin
+from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 # A filter returns a code for each row: FEASIBLE, or else the position in REASONS, counted from 1.
@@ -83,6 +84,14 @@ class WorkspacePlacement(Filter):
         key = item.kind, PersistentWorkspace.kind, item.namespace, name
         return Pin(workspace.bound_pod if is_usable else "", cause=key)
 
+    def reluctance(self, item: Item, view: View) -> Int64s | None:
+        """Implement `Reluctant`. A session would keep the Runs of its Pod's workspaces waiting until it ends."""
+        counts = view.index(BoundWorkspaces).on_pod if item.is_exclusive else None
+        if not counts:
+            return None
+        pods = zip(view.columns.names, view.columns.uids, strict=True)
+        return np.array([counts[item.namespace, name, ""] + counts[item.namespace, name, uid] for name, uid in pods])
+
     def _waits_if_unbound(self, view: View) -> bool:
         if self._unbound != "auto":
             return self._unbound == "wait"
@@ -114,6 +123,12 @@ def describe_lost_workspace(item: Item, view: View) -> str:
     """Return the words that the tests of kruntimes wait for if the Run's workspace is lost, and otherwise ""."""
     filtered = _filter_by_workspace(item, view)
     return "its workspace was lost" if filtered is not None and filtered.code == _LOST else ""
+
+
+def has_bound_workspace(item: Item, view: View) -> bool:
+    """Whether the Run's workspace ties it to one Pod."""
+    filtered = _filter_by_workspace(item, view)
+    return filtered is not None and filtered.code == _PINNED
 
 
 def _filter_by_workspace(item: Item, view: View) -> _Filtered | None:

@@ -1,0 +1,115 @@
+"""Keeps Runs from a paused Runtime Pod (row), unless no other Pod could take them. See `state.pauses`."""
+
+from bisect import bisect_left
+from collections.abc import Hashable, Mapping, Sequence
+from typing import ClassVar, Final
+
+import numpy as np
+from typing_extensions import override
+
+from berth_server.framework.contracts import FEASIBLE, Codes, Nearest
+from berth_server.framework.fast_paths import Alike
+from berth_server.kinds.run.item import retry_of
+from berth_server.kinds.run.objects import RUNS
+from berth_server.kinds.run.plugins.run_affinity import find_affinity_targets
+from berth_server.kinds.run.plugins.workspace_placement import has_bound_workspace
+from berth_server.kinds.run.spec import parsed
+from berth_server.objects.changes import ChangeKind
+from berth_server.objects.item import Item
+from berth_server.queue.events import QueueingHint, QueueingHints, Scope
+from berth_server.state.pauses import Pauses
+from berth_server.state.pool import Int64s
+from berth_server.state.view import Rows, View
+
+_PAUSED: Final = 1
+
+
+class FailingPodPause(Alike):
+    """Filter: rejects a paused Pod, except for its next probe."""
+
+    NAME: ClassVar[str] = "FailingPodPause"
+    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
+    ROW_LOCAL: ClassVar[bool] = False
+    REASONS: ClassVar[tuple[str, ...]] = ("RuntimePodPaused",)
+    # Any change can leave the paused Pod as the only one for a Run.
+    HINTS: ClassVar[QueueingHints] = {
+        "RuntimePodPaused": frozenset(QueueingHint(change, Scope.POOL) for change in ChangeKind)
+    }
+
+    @override
+    def prepare(self, item: Item, view: View) -> Codes | None:
+        """Return the code of every row, or None without a pause. A Run that has its place already keeps it."""
+        pauses = view.index(Pauses).of(item.pool)
+        if not pauses or view.is_placed(item.uid) or RUNS not in view.columns.resources:
+            return None
+        codes = np.zeros(len(view.columns), np.uint8)
+        rows = _paused_rows(view)
+        # A gang may need every Pod, so its members only use a paused one last.
+        if item.group is None and _has_other_pod(item, view, rows):
+            used_slots = view.used[view.columns.resources[RUNS]]
+            codes[[row for row in rows if used_slots[row] > pauses[view.columns.uids[row]].probe_at_slots]] = _PAUSED
+        return codes
+
+    def reluctance(self, item: Item, view: View) -> Int64s | None:
+        """Implement `Reluctant`, for the members of groups, and for Runs that were rescued or have failed before."""
+        rows = _paused_rows(view) if item.group is not None or retry_of(item) else []
+        return np.bincount(rows, minlength=len(view.columns)) if rows else None
+
+    @override
+    def class_key(self, item: Item) -> Hashable:
+        """Return what decides whether another Pod could take the Run."""
+        return item.requests, _constraints_of(item)
+
+    @override
+    def signature(self, item: Item, view: View) -> Hashable:
+        """Round each request up to a Pod's capacity. Runs that differ only below that can use the same Pods."""
+        if "capacities" not in view.pool.derived:
+            by_resource = zip(view.columns.resources, view.columns.capacity.tolist(), strict=True)
+            view.pool.derived["capacities"] = {resource: sorted(set(amounts)) for resource, amounts in by_resource}
+        rounded = []
+        for resource, amount in item.requests:
+            capacities = view.pool.derived["capacities"].get(resource, ())
+            position = bisect_left(capacities, amount)
+            rounded.append((resource, capacities[position] if position < len(capacities) else amount))
+        return tuple(rounded), _constraints_of(item)
+
+    @override
+    def filter(self, prepared: Codes, view: View, rows: Rows | slice) -> Codes:
+        return prepared[rows].copy()
+
+    @override
+    def detail(self, prepared: Codes, view: View, row: int, code: int) -> str:
+        """Say why the Pod is paused, and until when."""
+        pause = view.index(Pauses).of(view.pool.key)[view.columns.uids[row]]
+        return f"{pause.cause}, so it takes one Run at a time until one succeeds"
+
+    @override
+    def nearest(self, prepared: Codes, view: View, rows: Rows, code: int) -> Nearest | None:
+        """Return the first of the rows. They are not ranked."""
+        row = int(rows[0])
+        return Nearest(row, self.detail(prepared, view, row, code))
+
+
+def _paused_rows(view: View) -> list[int]:
+    row_of_uid = view.columns.row_of_uid
+    return [row_of_uid[uid] for uid in view.index(Pauses).of(view.pool.key) if uid in row_of_uid]
+
+
+def _has_other_pod(item: Item, view: View, paused_rows: list[int]) -> bool:
+    """Whether a Pod that is not paused could take the Run, now or once its Runs have ended."""
+    if has_bound_workspace(item, view):
+        return False
+    columns = view.columns
+    could_take = columns.availability == FEASIBLE
+    could_take[paused_rows] = False
+    for resource, amount in item.requests:
+        could_take &= resource in columns.resources and columns.capacity[columns.resources[resource]] >= amount
+    for target_rows in find_affinity_targets(item, view).values():
+        could_take &= np.bincount(target_rows, minlength=len(columns)) > 0
+    return bool(could_take.any())
+
+
+def _constraints_of(item: Item) -> Hashable:
+    spec = parsed(item)
+    can_seed = tuple(selector.matches(item.labels) for selector in spec.required_affinity)
+    return item.group is None, spec.workspace_name, spec.required_affinity, can_seed

@@ -1,0 +1,50 @@
+"""The Runtime Pods that take only one Run at a time, because their Runs keep failing.
+
+Like a refusal, a pause is a related object, so dry runs, simulations and replays see it. But a refusal only ranks its
+candidate last, which does not help in a full pool. `placement/recovery/failing_pods.py` writes the pauses, and
+`kinds/run/plugins/failing_pod_pause.py` applies them.
+"""
+
+from collections.abc import Mapping
+from typing import ClassVar, Final
+
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.related import Related
+
+PAUSE: Final = "PodPause"
+"""The `kind` of the related object. Its name is the Pod's UID."""
+
+
+class PodPause(Frozen):
+    """Why a Pod is paused, and whether it may take a Run as a probe."""
+
+    cause: str
+    """A phrase such as "10 Runs in a row have failed there"."""
+    probe_at_slots: int = -1
+    """The Pod takes a Run while it uses at most this many slots, those of its older Runs. -1 between two probes."""
+
+
+class Pauses:
+    """A RelatedIndex of the pauses."""
+
+    KINDS: ClassVar[frozenset[str]] = frozenset({PAUSE})
+
+    def __init__(self) -> None:
+        self._by_pool: dict[PoolKey, dict[str, PodPause]] = {}
+
+    def __len__(self) -> int:
+        return sum(map(len, self._by_pool.values()))
+
+    def apply(self, before: Related | None, after: Related | None) -> None:
+        """Apply the addition, update or removal of one pause."""
+        if after is not None:
+            self._by_pool.setdefault(after.near, {})[after.name] = after.value
+        elif before is not None:
+            del self._by_pool[before.near][before.name]
+            if not self._by_pool[before.near]:
+                del self._by_pool[before.near]
+
+    def of(self, pool: PoolKey) -> Mapping[str, PodPause]:
+        """Return a pool's pauses, by the UID of the Pod."""
+        return self._by_pool.get(pool, {})

@@ -1,0 +1,181 @@
+"""With `kinds.run.pauseFailingPods`, a sick Runtime Pod costs few Runs, and healthy pools lose nothing."""
+
+from collections import Counter
+from itertools import count
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+
+from berth_server.config.file import Config
+from berth_server.kinds.run.item import former_pods
+from berth_server.state.pauses import Pauses
+from testkit.builders import RUN_POOL, joins, run, runtime_pod, term, workspace
+from testkit.explaining.asking import explain
+from testkit.groups.group_objects import member_run, pod_group
+from testkit.harness import Harness
+from testkit.queueing.shares import BY_TEAM
+
+ON = Config(pause_failing_pods=True)
+SICK = runtime_pod("sick", capacity={"runs": 4, "gpu": 1})
+WELL = runtime_pod("well", capacity={"runs": 1})
+BUSY = run("busy", on=WELL)
+ENDS = {
+    "F": {"phase": "Failed"},
+    "T": {"phase": "Timeout"},
+    "R": {"phase": "Pending", "attempt": 2, "assignedPod": None, "assignedPodUID": None},
+    "S": {"phase": "Succeeded"},
+    "C": {"phase": "Cancelled"},
+}
+NUMBERS = count()
+
+
+async def end_runs(harness, pod, ends):
+    for end in ends:
+        name = f"ended{next(NUMBERS)}"
+        harness.put(run(name, on=pod))
+        await harness.set_status("Run", name, **ENDS[end])
+        await harness.delete("Run", name)
+    harness.pump()
+
+
+def paused(harness):
+    return [uid.removeprefix("ns/") for uid in harness.service.state.indexes.get(Pauses).of(RUN_POOL)]
+
+
+async def with_sick_pod(*objects, **options):
+    harness = await Harness(SICK, WELL, *objects, config=ON, **options).start()
+    await end_runs(harness, SICK, "F" * 10)
+    await harness.drive()
+    return harness
+
+
+@pytest.mark.parametrize(
+    ("config", "on_well", "on_sick", "want"),
+    [
+        pytest.param(ON, "S", "F" * 10, ["sick"], id="ten failures"),
+        pytest.param(ON, "", "TR" * 5, ["sick"], id="timeouts and retries"),
+        pytest.param(ON, "", "F" * 9 + "C", [], id="a cancelled Run is no failure"),
+        pytest.param(ON, "", "F" * 9 + "CF", ["sick"], id="and no success"),
+        pytest.param(ON, "", "F" * 9 + "SF", [], id="not in a row"),
+        pytest.param(ON, "F", "F" * 20, [], id="Runs fail everywhere"),
+        pytest.param(ON, "", "F" * 10 + "S", [], id="a success ends it"),
+        pytest.param(Config(), "S", "F" * 20, [], id="without the setting"),
+    ],
+)
+async def test_when_a_pod_is_paused(config, on_well, on_sick, want):
+    harness = await Harness(SICK, WELL, config=config).start()
+    await end_runs(harness, WELL, on_well)
+    await end_runs(harness, SICK, on_sick)
+    assert (paused(harness), harness.metric("berth_paused_runtime_pods")) == (want, len(want))
+
+
+async def test_probes_come_one_at_a_time_until_one_succeeds():
+    harness = await with_sick_pod(BUSY, run("long", on=SICK), *(run(f"r{number:02}") for number in range(12)))
+    for number, delay in enumerate((1, 2, 4, 8, 16, 32, 60, 60)):
+        for seconds, want in ((delay - 0.5, []), (0.5, [f"ns/r{number:02}"])):
+            await harness.advance(seconds)
+            await harness.drive()
+            assert sorted(harness.placements()) == ["ns/busy", "ns/long", *want]
+        await harness.set_status("Run", f"r{number:02}", phase="Succeeded" if number == 7 else "Failed")
+        await harness.drive()
+    assert len(harness.placements()) == 5
+
+
+@pytest.mark.parametrize(
+    ("spec", "want_pod"),
+    [
+        pytest.param({}, None, id="the other Pod will have a slot"),
+        pytest.param({"requests": {"gpu": 1}}, "sick", id="only it has a GPU"),
+        pytest.param({"requests": {"runs": 2}}, "sick", id="only it is large enough"),
+        pytest.param({"workspace": "w"}, "sick", id="it has the workspace"),
+        pytest.param({"affinity": joins(term(a="b"))}, "sick", id="it has the target"),
+    ],
+)
+async def test_a_pause_holds_back_no_run_without_another_pod(spec, want_pod):
+    target = run("target", on=SICK, labels={"a": "b"})
+    harness = await with_sick_pod(BUSY, workspace(bound="sick"), target, run("r", **spec))
+    assert harness.status("r").get("assignedPod") == want_pod
+
+
+@pytest.mark.parametrize(
+    ("more", "want"), [([], 1), ([runtime_pod("third", capacity={"runs": 1})], 0)], ids=["needed", "not needed"]
+)
+async def test_a_gang_uses_a_paused_pod_last(more, want):
+    harness = await with_sick_pod(*more, pod_group(), member_run("m0", "g"), member_run("m1", "g"), kinds=BY_TEAM)
+    pods = list(harness.placements().values())
+    assert (len(pods), pods.count("ns/sick")) == (2, want)
+
+
+async def test_at_most_half_of_a_pool_is_paused():
+    pods = [runtime_pod(name) for name in "abcd"]
+    harness = await Harness(*pods, config=ON).start()
+    for pod in pods[:3]:
+        await end_runs(harness, pod, "F" * 10)
+    assert paused(harness) == ["a", "b"]
+    await harness.set_ready("d", "False")
+    harness.pump()
+    assert paused(harness) == ["a"]
+    await harness.advance(600)
+    assert paused(harness) == []
+
+
+async def test_an_event_and_why_show_the_pause():
+    events = []
+    recorder = SimpleNamespace(record=lambda regarding, reason, *_, **__: events.append((regarding.name, reason)))
+    harness = await with_sick_pod(BUSY, run("r"), recorder=recorder)
+    assert events.count(("sick", "RuntimePodPaused")) == 1
+    assert "10 Runs in a row have failed there" in str(await explain(harness))
+
+
+@pytest.mark.parametrize(
+    ("config", "phase", "want"),
+    [(ON, "Scheduled", ["sick"]), (ON, "Running", []), (Config(), "Scheduled", [])],
+    ids=["unclaimed", "claimed", "without the setting"],
+)
+async def test_a_ready_pod_loses_a_run_that_it_does_not_claim(config, phase, want):
+    harness = await Harness(SICK, WELL, run("r", on=SICK, phase=phase), config=config).start()
+    for _ in range(16):
+        harness.service.recovery.rescuer.check()
+        await harness.advance(5)
+        await harness.drive()
+    assert (paused(harness), former_pods(harness.item("r"))) == (want, want)
+    assert harness.status("r")["assignedPod"] == ("well" if want else "sick")
+
+
+async def play_backlog(seed, config, broken, own_failures):
+    """Let 3,000 Runs end on eight Pods of two slots. A failure takes a second, and a success about ten."""
+    rng = Random(seed)
+    durations = [1 if rng.random() < own_failures else rng.randint(5, 15) for _ in range(3000)]
+    harness = await Harness(*(runtime_pod(f"p{number}") for number in range(8)), config=config).start()
+    unsubmitted = list(range(3000))
+    ends = {}
+    counts = Counter()
+    while unsubmitted or harness.service.state.items:
+        while unsubmitted and len(harness.service.state.items) < 40:
+            harness.put(run(str(unsubmitted.pop())))
+            harness.pump()
+        await harness.drive()
+        await harness.advance(1)
+        counts["seconds"] += 1
+        for item in [item for item in harness.service.state.items.values() if item.assigned]:
+            seconds = 1 if item.assigned_name == broken else durations[int(item.name)]
+            if ends.setdefault(item.name, counts["seconds"] + seconds - 1) <= counts["seconds"]:
+                counts["on the broken Pod" if item.assigned_name == broken else "elsewhere"] += 1
+                await harness.set_status("Run", item.name, phase="Failed" if seconds == 1 else "Succeeded")
+                await harness.delete("Run", item.name)
+        harness.pump()
+    return counts
+
+
+@pytest.mark.slow
+async def test_one_broken_pod_of_eight_fails_few_runs(seed):
+    counts = await play_backlog(seed, ON, "p0", 0)
+    assert counts["on the broken Pod"] == 3000 - counts["elsewhere"] <= 90
+    assert counts["seconds"] <= 1.02 * 3000 * 10 / 14
+
+
+@pytest.mark.slow
+async def test_runs_that_fail_by_themselves_keep_their_rate(seed):
+    without, with_pauses = [await play_backlog(seed, config, "", 0.3) for config in (Config(), ON)]
+    assert without["seconds"] >= 0.98 * with_pauses["seconds"]
