@@ -11,6 +11,12 @@ from testkit.pods import node_json, pod_json
 AUTOSCALED = {"berth.dev/autoscaled": "true"}
 HOST = "kubernetes.io/hostname"
 WEB = {"app": "web"}
+SERVICE = {
+    "apiVersion": "v1",
+    "kind": "Service",
+    "metadata": {"name": "web", "namespace": "ns"},
+    "spec": {"selector": WEB},
+}
 
 DEFAULTS, SOON = QueueConfig(), QueueConfig(reserve_after=1.0)
 RUNS, PODS = KINDS

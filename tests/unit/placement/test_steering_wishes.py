@@ -11,6 +11,7 @@ from testkit.groups.steering import (
     DEFAULTS,
     GPU,
     PREFERENCES,
+    SERVICE,
     WEB,
     added,
     arrive,
@@ -25,12 +26,6 @@ from testkit.plugins.staging import stage as with_plugins
 from testkit.pods import node_json, pod_json
 
 SOFT_TAINT = [{"key": "spot", "effect": "PreferNoSchedule"}]
-SERVICE = {
-    "apiVersion": "v1",
-    "kind": "Service",
-    "metadata": {"name": "web", "namespace": "ns"},
-    "spec": {"selector": WEB},
-}
 
 
 @pytest.mark.parametrize("preference", ["apart", "spread"])
