@@ -152,8 +152,20 @@ class RefusingFilter(Protocol):
 class StartUpFilter(Protocol):
     """A filter that rejects some candidates only while they start."""
 
-    def passes_after_start_up(self, item: Item, view: View) -> NDArray[np.bool_]:
-        """Return for each row whether the item will pass once the candidate has started."""
+    def passes_after_start_up(self, item: Item, view: View, new_after: int, /) -> NDArray[np.bool_]:
+        """Return for each row whether the item will pass once the candidate has started.
+
+        Only the candidates that were created after `new_after`, in wall microseconds, may still be starting.
+        """
+        ...
+
+
+@runtime_checkable
+class DefaultWish(Protocol):
+    """A score that can prefer some candidates for an item that states no preference. See `framework.steering`."""
+
+    def is_default_for(self, item: Item, /) -> bool:
+        """Whether the score applies although the item has not asked for it."""
         ...
 
 

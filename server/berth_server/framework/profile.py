@@ -17,6 +17,7 @@ from berth_server.framework.contracts import (
     Configurable,
     Custom,
     CustomFilter,
+    DefaultWish,
     Filter,
     Plugin,
     QueueOrder,
@@ -207,6 +208,11 @@ class Profile:
     def start_up_filters(self) -> Mapping[str, StartUpFilter]:
         """The filters that reject some candidates only while those start, by name."""
         return implementers_by_name(self.filters, StartUpFilter)
+
+    @cached_property
+    def default_wishes(self) -> Mapping[str, DefaultWish]:
+        """The scores that may apply to an item that has not asked for them, by name."""
+        return implementers_by_name([score for score, _weight in self.scores], DefaultWish)
 
     @cached_property
     def kept_place_readers(self) -> tuple[str, ...]:

@@ -8,13 +8,15 @@ Steering rejects no candidate and changes no score. `state.wanted` says what it 
 takes a row (candidate). The item leaves its top-scoring row for the cheapest feasible one on which no *wish* scores
 lower. Every score but those of load is a wish. So three replicas that a Service spreads still get three zones.
 
-There is one exception, or else every replica would take a Node that was added for the gang. An item that does not
-outrank the gang must avoid the gang's new Nodes if it fits on a row without a cost, unless it avoids that row's taints.
+An item that does not outrank the gang gives up more, or else every replica would take one of the gang's Nodes:
+
+- It must avoid the gang's new Nodes if it fits on a row without a cost, unless it avoids that row's taints.
+- On the gang's other Nodes, only *stated* wishes count. A *default* wish, such as that spreading, gives way.
 
 `find_new_rows` finds those new Nodes.
 """
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -33,6 +35,8 @@ from berth_server.state.wanted import DISPLACES, NewRows, Wanted, requested_amou
 
 LOAD_SCORES: Final = frozenset({"NodeResourcesFit", "NodeResourcesBalancedAllocation", "LeastLoaded"})
 _TAINT_SCORE: Final = "TaintToleration"
+_LAST: Final = DISPLACES + 1
+"""Added to the cost of a row, this puts the row after all others."""
 _RULED_OUT: Final = -1
 """The total of a row that must not be chosen. No real total is negative."""
 
@@ -108,10 +112,16 @@ class Steering:
         costs[rows] = limits.costs * is_in_the_way
         return costs
 
-    def has_wishes(self) -> bool:
-        """Whether a wish of the item tells its feasible rows apart, or may do so once other items are placed."""
+    def has_wishes(self, row: int | None = None) -> bool:
+        """Whether a wish of the item tells its feasible rows apart, or may do so once other items are placed.
+
+        Only a wish counts that can keep the item on `row`, or by default on any wanted row.
+        """
         rows = np.flatnonzero(self._cycle.filter(ALL) == FEASIBLE)
         wishes = self._score_wishes(rows) if len(rows) else {}
+        wanted_rows = self._wanted.rows if row is None else [row]
+        if wishes and self._overrides_defaults()[wanted_rows].all():
+            wishes = self._stated_among(wishes)
         fixed = {score.NAME for score in self._cycle.profile.incremental if score and score.FIXED}
         return any(name not in fixed or np.ptp(scores) for name, scores in wishes.items())
 
@@ -134,19 +144,45 @@ class Steering:
             return costs
         wishes = self._score_wishes(rows)
 
-        # The exception: a gang's new Nodes go last, as long as a free row has no worse taints than the top-scoring one.
+        # A gang's new Nodes go last, as long as a free row has no worse taints than the top-scoring one.
         goes_last = self.must_avoid()[rows] & (costs > 0)
         if _TAINT_SCORE in wishes:
             goes_last |= wishes[_TAINT_SCORE] < wishes[_TAINT_SCORE][totals.argmax()]
         if not costs[~goes_last].all():
-            costs[goes_last] += DISPLACES + 1
+            costs[goes_last] += _LAST
             totals = np.where(goes_last, _RULED_OUT, totals)
 
-        # A row that meets a wish less than the favourite must not be cheaper. At the same cost, the favourite wins.
-        favourite = totals.argmax()
-        for scores in wishes.values():
-            np.maximum(costs, costs[favourite], out=costs, where=scores < scores[favourite])
-        return costs
+        # Its other Nodes go last as far as the stated wishes allow. The default wishes then choose among the rest.
+        stated = self._stated_among(wishes)
+        if len(stated) < len(wishes):
+            counts = self._overrides_defaults()[rows] | (totals == _RULED_OUT)
+            binding_costs = _raise_costs(costs * counts, totals, stated.values())
+            goes_last = binding_costs > binding_costs.min()
+            costs[goes_last] += _LAST
+            totals = np.where(goes_last, _RULED_OUT, totals)
+
+        return _raise_costs(costs, totals, wishes.values())
+
+    def _overrides_defaults(self) -> NDArray[np.bool_]:
+        """Return for each row whether a gang wants it that the item does not outrank."""
+        view = self._cycle.view
+        priority, _own_nomination = view.rank_among_kept_places(self._cycle.item)
+        standings = self._wanted.standings
+        gangs = [each for each in standings if each.priority >= priority and len(each.members) > 1]
+
+        overrides = np.zeros(len(view.columns), np.bool_)
+        if len(gangs) == len(standings):  # the usual case needs no look at each member
+            overrides[self._wanted.rows] = True
+        else:
+            row_of_uid = view.columns.row_of_uid
+            uids = {uid for gang in gangs for _member, uid in gang.assignments}
+            overrides[[row_of_uid[uid] for uid in uids if uid in row_of_uid]] = True
+        return overrides
+
+    def _stated_among(self, wishes: Mapping[str, Int64s]) -> dict[str, Int64s]:
+        cycle = self._cycle
+        defaults = [name for name, score in cycle.profile.default_wishes.items() if score.is_default_for(cycle.item)]
+        return {name: scores for name, scores in wishes.items() if name not in defaults}
 
     def _score_wishes(self, rows: Rows) -> dict[str, Int64s]:
         return {
@@ -198,6 +234,14 @@ class Steering:
         return f"{recipient} waits for this capacity"
 
 
+def _raise_costs(costs: Int64s, totals: Int64s, wishes: Iterable[Int64s]) -> Int64s:
+    """Make no row cheaper than the top-scoring one if it meets a wish less. At the same cost, the top score wins."""
+    favourite = totals.argmax()
+    for scores in wishes:
+        np.maximum(costs, costs[favourite], out=costs, where=scores < scores[favourite])
+    return costs
+
+
 def _plans_to_use(standing: Standing, candidate_uid: str) -> bool:
     return any(uid == candidate_uid for _member, uid in standing.assignments)
 
@@ -220,27 +264,30 @@ def find_new_rows(cycle: Cycle, gangs: Sequence[WaitingGang], items: Mapping[str
     found = []
     suitable_by_needs: dict[Hashable, NDArray[np.bool_]] = {}
     for gang in sorted(gangs_with_new_nodes, key=lambda gang: gang.standing.order):
+        is_new = created > gang.new_after
         for uid, count in gang.examples:
             member = items.get(uid)
             if member is None or member.pool != cycle.item.pool:
                 continue
-            needs = id(member.spec), member.requests  # gangs from one template share their spec
+            # Gangs from one template share their spec. Gangs with equally many new Nodes have the same ones.
+            needs = id(member.spec), member.requests, np.count_nonzero(is_new)
             if needs not in suitable_by_needs:
-                suitable_by_needs[needs] = _accepts(cycle, member)
-            rows = np.flatnonzero(suitable_by_needs[needs] & (created > gang.new_after))
+                suitable_by_needs[needs] = _accepts(cycle, member, gang.new_after)
+            rows = np.flatnonzero(suitable_by_needs[needs] & is_new)
             if len(rows):
                 found.append(NewRows(gang.standing, member, count, rows))
     return found
 
 
-def _accepts(cycle: Cycle, member: Item) -> NDArray[np.bool_]:
+def _accepts(cycle: Cycle, member: Item, new_after: int) -> NDArray[np.bool_]:
     """Return for each row whether the built-in filters that read only the Node will let the member pass."""
     profile = cycle.profile
     accepts = np.ones(len(cycle.view.columns), np.bool_)
     for plugin in profile.filters:
         name = plugin.NAME
         if name in profile.start_up_filters:
-            accepts &= guarded(name, profile.start_up_filters[name].passes_after_start_up, member, cycle.view)
+            passes = profile.start_up_filters[name].passes_after_start_up
+            accepts &= guarded(name, passes, member, cycle.view, new_after)
         elif name in profile.fixed and name not in profile.custom:
             prepared = guarded(name, plugin.prepare, member, cycle.view)
             if prepared is not None:

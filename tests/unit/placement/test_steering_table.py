@@ -93,7 +93,7 @@ async def test_the_rule(priority, node, wish, devices, want):
         await harness.delete("Pod", "short")
 
     placed = await arrive(await checked(harness), replica(wish=wish, priority=priority))
-    await harness.change("Node", "wanted", {"status": {"allocatable": asked}}, "")
+    await harness.set_status("Node", "wanted", "", allocatable=asked)
     await harness.delete("Pod", "long")
     assert (placed["web"], await has_started(harness)) == want
 
@@ -133,7 +133,7 @@ async def test_a_small_pod_follows_each_new_node(others, devices, labels, priori
         node = added(f"new{number}", age=9 - number, labels=labels)
         placed = await arrive(harness, node, replica(f"web{number}", priority=priority))
     for number in range(3):
-        await harness.change("Node", f"new{number}", {"status": {"allocatable": devices}}, "")
+        await harness.set_status("Node", f"new{number}", "", allocatable=devices)
     want_nodes = ["old"] * 3 if want is STARTS else ["new0", "new1", "new2"]
     assert ([placed[f"web{number}"] for number in range(3)], await has_started(harness)) == (want_nodes, want)
 

@@ -181,7 +181,7 @@ class PlacementContext:
         row = cycle.view.columns.row_of_uid.get(member.candidate)
         if steering is None or row is None:
             return None
-        if of_domain and not steering.must_avoid()[row] and steering.has_wishes():
+        if of_domain and not steering.must_avoid()[row] and steering.has_wishes(row):
             return 0
         return steering.costs().item(row)
 

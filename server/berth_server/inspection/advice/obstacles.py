@@ -26,7 +26,7 @@ from berth_server.inspection.advice.rejections import (
     VOLUME_REACH,
     NodeRejections,
 )
-from berth_server.kinds.pod.model.node import facts_of
+from berth_server.kinds.pod.late_devices import expects_devices
 from berth_server.kinds.pod.model.node_selectors import NodeTerm, term_rows
 from berth_server.kinds.pod.model.taints import TaintRole
 from berth_server.kinds.pod.plugins.nodes import Mask
@@ -145,16 +145,8 @@ def _keep_largest(rejections: NodeRejections, rows: Rows, resource: str) -> Rows
 
 def _keep_likely_hardware(rejections: NodeRejections, rows: Rows, resource: str) -> Rows:
     """Keep the Nodes that show a sign of the resource, such as the label `nvidia.com/gpu.present`, if any does."""
-    _vendor, _, word = resource.rpartition("/")
-    nodes = rejections.view.pool.candidates()
-
-    def has_sign(row: int) -> bool:
-        node = nodes[row]
-        texts = [node.name, *(node.capacity or ()), *(node.labels or ()), *map(str, facts_of(node).taints)]
-        return word in " ".join(texts)
-
-    likely_rows = [row for row in rows.tolist() if has_sign(row)]
-    return np.array(likely_rows, np.intp) if likely_rows else rows
+    likely_rows: Rows = rows[expects_devices(rejections.view, [resource])[rows]]
+    return likely_rows if len(likely_rows) else rows
 
 
 def _keep_least_rejected(rejections: NodeRejections, rows: Rows) -> Rows:

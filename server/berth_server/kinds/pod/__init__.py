@@ -11,6 +11,7 @@
 - `unmade_claims`: the claims that Kubernetes has yet to create for a new Pod.
 - `plugins/`: the filters and scores. They choose volumes with `volumes/`, and devices with `devices/`.
 - `kept_places`: what a waiting Pod's kept place covers beyond its own Node.
+- `late_devices`: on which Nodes a device plugin has yet to report a resource.
 - `preemption`: what the search for victims needs to know about Pods.
 - `preemption_taint`: keeps other schedulers off the Nodes of a preemption.
 - `budgets`: decodes and translates PodDisruptionBudgets.

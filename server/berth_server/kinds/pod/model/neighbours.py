@@ -4,7 +4,7 @@ The signs are the labels and taints that they leave on Pods and Nodes, and the n
 Node with the label `karpenter.sh/nodepool` was added by Karpenter.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Final
 
 from berth_server.kinds.pod.model.node import facts_of
@@ -30,24 +30,6 @@ _NODE_GROUP_LABELS: Final = (
     "worker.gardener.cloud/pool",
 )
 """The labels in which clouds and installers name a Node's group or pool. The first that is set counts."""
-_INSTANCE_TYPE_LABEL: Final = "node.kubernetes.io/instance-type"
-_ACCELERATOR_LABELS: Final = frozenset(
-    {
-        "accelerator",
-        "aliyun.accelerator/nvidia_name",
-        "cloud.google.com/gke-accelerator",
-        "cloud.google.com/gke-tpu-accelerator",
-        "cluster-api/accelerator",
-        "eks.amazonaws.com/instance-gpu-name",
-        "k8s.amazonaws.com/accelerator",
-        "karpenter.azure.com/sku-gpu-name",
-        "karpenter.k8s.aws/instance-accelerator-name",
-        "karpenter.k8s.aws/instance-gpu-count",
-        "karpenter.k8s.aws/instance-gpu-name",
-        "kubernetes.azure.com/accelerator",
-    }
-)
-"""The labels with which clouds mark a Node that has accelerators, from its registration on."""
 _KUEUE_LABELS: Final = frozenset(
     {
         "kueue.x-k8s.io/podset",  # added when Kueue admits the workload
@@ -89,26 +71,6 @@ def is_being_set_up(node: Candidate) -> bool:
     if any(taint.key == "karpenter.sh/unregistered" for taint in facts_of(node).taints):
         return True
     return "karpenter.sh/registered" in labels and "karpenter.sh/initialized" not in labels
-
-
-def expects_resource(nodes: Sequence[Candidate], resource: str) -> list[bool]:
-    """Return for each Node whether there is evidence that a device plugin will report an extended resource there.
-
-    For `nvidia.com/gpu`, that is a label or taint below `nvidia.com/`, a cloud's label for accelerators, or the
-    instance type of a Node that has the resource.
-    """
-    vendor, _, _ = resource.partition("/")
-    equipped = [node for node in nodes if (node.capacity or {}).get(resource, 0) > 0]
-    equipped_types = {(node.labels or {}).get(_INSTANCE_TYPE_LABEL) for node in equipped} - {None}
-
-    def has_evidence(node: Candidate) -> bool:
-        labels = node.labels or {}
-        keys = [key for key, value in labels.items() if value not in ("false", "none", "0")]
-        keys += [taint.key for taint in facts_of(node).taints]
-        is_marked = any(key in _ACCELERATOR_LABELS or key.startswith(f"{vendor}/") for key in keys)
-        return is_marked or labels.get(_INSTANCE_TYPE_LABEL) in equipped_types
-
-    return list(map(has_evidence, nodes))
 
 
 def node_group_of(node: Candidate) -> str:

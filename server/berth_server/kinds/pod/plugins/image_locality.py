@@ -41,6 +41,10 @@ class ImageLocality(IncrementalScore, WordedScore):
         # Pods from one template have the same images, so `image_facet` caches the scores.
         return view.pool.image_facet("scores", wanted, lambda: _score_nodes(view.pool, wanted))
 
+    def is_default_for(self, _item: Item) -> bool:
+        """No Pod can ask for this score. Implements `DefaultWish`."""
+        return True
+
     @override
     def class_key(self, item: Item) -> Hashable:
         """Return the names of the Pod's images, because Pods with the same images get the same scores."""

@@ -9,7 +9,6 @@ utilization to score.
 """
 
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
-from functools import partial
 from operator import attrgetter
 from typing import ClassVar, Final
 
@@ -32,7 +31,7 @@ from berth_server.framework.contracts import (
 )
 from berth_server.framework.fast_paths import RowFilter, RowScore
 from berth_server.kinds.pod.devices.extended import delegated_resources, nodes_lacking_resource
-from berth_server.kinds.pod.model.neighbours import expects_resource
+from berth_server.kinds.pod.late_devices import expects_devices
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from berth_server.kinds.pod.model.spec import needs_of
@@ -152,19 +151,19 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore, 
         row = prepared.check.nearest_row(view, rows)
         return Nearest(row, lacks=prepared.check.lacks(view, row))
 
-    def passes_after_start_up(self, item: Item, view: View) -> Mask:
+    def passes_after_start_up(self, item: Item, view: View, new_after: int) -> Mask:
         """Compare the requests with the empty Node, whose GPUs may be yet to come. Implements `StartUpFilter`."""
         columns = view.columns
         passes = np.ones(len(columns), np.bool_)
-        for resource, amount in item.requests:
-            if self.ignores(resource):
-                continue
+        requests = {resource: amount for resource, amount in item.requests if not self.ignores(resource)}
+        devices = [resource for resource in requests if "/" in resource]
+        are_expected = expects_devices(view, devices, new_after)
+        for resource, amount in requests.items():
             index = columns.resources.get(resource)
             capacity = np.zeros(len(columns), np.int64) if index is None else columns.capacity[index]
             is_enough = capacity >= amount
-            if "/" in resource:
-                name = ("expects", resource, view.pool.capacity_generation)
-                is_enough |= (capacity <= 0) & view.facet(name, partial(expects_resource, resource=resource))
+            if resource in devices:
+                is_enough |= (capacity <= 0) & are_expected
             passes &= is_enough
         return passes
 

@@ -106,6 +106,10 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score, WordedScore):
         soft = SoftSpreads(self._soft_defaults, pods_per_node, ignores_nodes_without_key=not are_built_in)
         return _Spreading(needs, spread_filter_codes(needs, item, view), soft)
 
+    def is_default_for(self, item: Item) -> bool:
+        """Whether the Pod has no ScheduleAnyway constraint of its own. Implements `DefaultWish`."""
+        return not needs_of(item).preferred_spreads
+
     @override
     def class_key(self, item: Item) -> Hashable:
         """Return the constraints and the Pod fields that affect their counts, or None if it has no constraints.

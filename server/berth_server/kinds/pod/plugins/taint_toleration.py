@@ -67,7 +67,7 @@ class TaintToleration(Flat, Filter, IncrementalScore, WordedScore):
     def filter(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Codes:
         return (~prepared.tolerated[rows]).astype(np.uint8)  # True becomes code 1, UntoleratedTaint
 
-    def passes_after_start_up(self, item: Item, view: View) -> Mask:
+    def passes_after_start_up(self, item: Item, view: View, _new_after: int) -> Mask:
         """Ignore the taints that say that a Node does not work yet. Implements `StartUpFilter`."""
         tolerations = tolerations_of(item)
 

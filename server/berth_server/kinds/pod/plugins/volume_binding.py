@@ -88,6 +88,10 @@ class VolumeBinding(Flat, Reserve, Score, WordedScore):
     def score(self, prepared: VolumePlan, view: View, rows: Rows) -> Int64s:
         return prepared.scores(rows, self._score_by_utilization)
 
+    def is_default_for(self, _item: Item) -> bool:
+        """No Pod can ask for this score. Implements `DefaultWish`."""
+        return True
+
     @override
     def normalize(self, raw_scores: Int64s) -> Int64s:
         """Return `raw_scores` unchanged, because `score` already returns values from 0 to 100."""
