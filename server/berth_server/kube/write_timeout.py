@@ -4,8 +4,9 @@ The Lease must outlast every write, so a long timeout delays a failover. Only a 
 therefore gets *extra* seconds, beyond the short timeout of 5 s. For example:
 
 1. A webhook makes the bind of a Pod time out after 5 s.
-2. For two minutes, the binds of that Pod get 29 extra seconds.
-3. So do the other binds, until one of them is quick. In the Pod's namespace, only a quick bind there ends that.
+2. For two minutes, the binds in that namespace get 29 extra seconds, or less once a slow answer shows what is enough.
+   A quick bind changes nothing, because the webhook may delay only some Pods.
+3. Each other namespace gets as much, until a bind there is quick.
 """
 
 from collections import OrderedDict
@@ -36,14 +37,18 @@ class WriteScope(NamedTuple):
         return WriteScope(self.kind, self.subresource, self.namespace)
 
     @property
-    def wider(self) -> tuple["WriteScope", "WriteScope"]:
-        """The same writes in the whole namespace, and in the whole cluster."""
-        return self.whole_namespace, WriteScope(self.kind, self.subresource)
+    def whole_cluster(self) -> "WriteScope":
+        """The same writes in all namespaces."""
+        return WriteScope(self.kind, self.subresource)
 
 
-class _Raised(NamedTuple):
+class _Need(NamedTuple):
     timeout: int
-    until: float
+    is_measured: bool = True
+
+
+_UNKNOWN_NEED: Final = _Need(LONGEST_WRITE_SECONDS, is_measured=False)
+"""A write that has run out of time gets 34 s, the most that the API server allows."""
 
 
 class WriteTimeout:
@@ -51,16 +56,18 @@ class WriteTimeout:
 
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._monotonic = monotonic
-        self._raised: OrderedDict[WriteScope, _Raised] = OrderedDict()
-        """In the order in which they expire."""
+        self._needs: OrderedDict[WriteScope, dict[_Need, float]] = OrderedDict()
+        """Until when each scope has each need. The scopes are in the order in which their last need expires."""
 
     def seconds(self, target: WriteScope) -> int:
         """Return the timeout that a write should get now."""
         self._forget_expired()
-        if not self._raised:
+        if not self._needs:
             return SHORT_SECONDS
-        timeouts = [self._raised[scope].timeout for scope in (target, *target.wider) if scope in self._raised]
-        return max(timeouts, default=SHORT_SECONDS)
+        wider = target.whole_namespace if target.whole_namespace in self._needs else target.whole_cluster
+        needs = [*self._needs.get(target, {}).items(), *self._needs.get(wider, {}).items()]
+        now = self._monotonic()
+        return max((need.timeout for need, until in needs if until > now), default=SHORT_SECONDS)
 
     def record_write(self, target: WriteScope, timeout: int, took: float, *, failed: bool) -> bool:
         """Record that a write with that `timeout` ended after `took` seconds.
@@ -70,25 +77,31 @@ class WriteTimeout:
         """
         ran_out_of_time = failed and took >= timeout - _TOLERANCE_SECONDS
         if ran_out_of_time:
-            self._raise_timeout(target, LONGEST_WRITE_SECONDS)  # 34 s, the most that the API server allows a write
+            self._raise_timeout(target, _UNKNOWN_NEED)
             return timeout < LONGEST_WRITE_SECONDS
         if timeout == SHORT_SECONDS:
             return False  # however slow it seemed: this process may just have been paused
 
         if took >= SHORT_SECONDS - _TOLERANCE_SECONDS:
             duration_with_margin = ceil(took) + SHORT_SECONDS
-            self._raise_timeout(target, min(duration_with_margin, LONGEST_WRITE_SECONDS))
-        else:
-            # The object keeps its own timeout, because a webhook may delay a Run's assignment but not its messages.
-            for scope in target.wider:
-                self._raised.pop(scope, None)
+            self._raise_timeout(target, _Need(min(duration_with_margin, LONGEST_WRITE_SECONDS)))
+        elif target.whole_namespace not in self._needs:
+            self._remember(target.whole_namespace, _Need(SHORT_SECONDS))
         return False
 
-    def _raise_timeout(self, target: WriteScope, timeout: int) -> None:
-        for scope in (target, *target.wider):
-            self._raised[scope] = _Raised(timeout, self._monotonic() + MEMORY_SECONDS)
-            self._raised.move_to_end(scope)
+    def _raise_timeout(self, target: WriteScope, need: _Need) -> None:
+        for scope in (target, target.whole_namespace, target.whole_cluster):
+            self._remember(scope, need)
+
+    def _remember(self, scope: WriteScope, need: _Need) -> None:
+        needs = self._needs.setdefault(scope, {})
+        needs.pop(_UNKNOWN_NEED, None)  # a measured need replaces the guess, but no other measured need
+        needs[need] = self._monotonic() + MEMORY_SECONDS
+        self._needs.move_to_end(scope)
 
     def _forget_expired(self) -> None:
-        while self._raised and next(iter(self._raised.values())).until <= self._monotonic():
-            self._raised.popitem(last=False)
+        while self._needs:
+            oldest = next(iter(self._needs.values()))
+            if max(oldest.values()) > self._monotonic():
+                return
+            self._needs.popitem(last=False)

@@ -28,9 +28,12 @@ TIMED_OUT, QUICK = (POD, 5, 5.0, True), (POD, 34, 0.01, False)
         pytest.param([(POD, 5, 12.0, False)], [5, 5, 5], id="the process was paused"),
         pytest.param([TIMED_OUT], [34, 34, 34], id="the API server ran out of time"),
         pytest.param([TIMED_OUT, (FOREIGN, 34, 0.01, False)], [34, 34, 5], id="another tenant's quick write"),
-        pytest.param([TIMED_OUT, (SIBLING, 34, 0.01, False)], [34, 5, 5], id="another Pod's quick write"),
+        pytest.param([TIMED_OUT, (SIBLING, 34, 0.01, False)], [34, 34, 34], id="another Pod's quick write"),
         pytest.param([TIMED_OUT, (POD, 34, 10.1, False)], [16, 16, 16], id="a webhook of 10 s"),
-        pytest.param([TIMED_OUT, (POD, 34, 30.1, False), QUICK], [34, 5, 5], id="a webhook of 30 s"),
+        pytest.param([TIMED_OUT, (POD, 34, 30.1, False), QUICK], [34, 34, 34], id="a webhook of 30 s"),
+        pytest.param([(POD, 34, 20.0, False), (SIBLING, 25, 6.0, False)], [25, 25, 25], id="a less slow write"),
+        pytest.param([(POD, 34, 20.0, False), (SIBLING, 25, 6.0, False), QUICK], [11, 11, 11], id="which lasts longer"),
+        pytest.param([(FOREIGN, 34, 0.01, False), (FOREIGN, 5, 5.0, True)], [34, 34, 34], id="a quick tenant slows"),
         pytest.param([TIMED_OUT, QUICK, QUICK], [5, 5, 5], id="the webhook is repaired"),
     ],
 )
@@ -43,6 +46,26 @@ def test_the_next_timeout(responses, want_seconds):
         timeout.record_write(target, given, took, failed=failed)
     assert [timeout.seconds(target) for target in (POD, SIBLING, FOREIGN)] == want_seconds
     assert timeout.seconds(POD._replace(subresource="status")) == 5
+
+
+@pytest.mark.parametrize("scope", [POD, WriteScope("Run", "status")], ids=["binds", "Runs"])
+@pytest.mark.parametrize(
+    ("slow_in", "quick_in"),
+    [("a", "a"), ("a", "b"), ("a{}", "b")],
+    ids=["one namespace", "two namespaces", "ever new namespaces"],
+)
+def test_only_the_first_slow_write_among_quick_ones_times_out(scope, slow_in, quick_in):
+    clock = FakeClock()
+    timeout = WriteTimeout(clock.monotonic)
+    timed_out = []
+    for number in range(40):
+        for name, namespace, needs in (("slow", slow_in, 8.0), ("quick", quick_in, 0.01)):
+            target = scope._replace(namespace=namespace.format(number), name=f"{name}-{number}")
+            given = timeout.seconds(target)
+            clock.advance(min(needs, given))
+            if timeout.record_write(target, given, min(needs, given), failed=needs > given):
+                timed_out.append(target.name)
+    assert timed_out == ["slow-0"]
 
 
 def test_a_timeout_counts_as_a_failure_only_if_no_more_time_can_be_had():
