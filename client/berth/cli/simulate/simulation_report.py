@@ -80,7 +80,7 @@ class SimulationReport:
         pod_set_reports: By the title of a gang that does not fit, the report of a second simulation, which has placed
             the gang's Pod sets without the gang. A Pod set is the Pods of one role, such as the workers.
         objection: Why a gate fails, or empty.
-        stalled: Why Helm would wait in vain for an object other than a workload, by the object's title.
+        stalled: Why Helm would wait in vain for a claim or a failed Job, by the object's title.
         unawaited: The titles of the workloads that do not fit, but for which Helm does not wait.
     """
 
@@ -109,7 +109,9 @@ class SimulationReport:
         if not names_failure:
             return self
         failures = [f"{refusal.title} is refused" for refusal in self.answer.refused]
-        failures += [f"{title} stays Pending" for title in self.stalled]
+        for title in self.stalled:
+            state = "has failed" if title.startswith("Job ") else "stays Pending"
+            failures.append(f"{title} {state}")
         for result in self.results():
             if simulation_text.is_stuck(result):
                 failures.append(f"{result.title} gets stuck")

@@ -1,7 +1,8 @@
 """Finds the objects for which `helm upgrade --wait` would wait in vain, although no Pod of the release is stuck.
 
 Helm waits until each claim of the release is bound. A claim of a class with WaitForFirstConsumer is bound only when a
-Pod uses the claim, and the Pods of a nightly CronJob come too late. The simulation covers the claims that do get a Pod.
+Pod uses the claim, and the Pods of a nightly CronJob come too late. So does the Pod of a workload that is not rolled
+out. The simulation covers the claims that do get a Pod.
 
 The rules are those of `pkg/kube/ready.go` in Helm 3, and of the library kstatus in Helm 4.
 """
@@ -16,13 +17,15 @@ import msgspec
 from berth.application.helm import HelmRelease, is_custom_resource
 from berth.application.helm_needs import needs
 from berth.application.helm_objects import TriedObject, comparable_template, is_active_workload
-from berth.application.values import JSON, api_group, get, mapping, pod_count, sequence, text
+from berth.application.values import JSON, api_group, get, mapping, pod_count, sequence, template_of, text
+from berth_server.inspection.gate.pod_requests import build_first_pod, daemon_selects_node
 from berth_server.kube.dry_run import DryRunClient
 from berth_server.objects.quantity import whole_units
 
 _CLASS: Final = {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass"}
 _VOLUME: Final = {"apiVersion": "v1", "kind": "PersistentVolume"}
 _POD: Final = {"apiVersion": "v1", "kind": "Pod"}
+_NODE: Final = {"apiVersion": "v1", "kind": "Node"}
 _WAITS: Final = "Helm waits until the claim is bound"
 _HOURLY: Final = re.compile(r"@hourly|@every .*|\S+( +[*?]){4}")
 """The schedules that may well start a Job before Helm's timeout."""
@@ -48,14 +51,18 @@ class HelmWaits:
         if tried.is_unbound_claim:
             return await self._check_claim(tried)
         is_helm_4 = bool(self._release.apply_method)
+        if is_helm_4 and _is_failed_job(tried):
+            fix = "delete the Job first, so that it runs again, or use --wait=legacy"
+            return replace(tried, stall=f"Helm 4 fails the upgrade because this Job has failed; {fix}")
         if is_helm_4 and (awaited := _awaited_by_helm_4(tried)):
             return tried.with_doubt(f"Helm 4 waits until {awaited}; --wait=legacy does not")
         return tried
 
     async def _check_claim(self, claim: TriedObject) -> TriedObject:
-        users = [tried.body for tried in self._applied if self._uses(tried.body, claim.body)]
-        if any(user["kind"] != "CronJob" for user in users):
-            return claim
+        users = [tried for tried in self._applied if self._uses(tried.body, claim.body)]
+        for user in users:
+            if await self._schedules_pod(user, claim):
+                return claim
 
         classes = await self._list_after_upgrade(_CLASS)
         volumes = await self._list_after_upgrade(_VOLUME)
@@ -77,27 +84,55 @@ class HelmWaits:
         problem = "no free volume matches it, and no StorageClass makes one; correct spec.storageClassName"
         return replace(claim, stall=f"{_WAITS}, but {problem}")
 
-    async def _report_missing_consumer(self, claim: TriedObject, class_name: str, cron_jobs: list[JSON]) -> TriedObject:
+    async def _schedules_pod(self, user: TriedObject, claim: TriedObject) -> bool:
+        """Whether a workload sends a new Pod with the claim through a scheduler, which alone asks for the volume."""
+        if user.body["kind"] == "CronJob" or _names_node(user.body) or get(user.body, "spec", "paused"):
+            return False
+        if user.refusal:
+            return True  # the upgrade fails there, and the claim is not to blame
+        node_count = await self._count_selected_nodes(user)
+        if node_count == 0:
+            return False
+        if user.is_hook or not user.live:
+            return True
+        is_adopted = _is_claim_of_replica(user.body, _name(claim.body))
+        had_claim = is_adopted or needs(user.live, claim.body, self._release.namespace)
+        return _gets_new_pod(user, node_count, had_claim=had_claim)
+
+    async def _count_selected_nodes(self, user: TriedObject) -> int | None:
+        """Return None for another kind than a DaemonSet, or without the right to list Nodes."""
+        nodes = await self._client.list_like(_NODE, "") if user.body["kind"] == "DaemonSet" else None
+        if nodes is None:
+            return None
+        pod = build_first_pod(user.body, user.namespace or self._release.namespace)
+        return sum(daemon_selects_node(pod, node) for node in nodes)
+
+    async def _report_missing_consumer(
+        self, claim: TriedObject, class_name: str, users: list[TriedObject]
+    ) -> TriedObject:
+        """`users` are the workloads that name the claim, but schedule no new Pod in the upgrade."""
         if text(claim.body, "metadata", "annotations", "volume.kubernetes.io/selected-node"):
             return claim  # the volume is being made
+        pods = await self._client.list_like(_POD, claim.namespace or self._release.namespace)
+        has_waiting_pod = any(self._uses(pod, claim.body) and not _names_node(pod) for pod in pods or ())
+        scheduled_users = [user.body for user in users if not _names_node(user.body)]
+        if has_waiting_pod and any(user["kind"] != "CronJob" for user in scheduled_users):
+            return claim  # the upgrade brings the claim that a Pod of the release has lacked
+
         problem = f"{_WAITS}, but class {class_name} binds it only once a Pod uses it"
-        if cron_jobs:
-            problem += f", and CronJob {_name(cron_jobs[0])} has no Pod until its scheduled time"
+        if users:
+            problem += f", and {users[0].title} {_why_no_pod(users[0].body)}"
         message = f"{problem}; mount it in a Job of the release, or use a class with volumeBindingMode Immediate"
 
-        starts_soon = any(_HOURLY.fullmatch(text(cron_job, "spec", "schedule")) for cron_job in cron_jobs)
-        if starts_soon or await self._may_have_other_user(claim):
+        starts_soon = any(_HOURLY.fullmatch(text(user, "spec", "schedule")) for user in scheduled_users)
+        if starts_soon or pods is None or has_waiting_pod or self._is_named_by_custom_resource(claim):
             return claim.with_doubt(message)
         return replace(claim, stall=message)
 
-    async def _may_have_other_user(self, claim: TriedObject) -> bool:
-        """Whether a custom resource of the release names the claim, or a Pod in the cluster waits for the claim."""
+    def _is_named_by_custom_resource(self, claim: TriedObject) -> bool:
         quoted_name = msgspec.json.encode(_name(claim.body))
         custom = [tried.body for tried in self._applied if is_custom_resource(tried.body)]
-        if any(quoted_name in msgspec.json.encode(body.get("spec")) for body in custom):
-            return True
-        pods = await self._client.list_like(_POD, claim.namespace or self._release.namespace)
-        return pods is None or any(self._uses(pod, claim.body) for pod in pods)
+        return any(quoted_name in msgspec.json.encode(body.get("spec")) for body in custom)
 
     def _uses(self, workload: JSON, claim: JSON) -> bool:
         if not is_active_workload(workload):
@@ -139,6 +174,46 @@ def _awaited_by_helm_4(tried: TriedObject) -> str:
             if "kueue.x-k8s.io/queue-name" not in mapping(body, "metadata", "labels"):
                 return "somebody resumes the Job"
     return ""
+
+
+def _is_failed_job(tried: TriedObject) -> bool:
+    """A Job with the condition FailureTarget fails as soon as its Pods have ended."""
+    if api_group(tried.body) != "batch":
+        return False
+    conditions = [each for each in sequence(tried.live, "status", "conditions") if text(each, "status") == "True"]
+    return any(text(condition, "type") in ("Failed", "FailureTarget") for condition in conditions)
+
+
+def _gets_new_pod(workload: TriedObject, node_count: int | None, *, had_claim: bool) -> bool:
+    """Whether an existing workload creates a Pod with the claim. `had_claim` says if its earlier template has it."""
+    body = workload.body
+    status = mapping(workload.live, "status")
+    strategy = mapping(body, "spec", "updateStrategy")
+    rolls_out = workload.creates_pods and strategy.get("type") != "OnDelete"
+    grows: bool = status.get("replicas", 0) < pod_count(body)
+    match body["kind"]:
+        case "ReplicaSet" | "ReplicationController":
+            return grows
+        case "StatefulSet" if (get(strategy, "rollingUpdate", "partition") or 0) >= pod_count(body):
+            return grows and had_claim  # below the partition, a new Pod gets the earlier template
+        case "StatefulSet":
+            return rolls_out or grows
+        case "DaemonSet":
+            wanted_count = node_count or status.get("desiredNumberScheduled", 0)
+            return rolls_out or status.get("currentNumberScheduled", 0) < wanted_count
+    return rolls_out
+
+
+def _why_no_pod(workload: JSON) -> str:
+    if _names_node(workload):
+        return "sets nodeName, so that no scheduler asks for the volume"
+    if workload["kind"] == "CronJob":
+        return "has no Pod until its scheduled time"
+    return "creates no such Pod in this upgrade"
+
+
+def _names_node(workload: JSON) -> bool:
+    return bool(text(template_of(workload), "spec", "nodeName"))
 
 
 def _is_claim_of_replica(workload: JSON, claim_name: str) -> bool:

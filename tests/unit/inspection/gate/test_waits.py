@@ -48,6 +48,8 @@ CLAIMS = {
     "post-upgrade-hook": ([claim(), hook("post-upgrade")], "stall"),
     "deployment": ([claim(), app(pod=MOUNT)], "passes"),
     "job": ([claim(), app("Job", pod=MOUNT)], "passes"),
+    "node-name": ([claim(), app(pod=MOUNT | {"nodeName": "a"})], "stall"),
+    "node-name-immediate": ([claim("early"), app(pod=MOUNT | {"nodeName": "a"})], "passes"),
     "adopted": ([claim(), app("StatefulSet", volumeClaimTemplates=[{"metadata": {"name": "data"}}])], "passes"),
     "operator": ([claim(), thing("Database", apiVersion="example.com/v1", spec={"claim": "data-web-0"})], "doubt"),
     "immediate": ([claim("early")], "passes"),
@@ -65,6 +67,57 @@ CLAIMS = {
 async def test_helm_waits_for_each_claim(objects, want):
     tried = await HelmCluster(listed={"StorageClass": CLASSES}).upgrade(revision(2, objects))
     assert verdict(tried[0]) == want
+
+
+ON_DELETE = {"updateStrategy": {"type": "OnDelete"}}
+PARTITION = {"updateStrategy": {"rollingUpdate": {"partition": 2}}}
+RUNNING = {"replicas": 1, "updatedReplicas": 1, "currentNumberScheduled": 1, "desiredNumberScheduled": 1}
+NEW_MOUNTS = {
+    "deployment": (app(pod=MOUNT), "passes"),
+    "paused": (app(pod=MOUNT, paused=True), "stall"),
+    "stateful-set": (app("StatefulSet", pod=MOUNT), "passes"),
+    "on-delete": (app("StatefulSet", pod=MOUNT, **ON_DELETE), "stall"),
+    "on-delete-grows": (app("StatefulSet", pod=MOUNT, replicas=2, **ON_DELETE), "passes"),
+    "below-partition": (app("StatefulSet", pod=MOUNT, replicas=2, **PARTITION), "stall"),
+    "above-partition": (app("StatefulSet", pod=MOUNT, replicas=3, **PARTITION), "passes"),
+    "daemons": (app("DaemonSet", pod=MOUNT), "passes"),
+    "daemons-on-delete": (app("DaemonSet", pod=MOUNT, **ON_DELETE), "stall"),
+    "daemons-without-node": (app("DaemonSet", pod=MOUNT | {"nodeSelector": {"a": "b"}}), "stall"),
+    "replica-set": (app("ReplicaSet", pod=MOUNT), "stall"),
+    "replica-set-grows": (app("ReplicaSet", pod=MOUNT, replicas=2), "passes"),
+}
+
+
+@pytest.mark.parametrize(("new", "want"), NEW_MOUNTS.values(), ids=NEW_MOUNTS)
+async def test_a_new_mount_binds_a_claim_only_through_a_new_pod(new, want):
+    old = app(new["kind"]) | {"status": RUNNING}
+    cluster = HelmCluster([old], answer=storing(new), listed={"StorageClass": CLASSES, "Node": [thing("Node")]})
+    assert verdict((await cluster.upgrade(revision(2, [claim(), new])))[0]) == want
+
+
+@pytest.mark.parametrize("kind", ["Deployment", "Job"])
+@pytest.mark.parametrize(("node", "want"), [("", "passes"), ("a", "stall")], ids=["waiting", "bound"])
+async def test_an_unchanged_workload_binds_a_claim_only_through_a_waiting_pod(kind, node, want):
+    same = app(kind, pod=MOUNT)
+    listed = {"StorageClass": CLASSES, "Pod": [thing("Pod", spec=MOUNT | {"nodeName": node})]}
+    cluster = HelmCluster([same | {"status": RUNNING}], answer=storing(same), listed=listed)
+    assert verdict((await cluster.upgrade(revision(2, [claim(), same])))[0]) == want
+
+
+@pytest.mark.parametrize(
+    ("condition", "status", "apply_method", "want"),
+    [
+        pytest.param("Failed", "True", "csa", "stall", id="failed"),
+        pytest.param("FailureTarget", "True", "csa", "stall", id="failing"),
+        pytest.param("Failed", "False", "csa", "passes", id="not-failed"),
+        pytest.param("Complete", "True", "csa", "passes", id="complete"),
+        pytest.param("Failed", "True", "", "passes", id="helm-3"),
+    ],
+)
+async def test_helm_4_fails_for_a_job_that_has_failed(condition, status, apply_method, want):
+    old = app("Job") | {"status": {"conditions": [{"type": condition, "status": status}]}}
+    release = msgspec.structs.replace(revision(2, [app("Job")]), apply_method=apply_method)
+    assert verdict((await HelmCluster([old], answer=storing(old)).upgrade(release))[0]) == want
 
 
 @pytest.mark.parametrize(("phase", "want"), [("Bound", "passes"), ("Pending", "stall")])
