@@ -2,7 +2,7 @@
 
 `obstacles` has picked the cause and an example Node. For "its host port is in use", this file finds the Pod that has
 the port on that Node. It also names a limit of the Node, a PersistentVolume that nearly matches, or the origin of a
-large request. These facts are costly to find, or differ between Pods that have the same cause.
+selector or a large request. These facts are costly to find, or differ between Pods that have the same cause.
 """
 
 from collections.abc import Iterable, Iterator
@@ -53,13 +53,13 @@ def with_evidence(cause: Cause, shortage: Shortage, row: int) -> Cause:
 
     `shortage` has the Pod's scheduling cycle, and the result of every filter for every Node.
     """
-    if cause.reason in _NOT_MEANT_FOR_NODE:
-        return cause
     rejections = NodeRejections(shortage.cycle, shortage.verdicts)
+    facts = [*cause.facts, *_describe_selector_origins(rejections, row)]
+    if cause.reason in _NOT_MEANT_FOR_NODE:
+        return replace(cause, facts=facts)
     # A problem with a claim itself rejects every Node, so the other rejections of the example say nothing.
     reasons = [cause.reason] if cause.reason in OF_CLAIMS else rejections.reasons_at(row)
 
-    facts = list(cause.facts)
     mentions = []
     for reason in reasons:
         in_the_way = find_pod_in_the_way(rejections, shortage.state, row, reason)
@@ -74,6 +74,25 @@ def with_evidence(cause: Cause, shortage: Shortage, row: int) -> Cause:
         for lack in rejections.lacks(row):
             facts += describe_request_origins(rejections, lack)
     return replace(cause, facts=facts, mentions=mentions)
+
+
+def _describe_selector_origins(rejections: NodeRejections, row: int) -> Iterator[str]:
+    """Yield sentences about the selected labels that the Node lacks, and that no edit of the workload can change."""
+    name = rejections.needs.runtime_class
+    if not name:
+        return
+    labels = rejections.view.pool.candidates()[row].labels or {}
+    unmet = [(key, value) for key, value in rejections.needs.selector if labels.get(key) != value]
+    of_class = rejections.selector_of_runtime_class()
+    if of_class is None:
+        if unmet:
+            yield f"Its node selector may come from RuntimeClass {name}, which Berth does not see."
+        return
+    for key, value in unmet:
+        if of_class.get(key) == value:
+            yield f"The selector {key}={value} comes from RuntimeClass {name}."
+        elif key in of_class:
+            yield f"RuntimeClass {name} now selects {key}={of_class[key]}, but only for new Pods."
 
 
 def _describe_rejection(rejections: NodeRejections, state: ClusterState, row: int, reason: str) -> Iterator[str]:

@@ -152,6 +152,7 @@ def propose_selector_fixes(rejections: NodeRejections) -> Iterator[Ladder]:
     if not len(usable_rows):
         return
 
+    of_class = rejections.selector_of_runtime_class() or {}
     for key, accepted_values in _required_labels(rejections.item)[:_MAX_CHECKED_LABELS]:
         existing_values = view.domains(key).values
         if any(value in existing_values for value in accepted_values):
@@ -159,9 +160,11 @@ def propose_selector_fixes(rejections: NodeRejections) -> Iterator[Ladder]:
         suspect = _NodeLabel(key, accepted_values[0])  # of several values, only the first is corrected
         if suspect.value in _PLATFORMS.get(key, ()):
             continue
+        is_of_class = key in of_class and (key, suspect.value) in rejections.needs.selector
+        origin = rejections.needs.runtime_class if is_of_class else ""
         for label in _similar_labels(view, usable_rows, suspect)[:_MAX_CORRECTIONS]:
             fix = SelectorFix(suspect.key, suspect.value, label.key, label.value)
-            yield Ladder([fix], _selector_proposal)
+            yield Ladder([fix], partial(_selector_proposal, origin))
 
 
 def _required_labels(pod: Item) -> list[tuple[str, tuple[str, ...]]]:
@@ -223,9 +226,11 @@ def _similarity(text: str, other: str) -> float:
     return SequenceMatcher(None, text.lower(), other.lower()).ratio()
 
 
-def _selector_proposal(fixes: Sequence[SelectorFix]) -> Proposal:
+def _selector_proposal(runtime_class: str, fixes: Sequence[SelectorFix]) -> Proposal:
     (fix,) = fixes
     message = f"{fix.new_key}={fix.new_value} in place of {fix.key}={fix.value}"
+    if runtime_class:
+        message += f" in RuntimeClass {runtime_class}, and its Pods created again"
     return Proposal(Remedy(RemedyKind.SELECTOR, message, selector=fix), edit=partial(_correct_pod, fix))
 
 

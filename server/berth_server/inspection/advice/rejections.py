@@ -18,6 +18,8 @@ from berth_server.kinds.pod.model.pod import tolerations_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import Taint, TaintRole, tolerated
 from berth_server.kinds.pod.plugins.nodes import Mask, taint_sets
+from berth_server.kinds.pod.simulation.admission.policies import Policies, RuntimeClass
+from berth_server.objects.json_values import JSON, at
 
 OF_CLAIMS = (
     "ClaimNotFound",
@@ -97,6 +99,11 @@ class NodeRejections:
         return self._untolerated_by_set[set_index]
 
     # Sets of Nodes, by the reasons of the filters.
+
+    def selector_of_runtime_class(self) -> JSON | None:
+        """Return the labels that the Pod's RuntimeClass selects, or None if Berth sees no such class."""
+        runtime_class = self.view.index(Policies).of(RuntimeClass).get(self.needs.runtime_class)
+        return None if runtime_class is None else at(runtime_class, "scheduling", "nodeSelector")
 
     def rejected_for(self, reasons: Collection[str]) -> Mask:
         """Return the Nodes that are rejected for one of the reasons."""

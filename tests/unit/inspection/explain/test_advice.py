@@ -91,6 +91,26 @@ async def test_the_obstacle_is_named(objects, want):
     assert answer.nearest.candidate.name != "control"
 
 
+@pytest.mark.parametrize(
+    ("used", "of_class", "want_fact", "want_fix_in_class"),
+    [
+        pytest.param("vm", {"disk": "sdd"}, "disk=sdd comes from RuntimeClass vm", True, id="the class selects it"),
+        pytest.param("vm", {"disk": "ssd"}, "now selects disk=ssd", True, id="the class is corrected"),
+        pytest.param("vm", {"zone": "a"}, None, False, id="the class selects a label that matches"),
+        pytest.param("other", {}, "may come from RuntimeClass other", False, id="an unknown class"),
+        pytest.param(None, {"disk": "sdd"}, None, False, id="the class of other Pods"),
+    ],
+)
+async def test_the_runtime_class_that_gives_a_selector_is_named(used, of_class, want_fact, want_fix_in_class):
+    runtime_class = {"apiVersion": "node.k8s.io/v1", "kind": "RuntimeClass", "metadata": {"name": "vm"}}
+    runtime_class["scheduling"] = {"nodeSelector": of_class}
+    pod = pod_json("p", runtimeClassName=used, nodeSelector={"disk": "sdd", "zone": "a"})
+    answer = await why(node_json(labels={"disk": "ssd", "zone": "a"}), runtime_class, pod)
+    facts = " ".join(answer.cause.facts)
+    assert want_fact in facts if want_fact else "RuntimeClass" not in facts
+    assert ("in RuntimeClass vm" in answer.would_fit_if[0]) == want_fix_in_class
+
+
 def limit_range(**rule):
     spec = {"limits": [{"type": "Container", **rule}]}
     return {"apiVersion": "v1", "kind": "LimitRange", "metadata": {"name": "bounds", "namespace": "ns"}, "spec": spec}

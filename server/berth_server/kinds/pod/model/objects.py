@@ -142,6 +142,7 @@ class PodSpec(resources.BasePodSpec, frozen=True, rename="camel", omit_defaults=
     affinity: Any = None
     tolerations: Any = None
     topology_spread_constraints: Any = None
+    runtime_class_name: Any = None
     overhead: Any = None
     resources: Any = None
     resource_claims: Any = None

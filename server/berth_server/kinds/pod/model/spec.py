@@ -110,6 +110,8 @@ class PodNeeds:
     """The containers' requests for extended resources, which devices may provide."""
     running_containers: int = 0
     """How many containers run at once, which includes sidecars. It is 0 in a dump that was written without it."""
+    runtime_class: str = field(default="", metadata=PSEUDONYM)
+    """For explanations: the name of the RuntimeClass, which may have added to `selector`."""
 
     @property
     def requests(self) -> Requests:

@@ -101,6 +101,7 @@ def parse_manifest(manifest: PodManifest) -> PodNeeds:
         ephemeral=claims_of_volumes(manifest, ephemeral_volumes),
         disks=inline_disks(volumes),
         running_containers=_count_running_containers(spec),
+        runtime_class=spec.runtime_class_name if isinstance(spec.runtime_class_name, str) else "",
     )
     if needs.fault:
         return needs

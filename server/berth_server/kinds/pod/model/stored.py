@@ -14,7 +14,7 @@ from berth_server.kinds.pod.model.pod_selectors import Replicating, ReplicatingS
 from berth_server.objects.json_values import JSON, at
 from berth_server.objects.workload import direct_owner
 
-_ADMISSION_FIELDS: Final = ("priorityClassName", "runtimeClassName", "os")
+_ADMISSION_FIELDS: Final = ("priorityClassName", "os")
 _KEPT_SPEC_FIELDS: Final = frozenset((*objects.PodSpec.__struct_encode_fields__, *_ADMISSION_FIELDS))
 """The fields that are kept of a template's spec: those that Berth decodes of a Pod, and those that admission reads."""
 _KEPT_ENTRY_FIELDS: Final = {
