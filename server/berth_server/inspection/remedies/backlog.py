@@ -52,6 +52,10 @@ class Backlogs:
         self._waiting_items: list[Item] | None = None
         self._by_pool: dict[PoolKey, list[WaitingWork]] = {}
 
+    def on(self, reader: Reader) -> "Backlogs":
+        """Return the backlogs of another state, such as a fork."""
+        return Backlogs(reader, self._queue, self._profile, self._pause)
+
     async def of_pool(self, pool: PoolKey) -> list[WaitingWork]:
         """Return all that a scheduler would place in the pool as soon as it fits, in no particular order."""
         if self._waiting_items is None:
@@ -92,17 +96,17 @@ class Backlogs:
         entry = self._queue.entry(root.uid) or replace(entry, uid=root.uid, priority=priority, arrival=root.arrival)
         return WaitingWork(entry, pending_members(ready.tree), ready.tree)
 
-    async def ahead_of(self, members: Sequence[Item]) -> list[WaitingWork]:
-        """Return the other work that is tried before the last of these Pods."""
-        own_work = await self.work_of(max(members, key=lambda member: self._reader.queue_entry(member).order))
-        if own_work is None:
-            return []
-        own_order = own_work.entry.order
-        own_uids = {own_work.entry.uid, *(member.uid for member in members)}
-        backlog = await self.of_pool(members[0].pool)
-        return await self._pause.filtered(
-            backlog, lambda work: work.entry.order < own_order and work.entry.uid not in own_uids
-        )
+    async def around(self, own: Sequence[WaitingWork]) -> tuple[list[WaitingWork], list[WaitingWork]]:
+        """Return the other work that is tried before the last of these Pods or groups, and the work behind."""
+        own_order = max(work.entry.order for work in own)
+        own_uids = {work.entry.uid for work in own}
+        ahead: list[WaitingWork] = []
+        behind: list[WaitingWork] = []
+        async for work in self._pause.each(await self.of_pool(own[0].members[0].pool)):
+            if work.entry.uid not in own_uids:
+                side = ahead if work.entry.order < own_order else behind
+                side.append(work)
+        return ahead, behind
 
     async def play(
         self,

@@ -12,7 +12,7 @@ The finder also words two kinds of facts that go with the remedies: what the ite
 and what an autoscaler will do for a group with a topology key.
 
 A `Goal` is the item that needs a remedy. A `Ladder` is a series of ever larger proposals, and an `Effort` limits the
-work of a search. The *backlog* is the work that is ahead of the item in the queue.
+work of a search. The *backlog* is the other work in the queue.
 """
 
 from collections import Counter
@@ -26,12 +26,12 @@ import numpy as np
 
 from berth_server.api.errors import PlacementError
 from berth_server.api.requests import ReadOptions
-from berth_server.framework.advice import MAX_ADDED, Ladder, Shortage
+from berth_server.framework.advice import Ladder, Shortage
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.inspection.advice import autoscaling
-from berth_server.inspection.remedies import search
+from berth_server.inspection.remedies import arrivals, search
 from berth_server.inspection.remedies.backlog import Backlogs
 from berth_server.inspection.remedies.pending_set import Goal, PendingSet, PendingSetFinder, as_gang, shared_revision
 from berth_server.inspection.remedies.proof import PendingProver, place_on_trial
@@ -50,7 +50,6 @@ from berth_server.queue.pending import PendingQueue
 from berth_server.state.trial import Trial
 
 _NOT_REHEARSED: Final = "This is checked only for the Pods that are Pending now, not for the rest of the rollout."
-_AHEAD_NOT_COUNTED: Final = "This leaves out the work that is ahead in the queue, and may take these Nodes first."
 
 _MAX_TEMPLATES: Final = 8
 """At most this many different templates of a group are filtered, to find a member that fits nowhere."""
@@ -173,40 +172,17 @@ class RemedyFinder:
             needs_only_changed_candidates=_can_only_go_where_cluster_changes(pending_set, proposed.cycle),
         )
         found = await search.find_remedies(proposed.ladders, prover.prove)
-        checked = [await self._with_work_ahead(remedy, proposed.ladders, prover) for remedy in found.proven]
+        checked = [await self._with_backlog(remedy, proposed.ladders, prover) for remedy in found.proven]
         return replace(found, proven=[remedy for remedy in checked if remedy is not None])
 
-    async def _with_work_ahead(self, remedy: Remedy, ladders: Sequence[Ladder], prover: PendingProver) -> Remedy | None:
-        """Enlarge a remedy that brings Nodes by those that the work ahead would take. None if no size is enough."""
+    async def _with_backlog(self, remedy: Remedy, ladders: Sequence[Ladder], prover: PendingProver) -> Remedy | None:
+        """Enlarge a remedy that brings Nodes by those that the backlog would take. None if no size is enough."""
         if remedy.kind not in (RemedyKind.ADD, RemedyKind.UNCORDON, RemedyKind.REPAIR):
             return remedy
-        ahead = await self._backlogs.ahead_of(prover.pending_set.members)
-        if not ahead:
-            return remedy
-
         ladder = next(ladder for ladder in ladders if _has_proposed(ladder, remedy))
-        if remedy.added:
-            most = min(remedy.added + sum(len(work.members) for work in ahead), MAX_ADDED)
-            ladder = replace(ladder, parts=range(remedy.added, most + 1))
         effort = self._effort_for_backlog
-        prover = replace(
-            prover,
-            effort=effort,
-            effort_for_rehearsals=effort,
-            needs_only_changed_candidates=False,
-            place_work_ahead=partial(self._backlogs.play, backlog=ahead, effort=effort),
-        )
-        found = await search.find_remedies([ladder], prover.prove)
-
-        if found.incomplete:
-            return replace(remedy, steps=[*remedy.steps, _AHEAD_NOT_COUNTED])
-        if not found.proven:
-            return None
-        (enlarged,) = found.proven
-        if enlarged.added > remedy.added:
-            step = f"That includes {enlarged.added - remedy.added} for the work that is ahead in the queue."
-            return replace(enlarged, steps=[*enlarged.steps, step])
-        return enlarged
+        prover = replace(prover, effort=effort, effort_for_rehearsals=effort, needs_only_changed_candidates=False)
+        return await arrivals.with_rivals(remedy, ladder, prover, self._backlogs)
 
     async def facts_of_controller(self, item: Item) -> list[str]:
         """Return sentences about what the item's controller has to do with its wait."""

@@ -8,7 +8,7 @@
   controller on a fork.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Self
@@ -30,7 +30,7 @@ from berth_server.inspection.simulate.limits import LimitReachedError
 from berth_server.inspection.simulate.simulator import Simulation, Simulator
 from berth_server.objects.advice import Remedy
 from berth_server.objects.frozen import Frozen
-from berth_server.objects.item import Item
+from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.workload import controller_name, revision_name
 from berth_server.placement.context.reader import Reader
@@ -54,8 +54,8 @@ class PendingProver(Frozen):
 
     They can then only go where the cluster changes, so a fork needs just the changed candidates.
     """
-    place_work_ahead: Callable[[Reader], Awaitable[list[Placed]]] | None = None
-    """Returns the places that the work ahead in the queue takes on a changed fork."""
+    taken: Sequence[Placed] = ()
+    """The places that other waiting work takes on a changed fork."""
 
     async def prove(self, proposal: Proposal) -> Remedy | None:
         """Try one proposal. Return its remedy, with the steps that it needs, or None if the items would not fit."""
@@ -98,7 +98,7 @@ class PendingProver(Frozen):
         if can_rule_out_on_trial and await self._place_after_change(proposal) is None:
             return None
 
-        async with self._changed_fork(proposal, self.effort_for_rehearsals) as simulation:
+        async with self.changed_fork(proposal, self.effort_for_rehearsals) as simulation:
             return await rehearse_proposal(rollout, proposal, simulation.survey, self.effort_for_rehearsals)
 
     async def _place_after_change(self, proposal: Proposal) -> list[str] | None:
@@ -121,7 +121,7 @@ class PendingProver(Frozen):
         only_uids = None
         if self.needs_only_changed_candidates and not _changes_claim(proposal):
             only_uids = self._uids_of_involved_candidates(proposal)
-        async with self._changed_fork(proposal, self.effort, only_uids) as simulation:
+        async with self.changed_fork(proposal, self.effort, only_uids) as simulation:
             return await place_on_trial(simulation.reader, self.pending_set, proposal, self.read.profile, self.pause)
 
     def _uids_of_involved_candidates(self, proposal: Proposal) -> list[str]:
@@ -134,7 +134,7 @@ class PendingProver(Frozen):
         return uids
 
     @asynccontextmanager
-    async def _changed_fork(
+    async def changed_fork(
         self, proposal: Proposal, effort: search.Effort, only_uids: Sequence[str] | None = None
     ) -> AsyncIterator[Simulation]:
         """Fork the cluster, or only the candidates with these UIDs, and apply the proposal's changes to the fork."""
@@ -145,9 +145,11 @@ class PendingProver(Frozen):
         async with self.simulator.prepared(request, only=only_uids) as simulation:
             apply_to_fork(proposal, simulation.fork)
             await simulation.run(())  # starts the DaemonSets of the added candidates
-            if self.place_work_ahead is not None:
-                async for placed in self.pause.each(await self.place_work_ahead(simulation.reader)):
-                    simulation.fork.place(placed.item, placed.candidate, placed.assumed)
+            fork = simulation.fork
+            async for placed in self.pause.each(self.taken):
+                # The places come from an earlier fork, and the cluster may have changed since.
+                if placed.candidate in fork.candidates and is_waiting(fork.items.get(placed.item.uid)):
+                    fork.place(placed.item, placed.candidate, placed.assumed)
             yield simulation
 
     def _work_of_fork(self, proposal: Proposal, only_uids: Sequence[str] | None) -> int:

@@ -37,6 +37,8 @@ WORK_PER_CYCLE: Final = 2000
 """The work to create and schedule one Pod in a rehearsal, apart from filtering the candidates."""
 WORK_PER_ENTRY: Final = 20
 """The work to put one entry of a backlog in order."""
+WORK_PER_SKIPPED_ENTRY: Final = 10
+"""The work to see from its requests that an entry does not fit on a Node."""
 RELATED_PER_OBJECT: Final = 10
 """This many related objects cost as much as one item, because a fork only indexes them."""
 

@@ -44,6 +44,7 @@ class Editor:
         """`pools` are the pools that the simulation's steps use, and `changes` are all that will be applied."""
         self.added: list[Added] = []
         """What each Add has done, for the simulation's result."""
+        self.added_uids: list[str] = []
         self.items_to_evict: list[Item] = []
         """The items that are to leave the drained candidates. They are still in the fork."""
         self.drained_names: set[str] = set()
@@ -83,6 +84,7 @@ class Editor:
         daemons = [item for item in self._items_on(model) if item.is_daemon and not item.terminating]
         self.added.append(Added(model.name, change.count, len(daemons)))
         new_uids = await self._add_copies(model, change)
+        self.added_uids += new_uids
         self.daemons_to_place += [(daemon, new_uids) for daemon in daemons]
 
     def _model_for(self, change: Add) -> Candidate:

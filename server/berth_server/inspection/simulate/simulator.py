@@ -32,7 +32,7 @@ from berth_server.inspection.simulate.forecast.survey import Survey
 from berth_server.inspection.simulate.limits import SimulationLimits
 from berth_server.inspection.simulate.lost_work import LostWork
 from berth_server.inspection.simulate.runner import Runner, Subject
-from berth_server.objects.candidate import PoolKey
+from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.followed import Role
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
@@ -66,6 +66,11 @@ class Simulation(Frozen):
     def survey(self) -> Survey:
         """What a rehearsal on the fork needs."""
         return self._runner.survey
+
+    @property
+    def added_candidates(self) -> list[Candidate]:
+        """The candidates that the request has added to the fork, in the order of their numbers."""
+        return [self.fork.candidates[uid] for uid in self._editor.added_uids]
 
     async def run(self, steps: Sequence[tuple[Step, Subject]]) -> SimulateResult:
         """Place the DaemonSets of added candidates, the evicted items, and `steps`. Call it once."""
