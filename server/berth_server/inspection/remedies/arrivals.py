@@ -31,6 +31,7 @@ from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.wanted import requested_amounts
 
 _NOT_COUNTED: Final = "This leaves out the other work in the queue, which may take these Nodes first."
+_MAY_MOVE: Final = "The number can differ if a standing reservation moves to a new Node meanwhile."
 _TAKEN: Final = "But other work in the queue would take that capacity first."
 
 
@@ -55,10 +56,14 @@ async def with_rivals(remedy: Remedy, ladder: Ladder, prover: PendingProver, bac
     if not found.proven:
         return None if remedy.added else _with_step(remedy, _TAKEN)  # an idle Node still shortens the wait
     (enlarged,) = found.proven
-    if enlarged.added == remedy.added:
-        return enlarged
-    takers = _name_takers(arrivals.taken_by_rivals(enlarged.added), behind)
-    return _with_step(enlarged, f"That includes {enlarged.added - remedy.added} for {takers}, if they join one by one.")
+    if extra := enlarged.added - remedy.added:
+        takers = _name_takers(arrivals.taken_by_rivals(enlarged.added), behind)
+        enlarged = _with_step(enlarged, f"That includes {extra} for {takers}, if they join one by one.")
+    # A play leaves the blocking reservations where they are, because their next plans depend on when the Nodes come.
+    pool = prover.pending_set.item.pool
+    if enlarged.added > 1 and any(pool in standing.pools for standing in prover.reader.state.kept_places.standings):
+        return _with_step(enlarged, _MAY_MOVE)
+    return enlarged
 
 
 async def _find_own_work(prover: PendingProver, backlogs: Backlogs) -> list[WaitingWork]:

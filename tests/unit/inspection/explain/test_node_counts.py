@@ -9,7 +9,7 @@ from berth_server.api.explanation import ExplainRequest
 from berth_server.objects.advice import RemedyKind
 from testkit.builders import ago
 from testkit.groups.group_objects import member_pod, pod_group, stage
-from testkit.groups.steering import OF_WEB, PODS, WEB, added, arrive, busy, checked, waiting
+from testkit.groups.steering import DEFAULTS, OF_WEB, PODS, SOON, WEB, added, arrive, busy, checked, waiting
 from testkit.pods import named, node_json, pod_json
 
 APART = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [OF_WEB]}}
@@ -90,6 +90,12 @@ def gangs_ahead(count):
 async def test_a_long_backlog_is_counted(others, want):
     remedy = await remedy_of(await stage(*FULL, *others, pod_json("own-0", cpu="3900m")))
     assert (remedy.count, "leaves out" in remedy.phrase) == (want, False)
+
+
+@pytest.mark.parametrize(("config", "want_warning"), [(DEFAULTS, False), (SOON, True)], ids=["short wait", "long wait"])
+async def test_the_count_says_that_a_standing_reservation_may_change_it(config, want_warning):
+    remedy = await remedy_of(await waiting(*FULL, *ahead([3000]), pod_json("own-0", cpu="3"), config=config))
+    assert (remedy.count, "standing reservation" in remedy.phrase) == (2, want_warning)
 
 
 @pytest.mark.parametrize(("cordoned", "want_count", "want_warning"), [(1, 1, True), (5, 2, False)])
