@@ -169,7 +169,7 @@ STRUCTS = {
 }
 # These fields are copied into an allocation, are shown in an explanation, or exist only in an earlier release.
 ALSO_DECODED = {
-    objects.PodSpec: {"terminationGracePeriodSeconds", "workloadRef"},
+    objects.PodSpec: {"runtimeClassName", "terminationGracePeriodSeconds", "workloadRef"},
     objects.NodeStatus: {"conditions"},
     objects.PodStatus: {"message"},
     objects.ContainerStatus: {"lastState", "ready", "restartCount"},
