@@ -76,7 +76,9 @@ def _notes_of_hard_standing(state: ClusterState, standing: Standing, now: int) -
     if where is None:
         return []
     note = f"{standing.title} has a standing reservation: capacity that is freed on {where} is kept for it."
-    if standing.expected_start is not None:
+    if standing.is_early:
+        note += " Runs of its own priority may still take that capacity, until it has waited long and is next in line."
+    elif standing.expected_start is not None:
         seconds_left = max(standing.expected_start - now, 0) // SECOND
         note += f" By declared run times, all of it is free in {seconds_left}s."
     return [note]

@@ -10,6 +10,7 @@ reasons are opaque strings here. docs/design/queue.md has the design. In reading
 - `backoff`: how long to wait after a failure.
 - `events`: cluster events, and the queueing hints that say which events can end a rejection.
 - `pending`: `PendingQueue`, the queue as `placement` uses it. The remaining files are its parts.
+- `reads`: the questions that `PendingQueue` answers.
 - `record`: the queue's mutable record of one entry.
 - `subqueues`: one container for each state, and the moves between them.
 - `in_flight`: the events that an entry misses while it is being tried.

@@ -22,31 +22,28 @@ be tried now is skipped. An entry whose wait says nothing about equal entries, s
 `now` is always monotonic seconds from the caller, so a jump of the wall clock neither delays nor releases an entry.
 """
 
-from collections import Counter
-from collections.abc import Callable, Container, Hashable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable
 from typing import Final
 
-from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
 from berth_server.queue.backoff import Jitter
 from berth_server.queue.class_probe import ClassProbe, no_signature
 from berth_server.queue.entry import EntryState, PendingRow, Popped, QueueEntry
 from berth_server.queue.events import ClusterEvent, QueueingHint, QueueingHints
-from berth_server.queue.listing import ListedEntry, list_entries, pending_row
 from berth_server.queue.offers import Offers
 from berth_server.queue.order import Shares
 from berth_server.queue.outranking import Outranking
 from berth_server.queue.precedence import POSTPONED_WORK, REJECTED_WORK
+from berth_server.queue.reads import CHANGES_WHEN_AN_ITEM_ENDS, QueueReads
 from berth_server.queue.record import EntryRecord
 from berth_server.queue.screen import Screen
 from berth_server.queue.subqueues import SubQueues
-from berth_server.queue.unschedulable import NO_HINTS, EntryClass, HintTable, Signature
+from berth_server.queue.unschedulable import NO_HINTS, HintTable, Signature
 from berth_server.queue.wait import NOT_TRIED, REJECTED, Wait, WaitReason
 
 _Brake = Callable[[QueueEntry], Wait | None]
 """Returns a wait for an entry that must not be tried now, because the binds of its workload fail."""
-_CHANGES_WHEN_AN_ITEM_ENDS: Final = (ChangeKind.CAPACITY_RELEASED, ChangeKind.TARGET_REMOVED)
 _CHANGES_OF_CAPACITY: Final = (ChangeKind.CANDIDATE_ADDED, ChangeKind.CANDIDATE_REMOVED, ChangeKind.CANDIDATE_CAPACITY)
 
 
@@ -54,14 +51,14 @@ def _never() -> bool:
     return False
 
 
-class PendingQueue:
+class PendingQueue(QueueReads):
     """The scheduling queue. Only `placement` changes it, and each change costs amortised O(log n).
 
     - An entry is in one state at a time, and only one attempt has it.
     - An event that arrives during an attempt is logged, and `done` applies it, so no wake-up is lost.
     """
 
-    __slots__ = ("_classes", "_hints", "_jitter", "_offers", "_outranking", "_queues")
+    __slots__ = ("_classes", "_hints", "_jitter", "_outranking")
 
     def __init__(
         self,
@@ -93,17 +90,6 @@ class PendingQueue:
     def screen_with(self, screen: Screen) -> None:
         """From now on, try only the woken classes that `screen` cannot rule out."""
         self._offers.screen = screen
-
-    @property
-    def shares(self) -> Shares:
-        """The rule of order, with what each share uses. The state's changes must be added to it."""
-        return self._queues.shares
-
-    def __len__(self) -> int:
-        return len(self._queues.records)
-
-    def __contains__(self, uid: str) -> bool:
-        return uid in self._queues.records
 
     # --- adding, changing and removing entries -----------------------------------------------------------------------
 
@@ -432,7 +418,7 @@ class PendingQueue:
         if record.wait.reason not in REJECTED or wait.reason not in REJECTED or record.wait.reasons == wait.reasons:
             return False
         common_hints = self._hints.of_wait(record.wait) & self._hints.of_wait(wait)
-        return not any(hint.kind in _CHANGES_WHEN_AN_ITEM_ENDS for hint in common_hints)
+        return not any(hint.kind in CHANGES_WHEN_AN_ITEM_ENDS for hint in common_hints)
 
     def _charge_if_wasted(self, record: EntryRecord, wait: Wait, now: float) -> None:
         """Charge the allowance for an attempt that was spent on keeping the queue order, and placed nothing.
@@ -471,40 +457,7 @@ class PendingQueue:
         record.in_own_class = state is EntryState.UNSCHEDULABLE
         self._queues.enter(record, state)
 
-    # --- reads and timers -----------------------------------------------------------------------------------------
-
-    def state_of(self, uid: str) -> EntryState | None:
-        """Return the state of an entry, or None if it is unknown."""
-        record = self._queues.records.get(uid)
-        return record.state if record else None
-
-    def waits_for(self, uid: str, reason: WaitReason) -> bool:
-        """Whether an entry waits for this reason now."""
-        wait = self.wait_of(uid)
-        return wait is not None and wait.reason is reason
-
-    def wait_of(self, uid: str) -> Wait | None:
-        """Return why an entry waits, or None if it is active, in flight or unknown."""
-        record = self._queues.records.get(uid)
-        return None if record is None else self._queues.wait_of(record)
-
-    def waiting(self) -> Counter[WaitReason]:
-        """Count the waiting entries by reason."""
-        return self._queues.waiting_by_reason()
-
-    def entry_uid_of(self, attempt: int) -> str | None:
-        """Return the UID of an in-flight attempt's entry, or None if the attempt has ended or the entry was removed."""
-        record = self._queues.in_flight.get(attempt)
-        return record.entry.uid if record else None
-
-    def ready(self, now: float) -> bool:
-        """Whether `pop` may return something."""
-        return self._queues.has_next(now) or self.has_line_to_serve
-
-    @property
-    def has_line_to_serve(self) -> bool:
-        """Whether `pop` has yet to search or to refresh the woken classes of a pool."""
-        return bool(self._offers.to_search) or self._offers.pool_to_refresh() is not None
+    # --- timers and status updates -----------------------------------------------------------------------------------
 
     def pass_time(self, now: float) -> None:
         """End the probes, backoffs and retry delays that are due."""
@@ -514,78 +467,6 @@ class PendingQueue:
     def next_due(self) -> float:
         """When the next backoff, wait or probe ends, in monotonic seconds; infinity if there is none."""
         return min(self._queues.next_due(), self._classes.next_due())
-
-    def counts(self) -> dict[EntryState, int]:
-        """Return how many entries are in each state."""
-        return self._queues.counts()
-
-    @property
-    def inflight_events(self) -> int:
-        """The number of events logged for the attempts in flight."""
-        return len(self._queues.log)
-
-    def unschedulable(self) -> list[str]:
-        """Return the UIDs of the entries that `waits_for_event` is true of, unordered."""
-        return [uid for each in self._queues.waiting.classes() if self._waits_for_event(each) for uid in each.members]
-
-    def short_of_capacity(self, whole_class_if_first: Container[str] = ()) -> Iterator[QueueEntry]:
-        """Yield the entries that wait for capacity, from which the owners of standing reservations are chosen.
-
-        These are the first entry of each class that the end of an item would wake, and the entries that are already
-        woken.
-
-        A class whose first entry has its UID in `whole_class_if_first` yields all its entries. For example, of three
-        equal gangs the first has a standing reservation that only steers. It stays first, and would hide the other two.
-        """
-        for entry_class in self._queues.waiting.classes():
-            for uid in _members_short_of_capacity(entry_class, whole_class_if_first):
-                yield self._queues.records[uid].entry
-        for uid in self._queues.precedence.uids():
-            yield self._queues.records[uid].entry
-
-    def heads(self) -> list[QueueEntry]:
-        """Return the rejected entries that no equal entry of their own share is ahead of, unordered."""
-        woken = [self._queues.records[uid].entry for uid in self._queues.precedence.uids()]
-        rejected = (each.waiting for each in self._queues.waiting.classes() if each.wait.reason in REJECTED)
-        return [*woken, *(members.first_of(lane) for members in rejected for lane in members.lanes)]
-
-    def first_active(self, pool: PoolKey, count: int) -> Iterator[QueueEntry]:
-        """Yield a pool's first active entries at each level. Without a driver, all entries are active."""
-        return self._queues.first_active(pool, count)
-
-    def pinned_candidate(self, uid: str) -> str | None:
-        """Return the name of the only candidate that a waiting entry can use, if the queue knows of one."""
-        entry_class = self._queues.waiting.class_of(uid)
-        pin = entry_class.heads.footprint.pin if entry_class and entry_class.heads else None
-        return pin.candidate if pin else None
-
-    def competes(self, uid: str) -> bool:
-        """Whether nothing but the filters holds the entry back."""
-        wait = self.wait_of(uid)
-        return wait is None or wait.reason in REJECTED
-
-    def all_entries(self) -> list[QueueEntry]:
-        """Return all entries, unordered."""
-        return [record.entry for record in self._queues.records.values()]
-
-    def entry(self, uid: str) -> QueueEntry | None:
-        """Return the entry with this UID, or None if it is unknown."""
-        record = self._queues.records.get(uid)
-        return record.entry if record else None
-
-    def is_backing_off(self, uid: str) -> bool:
-        """Whether the entry is woken, and waits only for the backoff after a rejection."""
-        record = self._queues.records.get(uid)
-        return record is not None and record.state is EntryState.BACKOFF and not record.errors
-
-    def waits_for_event(self, uid: str) -> bool:
-        """Whether the entry is retried only after an event, a change of the item itself, or the end of its wait."""
-        entry_class = self._queues.waiting.class_of(uid)
-        return entry_class is not None and self._waits_for_event(entry_class)
-
-    def _waits_for_event(self, entry_class: EntryClass) -> bool:
-        is_ruled_out = entry_class.is_in_line and not self._offers.is_searching(entry_class.pools[0])
-        return is_ruled_out or not entry_class.is_clear
 
     @property
     def has_unreported(self) -> bool:
@@ -599,29 +480,3 @@ class PendingQueue:
         Return None if the next queued entry needs no update now. Call this again while `has_unreported` is true.
         """
         return self._classes.take_unreported()
-
-    def rows(self) -> Iterator[PendingRow]:
-        """Yield a row for every entry, ordered by state: active, in flight, backoff, retry delay, unschedulable."""
-        for listed in list_entries(self._queues, must_pause=_never):
-            if listed is not None:
-                yield pending_row(self._queues, *listed)
-
-    def row(self, record: EntryRecord, position: int, pool_position: int) -> PendingRow:
-        """Return the listing row of an entry."""
-        return pending_row(self._queues, record, position, pool_position)
-
-    def listed(self, must_pause: Callable[[], bool]) -> Iterator[ListedEntry | None]:
-        """Yield (record, position in its state, position in its pool) in the order of `rows`, but more cheaply.
-
-        Whenever `must_pause()`, a None lets the caller yield to the event loop. The queue may change at those points.
-        """
-        return list_entries(self._queues, must_pause)
-
-
-def _members_short_of_capacity(entry_class: EntryClass, whole_class_if_first: Container[str]) -> Iterable[str]:
-    """Return the UIDs that `PendingQueue.short_of_capacity` takes from one class."""
-    waits_for_an_item_to_end = any(hint.kind in _CHANGES_WHEN_AN_ITEM_ENDS for hint in entry_class.hints)
-    if not waits_for_an_item_to_end:
-        return ()
-    first_uid = entry_class.waiting.first().uid
-    return entry_class.members if first_uid in whole_class_if_first else [first_uid]

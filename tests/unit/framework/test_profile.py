@@ -28,6 +28,7 @@ def test_every_plugin_as_it_comes() -> None:
         "ExistingRunAntiAffinity",
         "SessionIsolation",
         "RuntimePodStandingReservations",
+        "FailingPodPause",
     ]
     assert [(plugin.NAME, weight) for plugin, weight in profile.scores] == [
         ("PreferredRunAffinity", 1),
@@ -59,6 +60,7 @@ def test_reasons_stand_in_filter_chain_order() -> None:
         "HeldBySession",
         "SessionNeedsEmptyPod",
         "ReservedForWaiting",
+        "RuntimePodPaused",
     ]
     assert set(profile.hints) == {reason for _, reason in profile.reasons}
     assert all(profile.hints.values()), "every reason can be cured by something"
@@ -82,6 +84,7 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
         "RunAffinity",
         "SessionIsolation",
         "RuntimePodStandingReservations",
+        "FailingPodPause",
     ]
     assert [(plugin.NAME, weight) for plugin, weight in profile.scores] == [("LeastLoaded", 7)]
     assert len(profile.argmax_scores) == 1
@@ -96,7 +99,7 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
             choice("LeastLoded"),
             f"{PATH}: unknown plugin 'LeastLoded'; known plugins: RuntimePodAvailability, WorkspacePlacement, "
             "RunAffinity, ExistingRunAntiAffinity, SessionIsolation, "
-            "RuntimePodStandingReservations, PreferredRunAffinity, LeastLoaded",
+            "RuntimePodStandingReservations, FailingPodPause, PreferredRunAffinity, LeastLoaded",
             id="unknown plugin",
         ),
         pytest.param(

@@ -59,6 +59,7 @@ WANT_FAMILIES = {
     "berth_extender_waiting_pods": "gauge",
     "berth_extender_wakeups": "counter",
     "berth_scheduled_on_missing_pod": "gauge",
+    "berth_paused_runtime_pods": "gauge",
     "berth_runs_left_to_kruntimes": "gauge",
     "berth_undecodable_objects": "gauge",
     "berth_watch_last_event_age_seconds": "gauge",

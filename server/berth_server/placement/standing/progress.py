@@ -49,6 +49,9 @@ class StandingProgress(Mutable):
         if is_new_low or self._has_waited_according_to_plan():
             self._record_progress(standing, patience, now)
 
+        if standing.is_early and outlook.share_in_use == 1:
+            # Runs of its own priority keep the Pod full, so nothing idles. The Pod must stay open for the Run's turn.
+            self.counted_until = now
         if standing.is_soft:
             return now - self.counted_until
         return self._charge_candidates(standing, patience, now)

@@ -122,6 +122,14 @@ async def test_a_large_run_keeps_room_at_once_only_from_lower_priorities(need, p
     assert scheduled(harness) == want
 
 
+async def test_a_long_backlog_of_its_own_priority_does_not_cost_a_session_its_pod():
+    urgent = team_run("older", "a", "urgent", age=99), team_run("session", "a", "urgent", mode=SESSION)
+    harness = await driven(POD, *RUNNING, *urgent, team_run("batch", "a"))
+    await checked_for(harness, 2000)
+    await free(harness, 2)
+    assert (scheduled(harness), recipients(harness)) == (["older"], ["session"])
+
+
 async def test_each_pool_has_its_own_reservations():
     pods = {runtime: runtime_pod(runtime, runtime=runtime) for runtime in "abcdef"}
     running = [team_run(f"on-{runtime}", on=pod, runtime=runtime) for runtime, pod in pods.items()]
