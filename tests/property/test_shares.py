@@ -155,6 +155,24 @@ async def test_the_order_is_that_of_the_model(seed, kinds):
     assert (queue.shares._pools, queue._offers._lines, queue._offers._offered) == ({}, {}, {})
 
 
+async def test_a_popped_run_does_not_hide_an_older_one_of_its_share():
+    """While `new` counts for team a, team b seems to be the smaller share."""
+    pod = runtime_pod(capacity={"runs": 1})
+    waiting = [team_run("old", "a", age=90, timeout="1h"), team_run("other", "b", age=5, timeout="2h")]
+    harness = await Harness(pod, team_run("busy", "c", on=pod), *waiting, kinds=BY_TEAM).start()
+    await harness.drive()
+    harness.put(team_run("new", "a", age=9))
+    harness.pump()
+    (popped,) = await harness.service.pop(max_items=32, wait=0)
+    await harness.delete("Run", "busy")
+    harness.pump()
+    with pytest.raises(PlacementError, match="tried first"):
+        await harness.service.plan(PlanRequest(popped.item, "driver", attempt_id=popped.attempt_id))
+    await harness.service.done(popped.attempt_id)
+    await harness.drive()
+    assert list(harness.placements()) == ["ns/old"]
+
+
 @pytest.mark.parametrize("seed", sampled(range(40), fast=4))
 async def test_a_slot_that_is_freed_in_the_middle_of_attempts_goes_to_the_smaller_share(seed):
     """Their timeouts put the Runs into several classes, so that each freed slot wakes several Runs."""

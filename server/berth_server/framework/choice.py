@@ -66,9 +66,12 @@ def _apply_steering(cycle: Cycle, best_row: int, feasible: Rows | None) -> int:
 
 
 def _least_reluctant_row(cycle: Cycle, best_row: int, feasible: Rows | None) -> int:
-    asked = (plugin.reluctance(cycle.item, cycle.view) for plugin in cycle.profile.reluctant)
-    reluctances = [reluctance for reluctance in asked if reluctance is not None]
-    if not any(reluctance[best_row] for reluctance in reluctances):
+    reluctances = []
+    for plugin in cycle.profile.reluctant:
+        reluctance = plugin.reluctance(cycle.item, cycle.view)
+        if reluctance is not None:
+            reluctances.append(reluctance)
+    if not reluctances:
         return best_row
     rows = _feasible_rows(cycle, feasible)
     totals = np.sum(reluctances, axis=0)[rows]

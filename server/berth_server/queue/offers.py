@@ -170,7 +170,7 @@ class Offers:
 
     def end(self, pool: PoolKey, uid: str) -> None:
         """End the entry's offer, if it has one."""
-        if self.has_offer(pool, uid):
+        if self._offered and self.has_offer(pool, uid):
             self._offered[pool].remove(uid)
             if not self._offered[pool]:
                 del self._offered[pool]

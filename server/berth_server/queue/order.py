@@ -161,7 +161,7 @@ class Shares:
 
     def has_competitor(self, entry: QueueEntry) -> bool:
         """Whether an entry of another share is queued for the same pool."""
-        share = self._find(entry)
+        share = None if entry.share is None else self._find(entry)
         return share is not None and share.entries < self._pools[entry.pool].entries
 
     # --- changes ----------------------------------------------------------------------------------------------------

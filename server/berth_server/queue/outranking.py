@@ -8,7 +8,7 @@ entry, nothing is postponed while the queue's `allowance` is spent. Otherwise ur
 all others waiting.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from berth_server.queue.entry import EntryState
 from berth_server.queue.offers import Offers
@@ -29,16 +29,20 @@ class Outranking:
         self._hints = hints
         self._order_lapsed = order_lapsed
 
-    def is_outranked(self, record: EntryRecord, now: float) -> bool:
+    def is_outranked(self, record: EntryRecord, popped_later: Sequence[EntryRecord], now: float) -> bool:
         """Whether this in-flight entry must let another go first. Report it if the allowance forbids that."""
+        precedence = self._queues.precedence
+        if not (precedence or self._queues.waits_before_done or self._offers.to_search or popped_later):
+            return False  # as in a burst in which everything fits
         if any(self._is_planned_too_late(other, record) for other in self._offered_beside(record)):
             return True
-        precedence = self._queues.precedence
         is_search_unfinished = any(pool in self._offers.to_search for pool in record.entry.all_pools)
         if is_search_unfinished and precedence.allowance.covers_equal_levels(now):
             return True
 
         earlier = [other.entry for other in self._woken_before(record) if self._is_worth_waiting_for(other, record)]
+        # A driver pops ahead as if each Run were placed. If some were not, another share may be the smallest by now.
+        earlier += [other.entry for other in popped_later if self._is_earlier(other, record)]
         if any(precedence.can_afford(entry, record.entry, now) for entry in earlier):
             return True
         if any(entry.level > record.entry.level for entry in earlier):
@@ -54,9 +58,6 @@ class Outranking:
         if first is not None and self._is_planned_too_late(self._queues.records[first.uid], record):
             yield self._queues.records[first.uid]
 
-        # A driver pops ahead as if each Run were placed. If some were not, another share may be the smallest by now.
-        yield from (other for other in self._queues.first_popped_after(record) if self._is_earlier(other, record))
-
         # An entry would be woken by now if its Done had arrived. For example, its Plan has found no Node, a Pod has
         # ended since, and the driver's Done is still on its way.
         for attempt, coming_wait in self._queues.waits_before_done.items():
@@ -71,9 +72,8 @@ class Outranking:
         return not is_planned_first and self._is_earlier(other, record)
 
     def _is_earlier(self, other: EntryRecord, record: EntryRecord) -> bool:
-        if self._queues.shares.lane_of(other.entry) == self._queues.shares.lane_of(record.entry):
-            return other.entry.order < record.entry.order
-        return self._queues.order_before(other) < self._queues.order_before(record)
+        order_of = self._queues.shares.order_of
+        return order_of(other.entry) < order_of(record.entry)
 
     def _is_worth_waiting_for(self, other: EntryRecord, record: EntryRecord) -> bool:
         """All Nodes are one pool, so an older Pod of the same level most often waits for other Nodes."""

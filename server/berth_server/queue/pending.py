@@ -22,7 +22,7 @@ be tried now is skipped. An entry whose wait says nothing about equal entries, s
 `now` is always monotonic seconds from the caller, so a jump of the wall clock neither delays nor releases an entry.
 """
 
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Final
 
 from berth_server.objects.changes import ChangeKind
@@ -183,7 +183,8 @@ class PendingQueue(QueueReads):
         if event.kind in _CHANGES_OF_CAPACITY:
             self.shares.resize(event.pool)
         self._offers.happened(event)
-        return self._classes.clear_classes(self._queues.waiting.woken_by(event), now)
+        woken = self._queues.waiting.woken_by(event)
+        return self._classes.clear_classes(woken, now) if woken else 0
 
     def refresh(self, uid: str, now: float) -> None:
         """Give the entry's class an attempt for the sake of its message, if it was ruled out without one."""
@@ -355,10 +356,16 @@ class PendingQueue(QueueReads):
         record = self._queues.in_flight.get(attempt)
         if record is None:
             return False
+        if not self.shares.has_competitor(record.entry):
+            return self._is_outranked(record, (), now)
+        with self._queues.at_turn_of(record) as popped_later:
+            return self._is_outranked(record, popped_later, now)
+
+    def _is_outranked(self, record: EntryRecord, popped_later: Sequence[EntryRecord], now: float) -> bool:
         self._classes.review_probes(now)
         for pool in record.entry.all_pools:
             self._classes.make_offer(pool, now)  # a place may have been freed since the Pop
-        return self._outranking.is_outranked(record, now)
+        return self._outranking.is_outranked(record, popped_later, now)
 
     def may_fit_before(self, entry: QueueEntry, now: float) -> bool:
         """Whether this or an earlier entry of the pool is woken, and has yet to be planned or ruled out."""

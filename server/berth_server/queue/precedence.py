@@ -52,6 +52,9 @@ class Precedence:
         self._woken: dict[str, QueueEntry] = {}
         self.allowance = Allowance()
 
+    def __len__(self) -> int:
+        return len(self._woken)
+
     def add(self, entry: QueueEntry) -> None:
         """Add a woken entry, or update it."""
         self.discard(entry.uid)

@@ -15,7 +15,8 @@ A *share* is the Runs with one value of the label `shareBy`, such as a team. Its
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from itertools import chain
 from math import inf
 
@@ -147,14 +148,21 @@ class SubQueues:
         of_own_share = [other for other in later if (other.pool, other.share) == (entry.pool, entry.share)]
         return self.shares.order_without(entry, of_own_share)
 
-    def first_popped_after(self, record: EntryRecord) -> Iterable[EntryRecord]:
-        """Return for each share of the entry's pool its first unplanned attempt that was popped after this one."""
-        firsts: dict[str | None, EntryRecord] = {}
-        if self.shares.has_competitor(record.entry):
-            for attempt, entry in self._unplanned.items():
-                if attempt > record.attempt and entry.pool == record.entry.pool:
-                    firsts.setdefault(entry.share, self.in_flight[attempt])
-        return firsts.values()
+    @contextmanager
+    def at_turn_of(self, record: EntryRecord) -> Iterator[list[EntryRecord]]:
+        """During the block, count neither this attempt nor the later ones of its pool for their shares. Yield these."""
+        pool = record.entry.pool
+        later = {
+            each: entry for each, entry in self._unplanned.items() if each >= record.attempt and entry.pool == pool
+        }
+        for attempt in later:
+            self.note_planned(attempt)
+        try:
+            yield [self.in_flight[attempt] for attempt in later]
+        finally:
+            self._unplanned |= later
+            for entry in later.values():
+                self.shares.expect(entry)
 
     def clear_again_at(self, entry_class: EntryClass, at: float) -> None:
         """Let a cleared class back off until that time."""

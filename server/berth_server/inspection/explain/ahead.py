@@ -11,7 +11,7 @@ from berth_server.groups.model.assembly import members_below
 from berth_server.objects.item import SLOTS, is_waiting
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
-from berth_server.placement.cycle.prospect import Prospect
+from berth_server.placement.cycle.prospect import RunProspect
 from berth_server.queue.entry import QueueEntry
 from berth_server.queue.pending import PendingQueue
 
@@ -30,7 +30,7 @@ class Ahead:
         self._state = reader.state
         self._queue = queue
         self._firsts: dict[PoolKey, list[QueueEntry]] = {}
-        self._prospects: dict[str, Prospect] = {}
+        self._prospects: dict[str, RunProspect] = {}
 
     def of(self, entry: QueueEntry) -> str:
         """Return a phrase such as "a higher priority (1000)", or "" if only older Runs are ahead."""
@@ -69,7 +69,7 @@ class Ahead:
         standing = self._state.kept_places.standing(other.uid)
         return standing is not None and not standing.is_soft and standing.blocks(entry.priority)
 
-    def _prospect_of(self, entry: QueueEntry) -> Prospect | None:
+    def _prospect_of(self, entry: QueueEntry) -> RunProspect | None:
         """Return None if the entry does not compete. One member stands for a group."""
         known = self._prospects.get(entry.uid)
         pool = self._state.pools.get(entry.pool)
@@ -83,7 +83,7 @@ class Ahead:
             return None
         if self._reader.member_ineligibility(item) or why_left_to_caller(self._reader, [item, root or item]):
             return None
-        self._prospects[entry.uid] = Prospect(self._reader, item)
+        self._prospects[entry.uid] = RunProspect(self._reader, item)
         return self._prospects[entry.uid]
 
     def _describe(self, other: QueueEntry, entry: QueueEntry) -> str:

@@ -81,7 +81,8 @@ class EventHandlers:
         if change.group:  # the UID of a group that was added, updated or deleted
             self._group_changed(change)
 
-        self._queue.unpin(self._causes_of_pins(change), self._reader.clock.monotonic())
+        if change.events:
+            self._queue.unpin(self._causes_of_pins(change), self._reader.clock.monotonic())
         events = change.events if len(change.events) < MANY_EVENTS else _without_duplicates(change.events)
         for event in events:
             self._apply_event(event)

@@ -29,7 +29,7 @@ from berth_server.objects.item import SLOTS, Item, is_waiting
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.updates import Update
-from berth_server.placement.cycle.prospect import Prospect
+from berth_server.placement.cycle.prospect import RunProspect
 from berth_server.placement.standing.creator import TRIES_A_CHECK, StandingCreator
 from berth_server.placement.standing.due import DueRuns
 from berth_server.placement.standing.forecast import items_placed_on
@@ -154,7 +154,7 @@ class LargeRuns:
         async for entry in pause.each(in_order):
             if not tries_left[entry.pool] or not self._due.could_fit(entry):
                 continue
-            prospect = None if entry.is_group else Prospect(self._reader, self._state.items[entry.uid])
+            prospect = None if entry.is_group else RunProspect(self._reader, self._state.items[entry.uid])
             is_large = prospect is None or prospect.needs_room
             if (prospect is None or is_large or prospect.scarce) and self._rules.is_worth_a_try(entry, is_soft=False):
                 firsts.append(entry)
@@ -201,7 +201,7 @@ class LargeRuns:
         uids = self._state.pools[entry.pool].columns().uids
         if entry.is_group:
             return frozenset(uids)
-        prospect = Prospect(self._reader, self._state.items[entry.uid])
+        prospect = RunProspect(self._reader, self._state.items[entry.uid])
         return frozenset(compress(uids, prospect.is_usable) if prospect.needs_room else ())
 
     def _pods_with_free_slot(self, entry: QueueEntry) -> frozenset[str]:
@@ -264,6 +264,6 @@ class LargeRuns:
 
 
 def _may_be_large(item: Item, least_free: dict[str, int]) -> bool:
-    """A cheap test that spares most Runs a `Prospect`."""
+    """A cheap test that spares most Runs a `RunProspect`."""
     scarce = [amount for resource, amount in item.requests if amount > least_free.get(resource, 0)]
     return bool(item.effects) or len(scarce) > 2 or max(scarce, default=0) > 1
