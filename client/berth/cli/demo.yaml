@@ -874,6 +874,12 @@ kind: Run
 metadata: {name: train-vision-3, namespace: data, creationTimestamp: "2025-12-31T23:54:00Z"}
 spec: {runtime: gpu, mode: {task: {}}, resources: {requests: {gpu: "1", memory: 8Gi}}, timeout: 30m}
 ---
+# Little gpu and much memory: only gpu-3 has that much left.
+apiVersion: kruntimes.io/v1alpha1
+kind: Run
+metadata: {name: infer-batch, namespace: data, creationTimestamp: "2025-12-31T23:54:03Z"}
+spec: {runtime: gpu, mode: {task: {}}, resources: {requests: {gpu: "1", memory: 44Gi}}}
+---
 # All four of one Pod: waits until a Pod is empty (InsufficientCapacity).
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
@@ -885,12 +891,6 @@ apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: pretrain-giant, namespace: data, creationTimestamp: "2025-12-31T23:54:10Z"}
 spec: {runtime: gpu, mode: {task: {}}, resources: {requests: {gpu: "8", memory: 96Gi}}}
----
-# Little gpu and much memory: only gpu-3 has that much left.
-apiVersion: kruntimes.io/v1alpha1
-kind: Run
-metadata: {name: infer-batch, namespace: data, creationTimestamp: "2025-12-31T23:54:15Z"}
-spec: {runtime: gpu, mode: {task: {}}, resources: {requests: {gpu: "1", memory: 44Gi}}}
 ---
 
 # --- Runs of web that are under way -----------------------------------------------------------------------------------
