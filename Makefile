@@ -420,7 +420,7 @@ bench.runs = $(WITH_APISERVER) $(BIN)/python -m benchmarks.real_cluster.runs $(K
 bench.headline = $(WITH_APISERVER) $(BIN)/python -m benchmarks.lived_in.headline
 bench.full-size = $(WITH_APISERVER) $(BIN)/python -m benchmarks.lived_in.full_size
 bench.lived-in = $(WITH_APISERVER) $(BIN)/python -m benchmarks.lived_in
-bench.peers = $(WITH_APISERVER) $(BIN)/python -m benchmarks.peers --chart docs/images/peers.svg
+bench.peers = mkdir -p build && $(WITH_APISERVER) $(BIN)/python -m benchmarks.peers --chart build/peers.svg
 bench.sizing = $(WITH_APISERVER) $(BIN)/python -m benchmarks.real_cluster.sizing
 
 .PHONY: bench

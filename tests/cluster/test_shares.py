@@ -21,7 +21,7 @@ from testkit.files.markdown import examples
 from testkit.paths import ROOT
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
-URGENT, POLICY, BINDING = yaml.safe_load_all((ROOT / "examples/run-priority.yaml").read_text())
+URGENT, POLICY, BINDING, ROLE = yaml.safe_load_all((ROOT / "examples/run-priority.yaml").read_text())
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 ADMISSION = "/apis/admissionregistration.k8s.io/v1"
 
@@ -96,8 +96,7 @@ async def test_the_policy_limits_who_may_use_a_class(cluster):
             await user.patch("Run", "default", "plain", {"metadata": {"labels": labels}}, status=False)
         await api.create(run_manifest("default", "urgent", labels=labels))
         await user.patch("Run", "default", "urgent", {"metadata": {"labels": {"other": "edit"}}}, status=False)
-        use = {"apiGroups": ["scheduling.k8s.io"], "resources": ["priorityclasses"], "verbs": ["use"]}
-        grant(cluster, "urgent", use | {"resourceNames": ["urgent"]})
+        grant(cluster, "urgent", *ROLE["rules"])
         await eventually(lambda: answers("accepted"))
 
 

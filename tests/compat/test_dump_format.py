@@ -40,6 +40,7 @@ FORMAT_2 = [
     "dump-2-796af363-held",
     "dump-2-12cef179-held",
     "dump-2-a6e71e3b-held",
+    "dump-2-7cd2305f-shares",
 ]
 NOT_IN_THE_QUEUE = {"PENDING_STATE_OTHER_SCHEDULER", "PENDING_STATE_NOT_QUEUED"}
 
@@ -68,6 +69,18 @@ def mark_reserved(entries, lists):
             entry["state"] = "PENDING_STATE_RESERVED"
 
 
+def in_order_of_whole_shares(entries):
+    """Correct the stored list: 0.5.0 counted the session of team a as one slot, although it holds a whole Pod."""
+    by_name = {entry["item"]["name"]: entry for entry in entries}
+    for name in ("a-2", "a-3"):
+        by_name[name]["behind"] = "a smaller share (its own team uses 67% of the pool's slots, the other 33%)"
+    pool_positions = {"b-1": 1, "mine": 1, "b-2": 2, "a-2": 3, "a-3": 4}
+    return [
+        by_name[name] | {"position": position, "poolPosition": pool_position}
+        for position, (name, pool_position) in enumerate(pool_positions.items(), 1)
+    ]
+
+
 @pytest.mark.costly
 @pytest.mark.parametrize("name", FORMAT_1 + FORMAT_2)
 def test_a_dump_lists_the_same_objects_use_and_reservations(name):
@@ -82,6 +95,8 @@ def test_a_dump_lists_the_same_objects_use_and_reservations(name):
             actual["items"] = [each for each in actual["items"] if each["state"] not in NOT_IN_THE_QUEUE]
         if what == "pending":
             mark_reserved(expected.get("items", ()), json.loads(lists))
+        if what == "pending" and name == "dump-2-7cd2305f-shares":
+            expected["items"] = in_order_of_whole_shares(expected["items"])
         assert restricted_to(expected, actual) == expected, what
         # JSON omits a use of zero, so a new `used` is a difference and not a new field.
         assert result.stdout.count('"used"') == json.dumps(expected).count('"used"'), what

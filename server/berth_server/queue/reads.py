@@ -80,7 +80,8 @@ class QueueReads:
 
     def unschedulable(self) -> list[str]:
         """Return the UIDs of the entries that `waits_for_event` is true of, unordered."""
-        return [uid for each in self._queues.waiting.classes() if self._waits_for_event(each) for uid in each.members]
+        classes = filter(self._waits_for_event, self._queues.waiting.classes())
+        return [uid for each in classes for uid in each.members]
 
     def short_of_capacity(self, whole_class_if_first: Container[str] = ()) -> Iterator[QueueEntry]:
         """Yield the entries that wait for capacity, from which the owners of standing reservations are chosen.

@@ -1,4 +1,4 @@
-"""Runs the churn test for as long as you like, and prints its report: `make soak-churn`."""
+"""Runs the churn test for as long as you like, and prints its report: `make soak NAME=churn`."""
 
 import secrets
 import shutil
