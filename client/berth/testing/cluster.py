@@ -85,7 +85,10 @@ class Cluster:
         self._stack.close()
 
     def create(self, manifest: Manifest) -> dict[str, Any]:
-        """Create an object, status included, and return the stored object. The namespace defaults to `default`."""
+        """Create an object, status included, and return the stored object. The namespace defaults to `default`.
+
+        It gets the defaults and the priority that it would get in a file, from the classes that exist by now.
+        """
         self._loop.run(self._server.create(manifest))
         return self.get(manifest)
 

@@ -41,6 +41,10 @@ class Scheme:
         """Return the API for a store name. An unknown kind is assumed to be namespaced, with no status subresource."""
         return self._apis.get(name) or Api(name, has_status=False)
 
+    def is_known(self, name: str) -> bool:
+        """Whether a store name is that of a watched or a well-known kind."""
+        return name in self._apis
+
     def is_needed(self, name: str) -> bool:
         """Whether objects with this store name can affect a placement, so that a file's loader must not skip them."""
         # PriorityClasses give the Pods in a file their priority.

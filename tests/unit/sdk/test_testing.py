@@ -103,6 +103,44 @@ def test_a_wrong_object_is_refused(manifest: dict[str, Any], want: str) -> None:
             cluster.create(manifest)
 
 
+def manifest_of(kind, api="v1", **fields):
+    return {"apiVersion": api, "kind": kind, "metadata": {"name": "x"}, **fields}
+
+
+def pod_with(**spec):
+    return manifest_of("Pod", spec={"containers": [{"name": "c", "resources": {"limits": {"cpu": "1"}}}], **spec})
+
+
+HIGH = manifest_of("PriorityClass", "scheduling.k8s.io/v1", value=7, preemptionPolicy="Never")
+LIMITS = manifest_of("LimitRange", spec={"limits": [{"type": "Container", "defaultRequest": {"memory": "3Gi"}}]})
+SANDBOX = manifest_of("RuntimeClass", "node.k8s.io/v1", overhead={"podFixed": {"cpu": "1"}})
+
+
+@pytest.mark.parametrize(
+    ("objects", "want"),
+    [
+        pytest.param([HIGH, pod_with(priorityClassName="x")], '"priority": 7', id="class"),
+        pytest.param([HIGH | {"globalDefault": True}, pod_with()], '"priority": 7', id="default class"),
+        pytest.param(
+            [HIGH | {"globalDefault": True}, pod_group("g") | {"metadata": {"name": "g"}}], '"priority": 7', id="group"
+        ),
+        pytest.param([LIMITS, pod_with()], "3Gi", id="LimitRange"),
+        pytest.param([SANDBOX, pod_with(runtimeClassName="x")], "overhead", id="RuntimeClass"),
+        pytest.param([manifest_of("Node", status={"capacity": {"cpu": "1"}})], "allocatable", id="Node"),
+        pytest.param([manifest_of("Workload", "scheduling.k8s.io/v1beta1", spec={})], "Workload", id="Workload"),
+        pytest.param([manifest_of("Deployment", "apps/v1", spec={})], "Deployment", id="Deployment"),
+    ],
+)
+def test_a_created_object_equals_that_of_a_file(tmp_path, objects, want):
+    path = tmp_path / "cluster.json"
+    path.write_text(json.dumps(objects))
+    with Cluster(path) as loaded, Cluster() as empty:
+        *_, created = map(empty.create, objects)
+        assert created | {"metadata": None} == loaded.get(created) | {"metadata": None}
+        empty.delete(created)
+    assert want in json.dumps(created)
+
+
 def test_no_thread_is_left() -> None:
     """No thread remains after the block ends, or after a failed start."""
     with Cluster(driver=True):

@@ -1,6 +1,7 @@
 """Changes the cluster of an embedded server, for `berth.testing`. Each method waits until the server reacts."""
 
 import asyncio
+import logging
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Final
@@ -8,7 +9,11 @@ from typing import Any, Final
 import msgspec
 
 from berth_server.api.ports import KubeError, ObjectRef
+from berth_server.kinds.pod.simulation.admission.handwritten import HandwrittenDefaults
+from berth_server.kube.memory.errors import ManifestError
+from berth_server.kube.memory.manifests import admit
 from berth_server.kube.memory.store import EmbeddedStore
+from berth_server.kube.memory.unpack import validate_object
 from berth_server.kube.scheme import Scheme
 from berth_server.objects.decode import DecodeError
 from berth_server.placement.service import PlacementService
@@ -40,13 +45,19 @@ class EmbeddedCluster:
             return self._store.get(self._ref(manifest))
 
     async def create(self, manifest: Manifest) -> None:
-        """Store an object with its status."""
+        """Store an object with its status. It is checked and completed like an object in a file."""
         ref = self._ref(manifest)
-        with_namespace = {**manifest, "metadata": {**manifest["metadata"], "namespace": ref.namespace}}
+        plain = msgspec.to_builtins(manifest, enc_hook=dict)  # the hook converts mappings that are no dicts
+        plain["metadata"]["namespace"] = ref.namespace
         with _as_value_errors():
-            self._scheme.decoder.decode(ref.kind, msgspec.json.encode(with_namespace))
-            self._store.load([with_namespace])
+            checked = validate_object("create", manifest["kind"], plain, self._scheme)
+            admitted = admit(checked, self._objects_of, HandwrittenDefaults, logging.getLogger(__name__).warning)
+            self._store.load([admitted])
         await self._wait_for_reaction(ref.kind, self._store.version)
+
+    def _objects_of(self, kind: str, namespace: str) -> dict[str, dict[str, Any]]:
+        objects = map(msgspec.json.decode, self._store.sources(kind, namespace))
+        return {each["metadata"]["name"]: each for each in objects}
 
     async def patch_status(self, manifest: Manifest, status: Manifest) -> None:
         """Merge `status` into the current status of the object."""
@@ -75,6 +86,8 @@ class EmbeddedCluster:
 
     async def _wait_for_reaction(self, kind: str, version: int) -> None:
         """Wait until the server has seen `version` of a kind and, with a driver, has placed what now fits."""
+        if kind not in self._scheme.followed:
+            return  # the server reads such an object only when it is asked
         # After `patience` seconds without that version, the kind is listed again.
         await self._service.ingest.catch_up(kind, version, patience=1.0)
         if self._has_driver:
@@ -102,8 +115,8 @@ class EmbeddedCluster:
         if "kind" not in manifest or not isinstance(metadata, Mapping) or not metadata.get("name"):
             raise ValueError("an object needs kind and metadata.name")
         kind = self._scheme.store_name(dict(manifest))
-        if kind not in self._scheme.followed:
-            raise ValueError(f"kind: the server does not read {kind}, only {', '.join(self._scheme.followed)}")
+        if not self._scheme.is_known(kind) and not manifest.get("apiVersion"):
+            raise ValueError(f"kind: the server does not read {kind}: correct it, or add the object's apiVersion")
 
         namespace = ""
         if self._scheme.api(kind).namespaced:
@@ -115,5 +128,5 @@ class EmbeddedCluster:
 def _as_value_errors() -> Iterator[None]:
     try:
         yield
-    except (KubeError, DecodeError) as error:
+    except (KubeError, DecodeError, ManifestError) as error:
         raise ValueError(str(error)) from None

@@ -256,6 +256,15 @@ _UIDS: Final = uuid.uuid5(uuid.NAMESPACE_DNS, "berth.dev")
 _WITH_PRIORITY: Final = ("Pod", POD_GROUP, COMPOSITE_POD_GROUP)
 
 
+def admit(
+    manifest: ManifestObject, objects_of: _ObjectsOf, defaults: DefaultsFactory, note: Callable[[str], None]
+) -> JSON:
+    """Return an object that joins a loaded cluster, with the defaults and the priority that it would get in a file."""
+    defaulted = _with_own_defaults(manifest, defaults(objects_of))
+    [admitted] = _with_priorities_from(PriorityClasses(objects_of("PriorityClass", "")), [defaulted], note)
+    return admitted.whole()
+
+
 def with_defaults(objects: list[ManifestObject], defaults: DefaultsFactory) -> Iterator[ManifestObject]:
     """Yield the objects, with the defaults of those that no API server has stored."""
     by_scope: defaultdict[tuple[str, str], list[ManifestObject]] = defaultdict(list)
@@ -264,14 +273,17 @@ def with_defaults(objects: list[ManifestObject], defaults: DefaultsFactory) -> I
     complete = defaults(lambda kind, namespace: {each.name: each.whole() for each in by_scope[kind, namespace]})
 
     for manifest in objects:
-        completed = None if manifest.version else complete(manifest.kind, manifest.namespace, manifest.source())
-        if completed is None:
-            yield manifest
-        elif isinstance(manifest.raw, Verbatim):
-            source = msgspec.Raw(msgspec.json.encode(completed))
-            yield structs.replace(manifest, raw=structs.replace(manifest.raw, source=source, decoded=None))
-        else:
-            yield structs.replace(manifest, raw=completed)
+        yield _with_own_defaults(manifest, complete)
+
+
+def _with_own_defaults(manifest: ManifestObject, complete: _Complete) -> ManifestObject:
+    completed = None if manifest.version else complete(manifest.kind, manifest.namespace, manifest.source())
+    if completed is None:
+        return manifest
+    if isinstance(manifest.raw, Verbatim):
+        source = msgspec.Raw(msgspec.json.encode(completed))
+        return structs.replace(manifest, raw=structs.replace(manifest.raw, source=source, decoded=None))
+    return structs.replace(manifest, raw=completed)
 
 
 def with_priorities(objects: list[ManifestObject], note: Callable[[str], None]) -> Iterator[ManifestObject]:
@@ -281,7 +293,12 @@ def with_priorities(objects: list[ManifestObject], note: Callable[[str], None]) 
     default class. `note` gets a line for each class that is missing.
     """
     class_manifests = {manifest.name: manifest.whole() for manifest in objects if manifest.kind == "PriorityClass"}
-    classes = PriorityClasses(class_manifests)
+    return _with_priorities_from(PriorityClasses(class_manifests), objects, note)
+
+
+def _with_priorities_from(
+    classes: PriorityClasses, objects: list[ManifestObject], note: Callable[[str], None]
+) -> Iterator[ManifestObject]:
     missing_classes: dict[str, str] = {}  # by the name of the class, the title of the first object that needs it
     for manifest in objects:
         if not _may_need_class(manifest, classes):
