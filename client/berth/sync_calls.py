@@ -74,7 +74,7 @@ class BlockingCalls(ABC):
         brief: bool = False,
         details: bool = False,
     ) -> placement_pb.ScoreResponse:
-        """Rank the feasible or named candidates, and report which one `plan` would choose. Changes nothing.
+        """Rank the feasible or named candidates, and report which of them `plan` would choose. Changes nothing.
 
         `reserve` takes the response. With `details`, each score says what it measured. With `brief`, the rows are text.
         """

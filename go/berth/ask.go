@@ -13,7 +13,7 @@ func (c *Client) Filter(ctx context.Context, item *berthv1.Item) (*berthv1.Filte
 	return c.placement.Filter(ctx, &berthv1.FilterRequest{Item: item})
 }
 
-// Score ranks the candidates that can take the item, the best first. If candidates are named, it reports only those.
+// Score ranks the candidates that can take the item, the best first. If candidates are named, it chooses among those.
 // It changes nothing, and needs no UID. If nothing fits, Chosen is nil and the Verdict says why.
 func (c *Client) Score(ctx context.Context, item *berthv1.Item, candidates ...string) (*berthv1.ScoreResponse, error) {
 	return c.placement.Score(ctx, &berthv1.ScoreRequest{Item: item, Candidates: candidates})
@@ -30,6 +30,8 @@ func (c *Client) Reserve(ctx context.Context, scored *berthv1.ScoreResponse, opt
 		return c.Hold(ctx, scored.GetItem(), options)
 	case scored.GetMissingRight() != "":
 		return nil, invalid("Score shows its choice only with the right to %s: use Hold", scored.GetMissingRight())
+	case scored.GetVerdict() == nil || scored.GetVerdict().GetCode() == berthv1.VerdictCode_VERDICT_CODE_FITS:
+		return nil, notPlaced("NoNamedCandidateFits", "none of the named candidates fits: the answer of Score says why")
 	}
 	return nil, notPlaced(scored.GetVerdict().GetReason(), scored.GetVerdict().GetMessage())
 }

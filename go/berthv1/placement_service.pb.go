@@ -567,7 +567,7 @@ type ScoreResponse struct {
 	Snapshot  *Snapshot              `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	Pool      *Pool                  `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
 	Diagnosis *Diagnosis             `protobuf:"bytes,3,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
-	// The candidate that Plan would choose. Unset if nothing fits.
+	// The candidate that Plan would choose. If `candidates` leaves that one out, the best of them. Unset if none fits.
 	Chosen *CandidateRef      `protobuf:"bytes,4,opt,name=chosen,proto3" json:"chosen,omitempty"`
 	Rows   []*ScoredCandidate `protobuf:"bytes,5,rep,name=rows,proto3" json:"rows,omitempty"`
 	// The requested names that are not in the pool.
@@ -578,7 +578,9 @@ type ScoreResponse struct {
 	// The item with its UID, as Reserve needs it. Unset for a manifest.
 	Item *Item `protobuf:"bytes,9,opt,name=item,proto3" json:"item,omitempty"`
 	// In a brief answer, a line for each row: the name, and the total or the reason.
-	Brief         []string `protobuf:"bytes,10,rep,name=brief,proto3" json:"brief,omitempty"`
+	Brief []string `protobuf:"bytes,10,rep,name=brief,proto3" json:"brief,omitempty"`
+	// In a brief answer, the UID of each row by its name, as Reserve needs it.
+	Uids          map[string]string `protobuf:"bytes,11,rep,name=uids,proto3" json:"uids,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -679,6 +681,13 @@ func (x *ScoreResponse) GetItem() *Item {
 func (x *ScoreResponse) GetBrief() []string {
 	if x != nil {
 		return x.Brief
+	}
+	return nil
+}
+
+func (x *ScoreResponse) GetUids() map[string]string {
+	if x != nil {
+		return x.Uids
 	}
 	return nil
 }
@@ -2781,7 +2790,7 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"candidates\x18\x04 \x03(\tR\n" +
 	"candidates\x12\x14\n" +
 	"\x05brief\x18\x05 \x01(\bR\x05brief\x12\x18\n" +
-	"\adetails\x18\x06 \x01(\bR\adetails\"\xb0\x03\n" +
+	"\adetails\x18\x06 \x01(\bR\adetails\"\xa0\x04\n" +
 	"\rScoreResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\"\n" +
 	"\x04pool\x18\x02 \x01(\v2\x0e.berth.v1.PoolR\x04pool\x121\n" +
@@ -2793,7 +2802,11 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\rmissing_right\x18\b \x01(\tR\fmissingRight\x12\"\n" +
 	"\x04item\x18\t \x01(\v2\x0e.berth.v1.ItemR\x04item\x12\x14\n" +
 	"\x05brief\x18\n" +
-	" \x03(\tR\x05brief\"\xe4\x01\n" +
+	" \x03(\tR\x05brief\x125\n" +
+	"\x04uids\x18\v \x03(\v2!.berth.v1.ScoreResponse.UidsEntryR\x04uids\x1a7\n" +
+	"\tUidsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe4\x01\n" +
 	"\vPlanRequest\x12\"\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemR\x04item\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\x12-\n" +
@@ -2988,7 +3001,7 @@ func file_berth_v1_placement_service_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_placement_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_berth_v1_placement_service_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_berth_v1_placement_service_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_berth_v1_placement_service_proto_goTypes = []any{
 	(IneligibleReason)(0),               // 0: berth.v1.IneligibleReason
 	(BindOutcome)(0),                    // 1: berth.v1.BindOutcome
@@ -3028,126 +3041,128 @@ var file_berth_v1_placement_service_proto_goTypes = []any{
 	(*BindTarget)(nil),                  // 35: berth.v1.BindTarget
 	(*BindRequest)(nil),                 // 36: berth.v1.BindRequest
 	(*BindResponse)(nil),                // 37: berth.v1.BindResponse
-	nil,                                 // 38: berth.v1.Failure.MetadataEntry
-	nil,                                 // 39: berth.v1.RenewReservationsResponse.FailuresEntry
-	(*Item)(nil),                        // 40: berth.v1.Item
-	(*ReadOptions)(nil),                 // 41: berth.v1.ReadOptions
-	(*CandidateRef)(nil),                // 42: berth.v1.CandidateRef
-	(*Rejection)(nil),                   // 43: berth.v1.Rejection
-	(*Snapshot)(nil),                    // 44: berth.v1.Snapshot
-	(*Pool)(nil),                        // 45: berth.v1.Pool
-	(*Diagnosis)(nil),                   // 46: berth.v1.Diagnosis
-	(*Verdict)(nil),                     // 47: berth.v1.Verdict
-	(*ScoredCandidate)(nil),             // 48: berth.v1.ScoredCandidate
-	(*durationpb.Duration)(nil),         // 49: google.protobuf.Duration
-	(*Reservation)(nil),                 // 50: berth.v1.Reservation
-	(*timestamppb.Timestamp)(nil),       // 51: google.protobuf.Timestamp
-	(*ObjectKey)(nil),                   // 52: berth.v1.ObjectKey
+	nil,                                 // 38: berth.v1.ScoreResponse.UidsEntry
+	nil,                                 // 39: berth.v1.Failure.MetadataEntry
+	nil,                                 // 40: berth.v1.RenewReservationsResponse.FailuresEntry
+	(*Item)(nil),                        // 41: berth.v1.Item
+	(*ReadOptions)(nil),                 // 42: berth.v1.ReadOptions
+	(*CandidateRef)(nil),                // 43: berth.v1.CandidateRef
+	(*Rejection)(nil),                   // 44: berth.v1.Rejection
+	(*Snapshot)(nil),                    // 45: berth.v1.Snapshot
+	(*Pool)(nil),                        // 46: berth.v1.Pool
+	(*Diagnosis)(nil),                   // 47: berth.v1.Diagnosis
+	(*Verdict)(nil),                     // 48: berth.v1.Verdict
+	(*ScoredCandidate)(nil),             // 49: berth.v1.ScoredCandidate
+	(*durationpb.Duration)(nil),         // 50: google.protobuf.Duration
+	(*Reservation)(nil),                 // 51: berth.v1.Reservation
+	(*timestamppb.Timestamp)(nil),       // 52: google.protobuf.Timestamp
+	(*ObjectKey)(nil),                   // 53: berth.v1.ObjectKey
 }
 var file_berth_v1_placement_service_proto_depIdxs = []int32{
-	40, // 0: berth.v1.FilterRequest.item:type_name -> berth.v1.Item
-	41, // 1: berth.v1.FilterRequest.read:type_name -> berth.v1.ReadOptions
-	42, // 2: berth.v1.FilterRow.candidate:type_name -> berth.v1.CandidateRef
-	43, // 3: berth.v1.FilterRow.rejections:type_name -> berth.v1.Rejection
-	44, // 4: berth.v1.FilterResponse.snapshot:type_name -> berth.v1.Snapshot
-	45, // 5: berth.v1.FilterResponse.pool:type_name -> berth.v1.Pool
-	46, // 6: berth.v1.FilterResponse.diagnosis:type_name -> berth.v1.Diagnosis
+	41, // 0: berth.v1.FilterRequest.item:type_name -> berth.v1.Item
+	42, // 1: berth.v1.FilterRequest.read:type_name -> berth.v1.ReadOptions
+	43, // 2: berth.v1.FilterRow.candidate:type_name -> berth.v1.CandidateRef
+	44, // 3: berth.v1.FilterRow.rejections:type_name -> berth.v1.Rejection
+	45, // 4: berth.v1.FilterResponse.snapshot:type_name -> berth.v1.Snapshot
+	46, // 5: berth.v1.FilterResponse.pool:type_name -> berth.v1.Pool
+	47, // 6: berth.v1.FilterResponse.diagnosis:type_name -> berth.v1.Diagnosis
 	4,  // 7: berth.v1.FilterResponse.rows:type_name -> berth.v1.FilterRow
-	47, // 8: berth.v1.FilterResponse.verdict:type_name -> berth.v1.Verdict
-	40, // 9: berth.v1.FilterResponse.item:type_name -> berth.v1.Item
-	40, // 10: berth.v1.ScoreRequest.item:type_name -> berth.v1.Item
-	41, // 11: berth.v1.ScoreRequest.read:type_name -> berth.v1.ReadOptions
-	44, // 12: berth.v1.ScoreResponse.snapshot:type_name -> berth.v1.Snapshot
-	45, // 13: berth.v1.ScoreResponse.pool:type_name -> berth.v1.Pool
-	46, // 14: berth.v1.ScoreResponse.diagnosis:type_name -> berth.v1.Diagnosis
-	42, // 15: berth.v1.ScoreResponse.chosen:type_name -> berth.v1.CandidateRef
-	48, // 16: berth.v1.ScoreResponse.rows:type_name -> berth.v1.ScoredCandidate
-	47, // 17: berth.v1.ScoreResponse.verdict:type_name -> berth.v1.Verdict
-	40, // 18: berth.v1.ScoreResponse.item:type_name -> berth.v1.Item
-	40, // 19: berth.v1.PlanRequest.item:type_name -> berth.v1.Item
-	41, // 20: berth.v1.PlanRequest.read:type_name -> berth.v1.ReadOptions
-	49, // 21: berth.v1.PlanRequest.hold:type_name -> google.protobuf.Duration
-	42, // 22: berth.v1.Fits.candidate:type_name -> berth.v1.CandidateRef
-	50, // 23: berth.v1.Fits.reservation:type_name -> berth.v1.Reservation
-	50, // 24: berth.v1.Unschedulable.reservation:type_name -> berth.v1.Reservation
-	0,  // 25: berth.v1.Ineligible.why:type_name -> berth.v1.IneligibleReason
-	51, // 26: berth.v1.Ineligible.until:type_name -> google.protobuf.Timestamp
-	42, // 27: berth.v1.AlreadyAssigned.candidate:type_name -> berth.v1.CandidateRef
-	14, // 28: berth.v1.Invalid.violations:type_name -> berth.v1.Violation
-	44, // 29: berth.v1.PlanResponse.snapshot:type_name -> berth.v1.Snapshot
-	45, // 30: berth.v1.PlanResponse.pool:type_name -> berth.v1.Pool
-	46, // 31: berth.v1.PlanResponse.diagnosis:type_name -> berth.v1.Diagnosis
-	48, // 32: berth.v1.PlanResponse.best:type_name -> berth.v1.ScoredCandidate
-	50, // 33: berth.v1.PlanResponse.reserved:type_name -> berth.v1.Reservation
-	9,  // 34: berth.v1.PlanResponse.fits:type_name -> berth.v1.Fits
-	10, // 35: berth.v1.PlanResponse.unschedulable:type_name -> berth.v1.Unschedulable
-	11, // 36: berth.v1.PlanResponse.ineligible:type_name -> berth.v1.Ineligible
-	50, // 37: berth.v1.PlanResponse.already_reserved:type_name -> berth.v1.Reservation
-	12, // 38: berth.v1.PlanResponse.already_assigned:type_name -> berth.v1.AlreadyAssigned
-	13, // 39: berth.v1.PlanResponse.invalid:type_name -> berth.v1.Invalid
-	47, // 40: berth.v1.PlanResponse.verdict:type_name -> berth.v1.Verdict
-	8,  // 41: berth.v1.PlanBatchRequest.plans:type_name -> berth.v1.PlanRequest
-	38, // 42: berth.v1.Failure.metadata:type_name -> berth.v1.Failure.MetadataEntry
-	15, // 43: berth.v1.PlanBatchResult.response:type_name -> berth.v1.PlanResponse
-	17, // 44: berth.v1.PlanBatchResult.failure:type_name -> berth.v1.Failure
-	18, // 45: berth.v1.PlanBatchResponse.results:type_name -> berth.v1.PlanBatchResult
-	40, // 46: berth.v1.ReserveRequest.item:type_name -> berth.v1.Item
-	42, // 47: berth.v1.ReserveRequest.candidate:type_name -> berth.v1.CandidateRef
-	49, // 48: berth.v1.ReserveRequest.hold:type_name -> google.protobuf.Duration
-	44, // 49: berth.v1.ReserveResponse.snapshot:type_name -> berth.v1.Snapshot
-	50, // 50: berth.v1.ReserveResponse.reservation:type_name -> berth.v1.Reservation
-	49, // 51: berth.v1.RenewReservationRequest.hold:type_name -> google.protobuf.Duration
-	50, // 52: berth.v1.RenewReservationResponse.reservation:type_name -> berth.v1.Reservation
-	50, // 53: berth.v1.GetReservationResponse.reservation:type_name -> berth.v1.Reservation
-	27, // 54: berth.v1.RenewReservationsRequest.renewals:type_name -> berth.v1.Renewal
-	49, // 55: berth.v1.Renewal.hold:type_name -> google.protobuf.Duration
-	39, // 56: berth.v1.RenewReservationsResponse.failures:type_name -> berth.v1.RenewReservationsResponse.FailuresEntry
-	40, // 57: berth.v1.WaitForReservationRequest.item:type_name -> berth.v1.Item
-	52, // 58: berth.v1.WaitForReservationRequest.pod_group:type_name -> berth.v1.ObjectKey
-	52, // 59: berth.v1.WaitForReservationRequest.composite_pod_group:type_name -> berth.v1.ObjectKey
-	49, // 60: berth.v1.WaitForReservationRequest.wait:type_name -> google.protobuf.Duration
-	49, // 61: berth.v1.WaitForReservationRequest.hold:type_name -> google.protobuf.Duration
-	2,  // 62: berth.v1.WaitForReservationRequest.scope:type_name -> berth.v1.WaitScope
-	50, // 63: berth.v1.WaitForReservationResponse.reservations:type_name -> berth.v1.Reservation
-	40, // 64: berth.v1.TransferReservationRequest.item:type_name -> berth.v1.Item
-	49, // 65: berth.v1.TransferReservationRequest.hold:type_name -> google.protobuf.Duration
-	50, // 66: berth.v1.TransferReservationResponse.reservation:type_name -> berth.v1.Reservation
-	40, // 67: berth.v1.ReleaseRequest.item:type_name -> berth.v1.Item
-	40, // 68: berth.v1.BindTarget.item:type_name -> berth.v1.Item
-	42, // 69: berth.v1.BindTarget.candidate:type_name -> berth.v1.CandidateRef
-	35, // 70: berth.v1.BindRequest.target:type_name -> berth.v1.BindTarget
-	1,  // 71: berth.v1.BindResponse.outcome:type_name -> berth.v1.BindOutcome
-	42, // 72: berth.v1.BindResponse.candidate:type_name -> berth.v1.CandidateRef
-	17, // 73: berth.v1.RenewReservationsResponse.FailuresEntry.value:type_name -> berth.v1.Failure
-	3,  // 74: berth.v1.PlacementService.Filter:input_type -> berth.v1.FilterRequest
-	6,  // 75: berth.v1.PlacementService.Score:input_type -> berth.v1.ScoreRequest
-	8,  // 76: berth.v1.PlacementService.Plan:input_type -> berth.v1.PlanRequest
-	16, // 77: berth.v1.PlacementService.PlanBatch:input_type -> berth.v1.PlanBatchRequest
-	20, // 78: berth.v1.PlacementService.Reserve:input_type -> berth.v1.ReserveRequest
-	22, // 79: berth.v1.PlacementService.RenewReservation:input_type -> berth.v1.RenewReservationRequest
-	24, // 80: berth.v1.PlacementService.GetReservation:input_type -> berth.v1.GetReservationRequest
-	26, // 81: berth.v1.PlacementService.RenewReservations:input_type -> berth.v1.RenewReservationsRequest
-	29, // 82: berth.v1.PlacementService.WaitForReservation:input_type -> berth.v1.WaitForReservationRequest
-	31, // 83: berth.v1.PlacementService.TransferReservation:input_type -> berth.v1.TransferReservationRequest
-	33, // 84: berth.v1.PlacementService.Release:input_type -> berth.v1.ReleaseRequest
-	36, // 85: berth.v1.PlacementService.Bind:input_type -> berth.v1.BindRequest
-	5,  // 86: berth.v1.PlacementService.Filter:output_type -> berth.v1.FilterResponse
-	7,  // 87: berth.v1.PlacementService.Score:output_type -> berth.v1.ScoreResponse
-	15, // 88: berth.v1.PlacementService.Plan:output_type -> berth.v1.PlanResponse
-	19, // 89: berth.v1.PlacementService.PlanBatch:output_type -> berth.v1.PlanBatchResponse
-	21, // 90: berth.v1.PlacementService.Reserve:output_type -> berth.v1.ReserveResponse
-	23, // 91: berth.v1.PlacementService.RenewReservation:output_type -> berth.v1.RenewReservationResponse
-	25, // 92: berth.v1.PlacementService.GetReservation:output_type -> berth.v1.GetReservationResponse
-	28, // 93: berth.v1.PlacementService.RenewReservations:output_type -> berth.v1.RenewReservationsResponse
-	30, // 94: berth.v1.PlacementService.WaitForReservation:output_type -> berth.v1.WaitForReservationResponse
-	32, // 95: berth.v1.PlacementService.TransferReservation:output_type -> berth.v1.TransferReservationResponse
-	34, // 96: berth.v1.PlacementService.Release:output_type -> berth.v1.ReleaseResponse
-	37, // 97: berth.v1.PlacementService.Bind:output_type -> berth.v1.BindResponse
-	86, // [86:98] is the sub-list for method output_type
-	74, // [74:86] is the sub-list for method input_type
-	74, // [74:74] is the sub-list for extension type_name
-	74, // [74:74] is the sub-list for extension extendee
-	0,  // [0:74] is the sub-list for field type_name
+	48, // 8: berth.v1.FilterResponse.verdict:type_name -> berth.v1.Verdict
+	41, // 9: berth.v1.FilterResponse.item:type_name -> berth.v1.Item
+	41, // 10: berth.v1.ScoreRequest.item:type_name -> berth.v1.Item
+	42, // 11: berth.v1.ScoreRequest.read:type_name -> berth.v1.ReadOptions
+	45, // 12: berth.v1.ScoreResponse.snapshot:type_name -> berth.v1.Snapshot
+	46, // 13: berth.v1.ScoreResponse.pool:type_name -> berth.v1.Pool
+	47, // 14: berth.v1.ScoreResponse.diagnosis:type_name -> berth.v1.Diagnosis
+	43, // 15: berth.v1.ScoreResponse.chosen:type_name -> berth.v1.CandidateRef
+	49, // 16: berth.v1.ScoreResponse.rows:type_name -> berth.v1.ScoredCandidate
+	48, // 17: berth.v1.ScoreResponse.verdict:type_name -> berth.v1.Verdict
+	41, // 18: berth.v1.ScoreResponse.item:type_name -> berth.v1.Item
+	38, // 19: berth.v1.ScoreResponse.uids:type_name -> berth.v1.ScoreResponse.UidsEntry
+	41, // 20: berth.v1.PlanRequest.item:type_name -> berth.v1.Item
+	42, // 21: berth.v1.PlanRequest.read:type_name -> berth.v1.ReadOptions
+	50, // 22: berth.v1.PlanRequest.hold:type_name -> google.protobuf.Duration
+	43, // 23: berth.v1.Fits.candidate:type_name -> berth.v1.CandidateRef
+	51, // 24: berth.v1.Fits.reservation:type_name -> berth.v1.Reservation
+	51, // 25: berth.v1.Unschedulable.reservation:type_name -> berth.v1.Reservation
+	0,  // 26: berth.v1.Ineligible.why:type_name -> berth.v1.IneligibleReason
+	52, // 27: berth.v1.Ineligible.until:type_name -> google.protobuf.Timestamp
+	43, // 28: berth.v1.AlreadyAssigned.candidate:type_name -> berth.v1.CandidateRef
+	14, // 29: berth.v1.Invalid.violations:type_name -> berth.v1.Violation
+	45, // 30: berth.v1.PlanResponse.snapshot:type_name -> berth.v1.Snapshot
+	46, // 31: berth.v1.PlanResponse.pool:type_name -> berth.v1.Pool
+	47, // 32: berth.v1.PlanResponse.diagnosis:type_name -> berth.v1.Diagnosis
+	49, // 33: berth.v1.PlanResponse.best:type_name -> berth.v1.ScoredCandidate
+	51, // 34: berth.v1.PlanResponse.reserved:type_name -> berth.v1.Reservation
+	9,  // 35: berth.v1.PlanResponse.fits:type_name -> berth.v1.Fits
+	10, // 36: berth.v1.PlanResponse.unschedulable:type_name -> berth.v1.Unschedulable
+	11, // 37: berth.v1.PlanResponse.ineligible:type_name -> berth.v1.Ineligible
+	51, // 38: berth.v1.PlanResponse.already_reserved:type_name -> berth.v1.Reservation
+	12, // 39: berth.v1.PlanResponse.already_assigned:type_name -> berth.v1.AlreadyAssigned
+	13, // 40: berth.v1.PlanResponse.invalid:type_name -> berth.v1.Invalid
+	48, // 41: berth.v1.PlanResponse.verdict:type_name -> berth.v1.Verdict
+	8,  // 42: berth.v1.PlanBatchRequest.plans:type_name -> berth.v1.PlanRequest
+	39, // 43: berth.v1.Failure.metadata:type_name -> berth.v1.Failure.MetadataEntry
+	15, // 44: berth.v1.PlanBatchResult.response:type_name -> berth.v1.PlanResponse
+	17, // 45: berth.v1.PlanBatchResult.failure:type_name -> berth.v1.Failure
+	18, // 46: berth.v1.PlanBatchResponse.results:type_name -> berth.v1.PlanBatchResult
+	41, // 47: berth.v1.ReserveRequest.item:type_name -> berth.v1.Item
+	43, // 48: berth.v1.ReserveRequest.candidate:type_name -> berth.v1.CandidateRef
+	50, // 49: berth.v1.ReserveRequest.hold:type_name -> google.protobuf.Duration
+	45, // 50: berth.v1.ReserveResponse.snapshot:type_name -> berth.v1.Snapshot
+	51, // 51: berth.v1.ReserveResponse.reservation:type_name -> berth.v1.Reservation
+	50, // 52: berth.v1.RenewReservationRequest.hold:type_name -> google.protobuf.Duration
+	51, // 53: berth.v1.RenewReservationResponse.reservation:type_name -> berth.v1.Reservation
+	51, // 54: berth.v1.GetReservationResponse.reservation:type_name -> berth.v1.Reservation
+	27, // 55: berth.v1.RenewReservationsRequest.renewals:type_name -> berth.v1.Renewal
+	50, // 56: berth.v1.Renewal.hold:type_name -> google.protobuf.Duration
+	40, // 57: berth.v1.RenewReservationsResponse.failures:type_name -> berth.v1.RenewReservationsResponse.FailuresEntry
+	41, // 58: berth.v1.WaitForReservationRequest.item:type_name -> berth.v1.Item
+	53, // 59: berth.v1.WaitForReservationRequest.pod_group:type_name -> berth.v1.ObjectKey
+	53, // 60: berth.v1.WaitForReservationRequest.composite_pod_group:type_name -> berth.v1.ObjectKey
+	50, // 61: berth.v1.WaitForReservationRequest.wait:type_name -> google.protobuf.Duration
+	50, // 62: berth.v1.WaitForReservationRequest.hold:type_name -> google.protobuf.Duration
+	2,  // 63: berth.v1.WaitForReservationRequest.scope:type_name -> berth.v1.WaitScope
+	51, // 64: berth.v1.WaitForReservationResponse.reservations:type_name -> berth.v1.Reservation
+	41, // 65: berth.v1.TransferReservationRequest.item:type_name -> berth.v1.Item
+	50, // 66: berth.v1.TransferReservationRequest.hold:type_name -> google.protobuf.Duration
+	51, // 67: berth.v1.TransferReservationResponse.reservation:type_name -> berth.v1.Reservation
+	41, // 68: berth.v1.ReleaseRequest.item:type_name -> berth.v1.Item
+	41, // 69: berth.v1.BindTarget.item:type_name -> berth.v1.Item
+	43, // 70: berth.v1.BindTarget.candidate:type_name -> berth.v1.CandidateRef
+	35, // 71: berth.v1.BindRequest.target:type_name -> berth.v1.BindTarget
+	1,  // 72: berth.v1.BindResponse.outcome:type_name -> berth.v1.BindOutcome
+	43, // 73: berth.v1.BindResponse.candidate:type_name -> berth.v1.CandidateRef
+	17, // 74: berth.v1.RenewReservationsResponse.FailuresEntry.value:type_name -> berth.v1.Failure
+	3,  // 75: berth.v1.PlacementService.Filter:input_type -> berth.v1.FilterRequest
+	6,  // 76: berth.v1.PlacementService.Score:input_type -> berth.v1.ScoreRequest
+	8,  // 77: berth.v1.PlacementService.Plan:input_type -> berth.v1.PlanRequest
+	16, // 78: berth.v1.PlacementService.PlanBatch:input_type -> berth.v1.PlanBatchRequest
+	20, // 79: berth.v1.PlacementService.Reserve:input_type -> berth.v1.ReserveRequest
+	22, // 80: berth.v1.PlacementService.RenewReservation:input_type -> berth.v1.RenewReservationRequest
+	24, // 81: berth.v1.PlacementService.GetReservation:input_type -> berth.v1.GetReservationRequest
+	26, // 82: berth.v1.PlacementService.RenewReservations:input_type -> berth.v1.RenewReservationsRequest
+	29, // 83: berth.v1.PlacementService.WaitForReservation:input_type -> berth.v1.WaitForReservationRequest
+	31, // 84: berth.v1.PlacementService.TransferReservation:input_type -> berth.v1.TransferReservationRequest
+	33, // 85: berth.v1.PlacementService.Release:input_type -> berth.v1.ReleaseRequest
+	36, // 86: berth.v1.PlacementService.Bind:input_type -> berth.v1.BindRequest
+	5,  // 87: berth.v1.PlacementService.Filter:output_type -> berth.v1.FilterResponse
+	7,  // 88: berth.v1.PlacementService.Score:output_type -> berth.v1.ScoreResponse
+	15, // 89: berth.v1.PlacementService.Plan:output_type -> berth.v1.PlanResponse
+	19, // 90: berth.v1.PlacementService.PlanBatch:output_type -> berth.v1.PlanBatchResponse
+	21, // 91: berth.v1.PlacementService.Reserve:output_type -> berth.v1.ReserveResponse
+	23, // 92: berth.v1.PlacementService.RenewReservation:output_type -> berth.v1.RenewReservationResponse
+	25, // 93: berth.v1.PlacementService.GetReservation:output_type -> berth.v1.GetReservationResponse
+	28, // 94: berth.v1.PlacementService.RenewReservations:output_type -> berth.v1.RenewReservationsResponse
+	30, // 95: berth.v1.PlacementService.WaitForReservation:output_type -> berth.v1.WaitForReservationResponse
+	32, // 96: berth.v1.PlacementService.TransferReservation:output_type -> berth.v1.TransferReservationResponse
+	34, // 97: berth.v1.PlacementService.Release:output_type -> berth.v1.ReleaseResponse
+	37, // 98: berth.v1.PlacementService.Bind:output_type -> berth.v1.BindResponse
+	87, // [87:99] is the sub-list for method output_type
+	75, // [75:87] is the sub-list for method input_type
+	75, // [75:75] is the sub-list for extension type_name
+	75, // [75:75] is the sub-list for extension extendee
+	0,  // [0:75] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_placement_service_proto_init() }
@@ -3184,7 +3199,7 @@ func file_berth_v1_placement_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_placement_service_proto_rawDesc), len(file_berth_v1_placement_service_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   37,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -126,6 +126,13 @@ def test_each_answer_is_enough_for_the_next_call(grpcurl: str, *, brief: bool) -
     assert (bound["outcome"], bound["candidate"]) == ("BIND_OUTCOME_BOUND", scored["chosen"])
 
 
+def test_a_brief_score_has_the_uid_of_each_row(grpcurl: str, address: str) -> None:
+    ask = json.dumps({"item": {"run": {"namespace": "data", "name": "my-task"}}, "brief": True})
+    uids = json.loads(call(grpcurl, "-d", ask, address, "berth.v1.PlacementService/Score"))["uids"]
+    rows = score(grpcurl, address, "my-task")["rows"]
+    assert uids == {row["candidate"]["name"]: row["candidate"]["uid"] for row in rows}
+
+
 def test_a_brief_score_fits_on_a_screen(grpcurl: str, address: str) -> None:
     ask = json.dumps({"item": {"run": {"namespace": "data", "name": "my-task"}}, "limit": 3, "brief": True})
     printed = call(grpcurl, "-d", ask, address, "berth.v1.PlacementService/Score")

@@ -76,7 +76,7 @@ class PlacementCalls(Transport):
         brief: bool = False,
         details: bool = False,
     ) -> placement_pb.ScoreResponse:
-        """Rank the feasible or named candidates, and report which one `plan` would choose. Changes nothing.
+        """Rank the feasible or named candidates, and report which of them `plan` would choose. Changes nothing.
 
         `reserve` takes the response. With `details`, each score says what it measured. With `brief`, the rows are text.
         """
@@ -382,6 +382,10 @@ def _choice_of(scored: ItemLike) -> pb.CandidateRef:
     if scored.missing_right:
         message = f"`score` shows its choice only with the right to {scored.missing_right}: use `plan` or `hold`"
         raise BerthError(grpc.StatusCode.INVALID_ARGUMENT, message)
+    if not scored.HasField("verdict") or scored.verdict.code == pb.VERDICT_CODE_FITS:  # the item fits elsewhere
+        raise not_placed_error(
+            "NoNamedCandidateFits", "none of the named candidates fits: the answer of `score` says why"
+        )
     raise not_placed_error(scored.verdict.reason, scored.verdict.message)
 
 

@@ -299,6 +299,26 @@ class ScoreResponse(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class UidsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     SNAPSHOT_FIELD_NUMBER: _builtins.int
     POOL_FIELD_NUMBER: _builtins.int
     DIAGNOSIS_FIELD_NUMBER: _builtins.int
@@ -309,6 +329,7 @@ class ScoreResponse(_message.Message):
     MISSING_RIGHT_FIELD_NUMBER: _builtins.int
     ITEM_FIELD_NUMBER: _builtins.int
     BRIEF_FIELD_NUMBER: _builtins.int
+    UIDS_FIELD_NUMBER: _builtins.int
     missing_right: _builtins.str
     """Set if `chosen` and `rows` are withheld, because the caller lacks this right. `diagnosis` still has the counts."""
     @_builtins.property
@@ -319,7 +340,7 @@ class ScoreResponse(_message.Message):
     def diagnosis(self) -> _resources_pb2.Diagnosis: ...
     @_builtins.property
     def chosen(self) -> _resources_pb2.CandidateRef:
-        """The candidate that Plan would choose. Unset if nothing fits."""
+        """The candidate that Plan would choose. If `candidates` leaves that one out, the best of them. Unset if none fits."""
 
     @_builtins.property
     def rows(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.ScoredCandidate]: ...
@@ -337,6 +358,10 @@ class ScoreResponse(_message.Message):
     def brief(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """In a brief answer, a line for each row: the name, and the total or the reason."""
 
+    @_builtins.property
+    def uids(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """In a brief answer, the UID of each row by its name, as Reserve needs it."""
+
     def __init__(
         self,
         *,
@@ -350,10 +375,11 @@ class ScoreResponse(_message.Message):
         missing_right: _builtins.str = ...,
         item: _resources_pb2.Item | None = ...,
         brief: _abc.Iterable[_builtins.str] | None = ...,
+        uids: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["chosen", b"chosen", "diagnosis", b"diagnosis", "item", b"item", "pool", b"pool", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "chosen", b"chosen", "diagnosis", b"diagnosis", "item", b"item", "missing_right", b"missing_right", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "unknown_candidates", b"unknown_candidates", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "chosen", b"chosen", "diagnosis", b"diagnosis", "item", b"item", "missing_right", b"missing_right", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "uids", b"uids", "unknown_candidates", b"unknown_candidates", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

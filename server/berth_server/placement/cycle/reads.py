@@ -61,6 +61,9 @@ def score_result(evaluation: Evaluation, request: ScoreRequest) -> results.Score
 
     chosen_row = evaluation.row
     chosen = None if chosen_row == NO_ROW else candidate_at(cycle, chosen_row)
+    if names and chosen is not None and chosen.name not in names:
+        # Callers pass `chosen` to Reserve, so it must not be a candidate that they have left out.
+        chosen = next((row.candidate for row in rows if row.rejection is None), None)
     return results.ScoreResult(
         snapshot, item.pool, evaluation.diagnosis(), chosen, rows, unknown_names, verdict, item=stored
     )

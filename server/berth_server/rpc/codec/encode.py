@@ -9,6 +9,7 @@ A `put_` function fills the message that it is given. An `add_` function takes t
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
+from berth.manifests.faults import shown
 from berth.v1 import placement_service_pb2 as placement_pb
 from berth.v1 import resources_pb2 as pb
 from berth_server.api import results
@@ -60,6 +61,7 @@ def score_response(result: results.ScoreResult, *, brief: bool = False) -> place
         put_candidate(response.chosen, result.chosen)
     if brief:
         _put_brief(response, result, map(_line_of_scored, result.rows))
+        response.uids.update({row.candidate.name: row.candidate.uid for row in result.rows})
         return response
 
     _put_common_fields(response, result)
@@ -82,7 +84,7 @@ def _put_brief(
     lines: Iterable[str],
 ) -> None:
     """Fill a brief answer. It keeps whatever says that the item may not be placed."""
-    response.brief.extend(lines)
+    response.brief.extend(map(shown, lines))
     if result.verdict.code is not VerdictCode.FITS:
         put_verdict(response.verdict, result.verdict)
     for caveat in result.diagnosis.caveats:
