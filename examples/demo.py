@@ -163,7 +163,7 @@ def _row(name: str, width: int, text: str) -> Iterator[str]:
 
 def score_by_reflection(address: str, request: dict[str, Any]) -> str:
     """Call Score through gRPC reflection, without generated code, and return the response as JSON."""
-    with grpc.insecure_channel(address) as channel:
+    with grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0)]) as channel:
         pool = DescriptorPool(ProtoReflectionDescriptorDatabase(channel))
         method = pool.FindServiceByName("berth.v1.PlacementService").FindMethodByName("Score")
         call: Callable[..., Any] = channel.unary_unary(

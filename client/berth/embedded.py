@@ -9,6 +9,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from berth.extras import missing
+from berth.forks import check_grpc_is_usable
 
 if TYPE_CHECKING:
     from berth.application.helm import HelmRelease
@@ -164,6 +165,7 @@ async def replay(
 @asynccontextmanager
 async def _start(module: Any, lifetime: AbstractAsyncContextManager[Any]) -> AsyncIterator[Any]:
     """Enter a server's `lifetime`. Only an error of the start is converted, not one of the caller's block."""
+    check_grpc_is_usable()
     async with AsyncExitStack() as stack:
         with _convert_start_errors(module):
             served = await stack.enter_async_context(lifetime)

@@ -7,20 +7,27 @@ needs no Kubernetes library, which the SDK does not depend on.
 import json
 import os
 import ssl
-from contextlib import closing
+import time
+from collections.abc import Callable
+from contextlib import closing, suppress
+from functools import partial
 from http import HTTPStatus
 from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
+from threading import Thread
 from typing import Final
 from urllib.parse import quote
 
 import grpc
 
+from berth.channel import ReloadingCredentials
 from berth.errors import BerthError
 from berth.manifests.limits import read_utf8
 from berth.tokens import with_token_file
 
 ACCOUNT_FOLDER: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+READ_CA_AGAIN_SECONDS: Final = 10.0
+"""The least time between two requests for the CA. A client asks only while it has no connection."""
 
 
 def find_target(target: str, seconds: float) -> tuple[str, grpc.ChannelCredentials]:
@@ -34,6 +41,37 @@ def find_target(target: str, seconds: float) -> tuple[str, grpc.ChannelCredentia
 
 def find_server(namespace: str, name: str, seconds: float) -> tuple[str, grpc.ChannelCredentials]:
     """Return the address of a release of Berth, and credentials with this Pod's token. Raises BerthError."""
+    read = partial(_read_address_and_ca, namespace, name, seconds)
+    address, ca = read()
+    credentials = ReloadingCredentials(_PublishedCa(ca, read).current)
+    return address, with_token_file(credentials, ACCOUNT_FOLDER / "token")
+
+
+class _PublishedCa:
+    """Follows the CA in the ConfigMap. A thread reads it, so that no call to Berth waits for the API server."""
+
+    def __init__(self, ca: bytes, read: Callable[[], tuple[str, bytes]]) -> None:
+        self._ca = ca
+        self._read = read
+        self._read_at = time.monotonic()
+        self._credentials = grpc.ssl_channel_credentials(ca)
+
+    def current(self) -> grpc.ChannelCredentials:
+        """Return the last known credentials, and fetch those for a later try."""
+        if time.monotonic() - self._read_at >= READ_CA_AGAIN_SECONDS:
+            self._read_at = time.monotonic()
+            Thread(target=self._fetch, name="berth CA", daemon=True).start()
+        return self._credentials
+
+    def _fetch(self) -> None:
+        with suppress(BerthError):
+            _address, ca = self._read()
+            if ca and ca != self._ca:
+                self._ca = ca
+                self._credentials = grpc.ssl_channel_credentials(ca)
+
+
+def _read_address_and_ca(namespace: str, name: str, seconds: float) -> tuple[str, bytes]:
     config_map = f"{name}-connection"
     problem = f"cannot read the ConfigMap {namespace}/{config_map}"
     try:
@@ -49,7 +87,7 @@ def find_server(namespace: str, name: str, seconds: float) -> tuple[str, grpc.Ch
 
     match json.loads(body):
         case {"data": {"address": str(address), "ca.crt": str(ca)}}:
-            return address, with_token_file(grpc.ssl_channel_credentials(ca.encode()), ACCOUNT_FOLDER / "token")
+            return address, ca.encode()
     raise BerthError(grpc.StatusCode.FAILED_PRECONDITION, f"{problem}: it needs the keys address and ca.crt")
 
 

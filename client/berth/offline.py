@@ -77,9 +77,9 @@ class OfflineClient(Client):
         await super().close()
         await self._server.aclose()
 
-    async def _call(self, method: Any, request: Any, wait: float = 0.0) -> Any:
+    async def _send(self, method: Any, request: Any, wait: float = 0.0) -> Any:
         try:
-            answer = await super()._call(method, request, wait)
+            answer = await super()._send(method, request, wait)
         except NotFoundError as error:
             self._add_advice_to_error(error)
             raise

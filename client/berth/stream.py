@@ -59,8 +59,8 @@ class StreamClient(Client):
     the stream ends.
     """
 
-    def _connect(self, target: str) -> Connection:
-        return _StreamConnection(super()._connect(target).channel)
+    def _connection_over(self, channel: grpc.aio.Channel) -> Connection:
+        return _StreamConnection(channel)
 
 
 class _StreamConnection(Connection):

@@ -19,9 +19,10 @@ from berth.channel import DEFAULT_TARGET
 from berth.client import Client
 from berth.client.holding import Held, HeldGroup, HeldItem
 from berth.client.placement import CandidateLike
-from berth.client.transport import DEFAULT_DEADLINE, check_process
+from berth.client.transport import DEFAULT_DEADLINE
 from berth.durations import DurationLike
 from berth.errors import client_closed
+from berth.forks import check_process
 from berth.items import GroupLike, ItemLike
 from berth.loop_thread import LoopThread, NotOpenError
 from berth.notices import OnNotice

@@ -1,12 +1,16 @@
 """Builds gRPC credentials from files: a CA, a client certificate, and a token that the kubelet renews."""
 
+import ssl
 import time
 from collections.abc import Callable
+from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
 import grpc
 
+from berth.channel import ReloadingCredentials, current_credentials
 from berth.manifests.limits import TooLargeError, read_utf8
 
 READ_AGAIN_SECONDS: Final = 60.0
@@ -60,7 +64,9 @@ def with_token_file(
         raise
     except OSError:
         pass  # the file may appear before the first call
-    return grpc.composite_channel_credentials(credentials, grpc.metadata_call_credentials(token))
+    call_credentials = grpc.metadata_call_credentials(token)
+    combine = lru_cache(maxsize=1)(grpc.composite_channel_credentials)
+    return ReloadingCredentials(lambda: combine(current_credentials(credentials), call_credentials))
 
 
 def tls_credentials(
@@ -70,12 +76,42 @@ def tls_credentials(
 
     `cert_file` and `key_file` turn on mutual TLS; for `token_file` see `with_token_file`. Raises OSError for a PEM file
     that can't be read, and ValueError for a certificate without a key or the reverse.
+
+    A client reads the PEM files again whenever it has to connect, so they may be replaced while it runs.
     """
     if bool(cert_file) != bool(key_file):
         raise ValueError("a client certificate needs both cert_file and key_file")
-    credentials = grpc.ssl_channel_credentials(_read_pem(ca_file), _read_pem(key_file), _read_pem(cert_file))
+    credentials = ReloadingCredentials(_PemFiles(ca_file, cert_file, key_file).current)
     return with_token_file(credentials, token_file) if token_file else credentials
 
 
-def _read_pem(path: str | Path) -> bytes | None:
-    return read_utf8(path) if path else None
+class _PemFiles:
+    """The credentials from the last usable content of the files."""
+
+    def __init__(self, ca_file: str | Path, cert_file: str | Path, key_file: str | Path) -> None:
+        self._ca_file = ca_file
+        self._cert_file = cert_file
+        self._key_file = key_file
+        self._content = self._read()
+        self._credentials = grpc.ssl_channel_credentials(*self._content)
+
+    def current(self) -> grpc.ChannelCredentials:
+        """Read the files again. Ignore them while one is missing or half written, or the key is another's."""
+        with suppress(OSError):
+            content = self._read()
+            if content != self._content:
+                self._validate()
+                self._credentials = grpc.ssl_channel_credentials(*content)
+                self._content = content
+        return self._credentials
+
+    def _read(self) -> list[bytes | None]:
+        return [read_utf8(path) if path else None for path in (self._ca_file, self._key_file, self._cert_file)]
+
+    def _validate(self) -> None:
+        """Raises OSError. gRPC accepts any content, and then fails every handshake."""
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        if self._ca_file:
+            context.load_verify_locations(self._ca_file)
+        if self._cert_file:
+            context.load_cert_chain(self._cert_file, self._key_file, password="")  # never prompt for one

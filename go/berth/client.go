@@ -18,8 +18,8 @@ package berth
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"os"
@@ -31,7 +31,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
@@ -51,6 +50,9 @@ type Config struct {
 	Target string
 	// CAFile has the CA of Berth's certificate. Without it, TLS is off. A Unix socket never uses TLS.
 	CAFile string
+	// CertFile and KeyFile have a client certificate and its key, and need CAFile.
+	// All three files are read again for each new connection.
+	CertFile, KeyFile string
 	// TokenFile has a bearer token for the audience "berth". It needs TLS.
 	TokenFile string
 	// Timeout limits a call with all its tries, unless its context has a deadline. The default is one minute.
@@ -58,7 +60,7 @@ type Config struct {
 	// TryTimeout is how long a hold waits for an answer before it sends the request again. The default is 10 s.
 	// It doubles each time that it runs out, so that a slow server can still answer.
 	TryTimeout time.Duration
-	// DialOptions override those of this package, for example to present a client certificate.
+	// DialOptions override those of this package.
 	DialOptions []grpc.DialOption
 	// Logger gets each [Notice]. The default is [slog.Default].
 	Logger *slog.Logger
@@ -94,6 +96,10 @@ type Client struct {
 
 // NewClient returns a client, which connects at its first call. Close it when you are done.
 func NewClient(config Config) (*Client, error) {
+	hasCertificate := config.CertFile != ""
+	if hasCertificate != (config.KeyFile != "") || hasCertificate && config.CAFile == "" {
+		return nil, errors.New("a client certificate needs CertFile, KeyFile and CAFile")
+	}
 	config.Timeout = cmp.Or(config.Timeout, defaultTimeout)
 	config.TryTimeout = cmp.Or(config.TryTimeout, defaultTryTimeout)
 	target, err := config.dial(config.Target)
@@ -173,10 +179,15 @@ func (c *Client) toLeader(redirect *Error) (*grpc.ClientConn, error) {
 func (config Config) dial(target string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	transport := insecure.NewCredentials()
 	if config.CAFile != "" && !isSocket(target) {
-		var err error
-		if transport, err = credentials.NewClientTLSFromFile(config.CAFile, ""); err != nil {
-			return nil, fmt.Errorf("cannot read the CA file %s: %w", config.CAFile, err)
+		settings, err := config.loadTLS()
+		if err != nil {
+			return nil, err
 		}
+		transport = newReloadingTLS(settings, config.loadTLS)
+	}
+	if isSocket(target) {
+		// Reads take turns by connection, and on a socket the server has no address to tell connections apart.
+		options = append(options, grpc.WithUserAgent("berth-client/"+rand.Text()))
 	}
 	if config.TokenFile != "" && !isSocket(target) {
 		options = append(options, grpc.WithPerRPCCredentials(tokenFile(config.TokenFile)))

@@ -3,7 +3,6 @@ package berth
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,12 +11,16 @@ import (
 	"net/url"
 	"os"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
 )
 
 const accountFolder = "/var/run/secrets/kubernetes.io/serviceaccount/"
+
+// readCAAgain is the least time between two requests for the CA.
+const readCAAgain = 10 * time.Second
 
 // InCluster returns a client for the release "berth" in a namespace. The client calls with this Pod's own token, so
 // the Pod mounts nothing. The chart needs the values askers and ordinaryTokens.
@@ -30,7 +33,7 @@ func InCluster(ctx context.Context, namespace string) (*Client, error) {
 }
 
 // InClusterConfig is like [InCluster], for a Service with another name or a Config that you want to change.
-// It reads Berth's address and CA from the API server.
+// It reads Berth's address and CA from the API server. The CA is read again when the client connects anew.
 func InClusterConfig(ctx context.Context, namespace, name string) (Config, error) {
 	configMap := name + "-connection"
 	data, err := readConfigMap(ctx, namespace, configMap)
@@ -40,12 +43,43 @@ func InClusterConfig(ctx context.Context, namespace, name string) (Config, error
 	if data["address"] == "" || data["ca.crt"] == "" {
 		return Config{}, fmt.Errorf("the ConfigMap %s/%s needs the keys address and ca.crt", namespace, configMap)
 	}
-	transport := credentials.NewTLS(trusting([]byte(data["ca.crt"])))
+	first, err := trusting([]byte(data["ca.crt"]))
+	if err != nil {
+		return Config{}, fmt.Errorf("cannot read ca.crt of the ConfigMap %s/%s: %w", namespace, configMap, err)
+	}
+	transport := newReloadingTLS(first, inBackground(first, func() (*tls.Config, error) {
+		data, err := readConfigMap(context.Background(), namespace, configMap)
+		if err != nil {
+			return nil, err
+		}
+		return trusting([]byte(data["ca.crt"]))
+	}))
 	return Config{
 		Target:      data["address"],
 		TokenFile:   accountFolder + "token",
 		DialOptions: []grpc.DialOption{grpc.WithTransportCredentials(transport)},
 	}, nil
+}
+
+// inBackground returns a loader that answers with the last settings, and fetches those for a later connection.
+// So no connection to Berth waits for the API server.
+func inBackground(first *tls.Config, fetch func() (*tls.Config, error)) func() (*tls.Config, error) {
+	var last atomic.Pointer[tls.Config]
+	last.Store(first)
+	due := time.NewTimer(readCAAgain)
+	return func() (*tls.Config, error) {
+		select {
+		case <-due.C:
+			go func() {
+				defer due.Reset(readCAAgain)
+				if settings, err := fetch(); err == nil {
+					last.Store(settings)
+				}
+			}()
+		default:
+		}
+		return last.Load(), nil
+	}
 }
 
 // readConfigMap does without client-go, so that this module forces no version of it on a controller.
@@ -67,7 +101,11 @@ func readConfigMap(ctx context.Context, namespace, name string) (map[string]stri
 		return nil, err
 	}
 	request.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
-	transport := &http.Transport{TLSClientConfig: trusting(ca), DisableKeepAlives: true}
+	settings, err := trusting(ca)
+	if err != nil {
+		return nil, fmt.Errorf("cannot read %sca.crt: %w", accountFolder, err)
+	}
+	transport := &http.Transport{TLSClientConfig: settings, DisableKeepAlives: true}
 	client := http.Client{Transport: transport, Timeout: defaultTryTimeout}
 	response, err := client.Do(request)
 	if err != nil {
@@ -85,11 +123,4 @@ func readConfigMap(ctx context.Context, namespace, name string) (map[string]stri
 	default:
 		return nil, fmt.Errorf("the API server answers %s", response.Status)
 	}
-}
-
-// trusting returns the TLS settings that accept only the CAs in a PEM text.
-func trusting(pem []byte) *tls.Config {
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(pem)
-	return &tls.Config{RootCAs: roots}
 }

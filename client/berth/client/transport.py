@@ -2,11 +2,11 @@
 
 The other files of this package build a request, and pass it to one of three methods of `Transport`:
 
-- `_call` follows a redirect to the leader, and repeats the request during a failover. It raises every other error,
-  because the caller of a read may want to know that the server is busy or behind.
+- `_call` follows a redirect to the leader, and repeats the request during a failover and after OVER_LIMIT. It raises
+  every other error, because the caller of a read may want to know that the server is behind.
 - `_write` is for a call that reserves, waits, renews, transfers, binds or releases. It repeats the request after every
   transient error (`BerthError.passing`), such as a lost connection or a rate limit.
-- `_stream` is like `_call`, for an RPC that returns a stream.
+- `_stream` is for an RPC that returns a stream. It follows redirects and failovers.
 
 All tries of one call share one deadline. The address that the user gave as `target` may lead to any replica.
 
@@ -34,9 +34,17 @@ import grpc
 import grpc.aio
 from google.protobuf.message import Message
 
-from berth.channel import DEFAULT_TARGET, NAME_OVERRIDE, host_of, open_channel
+from berth.channel import (
+    DEFAULT_TARGET,
+    NAME_OVERRIDE,
+    ReloadingCredentials,
+    current_credentials,
+    host_of,
+    open_channel,
+)
 from berth.durations import DurationLike, to_seconds
 from berth.errors import BerthError, client_closed
+from berth.forks import check_process
 from berth.io_log import IO_LOG
 from berth.notices import UNAVAILABLE, Notices, OnNotice
 from berth.v1 import resources_pb2 as pb
@@ -57,6 +65,8 @@ _RETRY_PAUSE_SECONDS: Final = 0.25
 _LONGEST_PAUSE_SECONDS: Final = 2.0
 _ATTEMPT_SECONDS: Final = 1.0
 """The time that gRPC's own retries need. With less left, a timeout would hide the cause of the failure."""
+_READ_SECONDS: Final = 0.05
+"""The least time with which a refused read is sent again. Its connection works, so gRPC needs no retries."""
 _LOOK_SECONDS: Final = 0.02
 """How often `_poll_until_connected` reads the state of the channel."""
 NANO: Final = 10**9
@@ -67,10 +77,13 @@ Response = TypeVar("Response")
 class Connection:
     """A channel and its service stubs."""
 
-    __slots__ = ("channel", "groups", "inspection", "placement", "queue")
+    __slots__ = ("channel", "credentials", "groups", "inspection", "is_replaced", "placement", "queue")
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
         self.channel = channel
+        self.credentials: grpc.ChannelCredentials | None = None
+        """Those with which the channel was opened."""
+        self.is_replaced = False
         self.placement = PlacementServiceStub(channel)
         self.groups = GroupServiceStub(channel)
         self.inspection = InspectionServiceStub(channel)
@@ -132,7 +145,7 @@ class Transport:
         """The connection to the target, on which every call starts. None while the client is not open."""
         self._leader: _LeaderConnection | None = None
         self._closing_tasks: set[asyncio.Task[None]] = set()
-        """The tasks that close the channels to former leaders."""
+        """The tasks that close the channels that were replaced."""
         self._pid = os.getpid()
         """The process that has opened the client. A forked child must not use its connection."""
         self._has_reached_server = False
@@ -187,14 +200,27 @@ class Transport:
             await leader.connection.close()
 
     async def _call(self, method: "_Method[Request, Response]", request: Request, wait: float = 0.0) -> Response:
+        """Like `_send`, and repeat the call while the server is too busy for it."""
+        until = time.monotonic() + self._deadline + wait
+        tries = count(1)
+        while True:
+            try:
+                return await self._call_until(method, request, until)
+            except BerthError as error:
+                if error.reason != "OVER_LIMIT" or not self.waits_for_leader:
+                    raise
+                await self._pause_or_raise(error, until, next(tries), _READ_SECONDS)
+
+    async def _send(self, method: "_Method[Request, Response]", request: Request, wait: float = 0.0) -> Response:
         """Make a unary call, through redirects and failovers. `wait` adds seconds to the deadline, for a long poll."""
         connection = self._require_open_connection()
         seconds_left = self._deadline + wait
         until = time.monotonic() + seconds_left
         _log_call(request)
         while True:
+            connection = self._with_current_credentials(connection)
             try:
-                with self._as_berth_errors():
+                with self._as_berth_errors(connection):
                     response = await method(connection)(request, timeout=seconds_left)
             except BerthError as error:
                 connection = await self._next_connection(connection, error, until)
@@ -206,8 +232,8 @@ class Transport:
 
     async def _call_until(self, method: "_Method[Request, Response]", request: Request, until: float) -> Response:
         """Make one of several calls that share the monotonic deadline `until`."""
-        # `_call` adds the client's deadline to this argument, so the call gets exactly the time that is left.
-        return await self._call(method, request, until - time.monotonic() - self._deadline)
+        # `_send` adds the client's deadline to this argument, so the call gets exactly the time that is left.
+        return await self._send(method, request, until - time.monotonic() - self._deadline)
 
     async def _write(self, method: "_Method[Request, Response]", request: Request, wait: float = 0.0) -> Response:
         """Like `_call`, for a call that changes a reservation. It is repeated after every transient error."""
@@ -226,12 +252,15 @@ class Transport:
             except BerthError as error:
                 if not self._is_worth_repeating(error):
                     raise
-                may_retry = await pause_before_retry(until, next(tries), self._closed, error.retry_after)
-                if may_retry:
-                    continue
-                if self._closed.is_set():
-                    raise client_closed() from None
-                raise
+                await self._pause_or_raise(error, until, next(tries), _ATTEMPT_SECONDS)
+
+    async def _pause_or_raise(self, error: BerthError, until: float, tries: int, attempt_seconds: float) -> None:
+        """Sleep before the next try, or raise if there is none."""
+        if await pause_before_retry(until, tries, self._closed, error.retry_after, attempt_seconds):
+            return
+        if self._closed.is_set():
+            raise client_closed() from None
+        raise error
 
     def _is_worth_repeating(self, error: BerthError) -> bool:
         """Return True if a call that has failed with `error` should be sent again."""
@@ -250,17 +279,17 @@ class Transport:
         if self._has_reached_server:
             yield
             return
-        channel = self._require_open_connection().channel
-        polling = asyncio.create_task(self._poll_until_connected(channel), name="notice the connection to the server")
+        self._require_open_connection()
+        polling = asyncio.create_task(self._poll_until_connected(), name="notice the connection to the server")
         try:
             yield
         finally:
             polling.cancel()
 
-    async def _poll_until_connected(self, channel: grpc.aio.Channel) -> None:
+    async def _poll_until_connected(self) -> None:
         # gRPC's own wait for a state cannot be cancelled, and logs an error if it outlasts the event loop.
         while self._connection is not None and not self._has_reached_server:
-            self._has_reached_server = channel.get_state() is grpc.ChannelConnectivity.READY
+            self._has_reached_server = self._connection.channel.get_state() is grpc.ChannelConnectivity.READY
             await asyncio.sleep(_LOOK_SECONDS)
 
     async def _stream(self, method: "_Stream[Request, Response]", request: Request) -> AsyncGenerator[Response, None]:
@@ -273,9 +302,10 @@ class Transport:
         until = time.monotonic() + self._deadline
         _log_call(request)
         while True:
+            connection = self._with_current_credentials(connection)
             call = method(connection)(request)
             try:
-                with self._as_berth_errors():
+                with self._as_berth_errors(connection):
                     async for message in call:
                         has_begun = True
                         self._has_reached_server = True
@@ -334,7 +364,7 @@ class Transport:
         return self._connection
 
     @contextmanager
-    def _as_berth_errors(self) -> Iterator[None]:
+    def _as_berth_errors(self, connection: Connection) -> Iterator[None]:
         try:
             yield
         except grpc.aio.AioRpcError as error:
@@ -343,9 +373,28 @@ class Transport:
             # gRPC raises CancelledError both when the caller is cancelled and when the channel is closed.
             task = asyncio.current_task()
             is_caller_cancelled = task is not None and task.cancelling()
-            if self._connection is not None or is_caller_cancelled:
+            if is_caller_cancelled:
                 raise
-            raise client_closed() from None
+            if self._connection is None:
+                raise client_closed() from None
+            if connection.is_replaced:
+                raise BerthError(grpc.StatusCode.UNAVAILABLE, "the connection was replaced during the call") from None
+            raise
+
+    def _with_current_credentials(self, connection: Connection) -> Connection:
+        """Return `connection`, or its replacement if it would connect with an outdated CA or client certificate."""
+        if not isinstance(self._credentials, ReloadingCredentials):
+            return connection
+        is_connected = connection.channel.get_state() is grpc.ChannelConnectivity.READY
+        if is_connected or connection.credentials is self._credentials.current():
+            return connection
+
+        self._close_in_background(connection)
+        if self._leader is not None and connection is self._leader.connection:
+            self._leader = _LeaderConnection(self._leader.address, self._connect(self._leader.address))
+            return self._leader.connection
+        self._connection = self._connect(self.target)
+        return self._connection
 
     def _connect(self, target: str) -> Connection:
         IO_LOG.debug("Berth server %s", target)
@@ -354,7 +403,13 @@ class Transport:
         if is_redirect and self._credentials is not None:
             # This option comes first, so that the caller's own option of that name wins.
             options.insert(0, (NAME_OVERRIDE, self._name_in_certificate_of(target)))
-        return Connection(open_channel(target, credentials=self._credentials, options=options))
+        credentials = None if self._credentials is None else current_credentials(self._credentials)
+        connection = self._connection_over(open_channel(target, credentials=credentials, options=options))
+        connection.credentials = credentials
+        return connection
+
+    def _connection_over(self, channel: grpc.aio.Channel) -> Connection:
+        return Connection(channel)
 
     def _name_in_certificate_of(self, leader_address: str) -> str:
         """Return the host name against which to verify the leader's certificate.
@@ -377,19 +432,26 @@ class Transport:
         return self._leader.connection
 
     def _close_in_background(self, connection: Connection) -> None:
-        """Close the channel to a former leader, once its calls in progress have had time to finish."""
+        """Close a replaced channel, once its calls in progress have had time to finish."""
+        connection.is_replaced = True
         closing = asyncio.create_task(connection.close(grace=self._deadline))
         self._closing_tasks.add(closing)
         closing.add_done_callback(self._closing_tasks.discard)
 
 
-async def pause_before_retry(until: float, tries: int, closed: asyncio.Event, retry_after: float | None = None) -> bool:
+async def pause_before_retry(
+    until: float,
+    tries: int,
+    closed: asyncio.Event,
+    retry_after: float | None = None,
+    attempt_seconds: float = _ATTEMPT_SECONDS,
+) -> bool:
     """Sleep before the next try of a call, and return True if that try should be made.
 
     `tries` is the number of tries so far, and `retry_after` is the delay that the server has asked for. Return False at
-    once if the monotonic deadline `until` leaves no time for a retry, or when the client is `closed`.
+    once if the monotonic deadline `until` leaves no `attempt_seconds` for a retry, or when the client is `closed`.
     """
-    longest_possible_pause = until - time.monotonic() - _ATTEMPT_SECONDS
+    longest_possible_pause = until - time.monotonic() - attempt_seconds
     requested_pause = retry_after or 0.0
     if longest_possible_pause < max(requested_pause, _RETRY_PAUSE_SECONDS):
         return False
@@ -399,12 +461,6 @@ async def pause_before_retry(until: float, tries: int, closed: asyncio.Event, re
         async with asyncio.timeout(max(requested_pause, backoff)):
             await closed.wait()
     return not closed.is_set()
-
-
-def check_process(pid: int) -> None:
-    """Raise RuntimeError in a forked child, where a call on the parent's connection would hang."""
-    if pid != os.getpid():
-        raise RuntimeError("the client was opened before fork(): start processes with spawn, and open a client in each")
 
 
 def _log_call(request: object) -> None:

@@ -37,6 +37,8 @@ from berth_server.rpc.codec.manifest import POD, RUN
 
 _RETRY_PAUSES: Final = (1.0, 2.0, 5.0, 10.0)
 """The seconds between retries while no server responds. The last value repeats."""
+_ERROR_SECONDS: Final = 15.0
+"""An error is logged each time that Pop has kept failing for this long. A change of leader would be over by then."""
 _REASONS_BY_NAME: Final = {reason.value: reason for reason in Reason}
 _PERMANENT: Final = {Reason.UNAUTHENTICATED, Reason.PERMISSION_DENIED, Reason.INVALID_FIELD}
 """Errors that a retry cannot fix."""
@@ -57,6 +59,7 @@ class RemotePlacing(Placing):
         self._clock = clock
         self._log = log
         self._lease = lease
+        self._error_due = 0.0
 
     @override
     async def pop(self, *, max_items: int, wait: float) -> Sequence[PoppedItem]:
@@ -68,7 +71,10 @@ class RemotePlacing(Placing):
             except berth.BerthError as error:
                 await self._back_off_or_raise(error, earlier_failures)
                 earlier_failures += 1
+                wait = 0.0  # the client would hide the next failure for that long
             else:
+                if earlier_failures:
+                    self._log.info("the server answers again")
                 lease_until = self._clock.monotonic() + self._lease
                 return [_decode_popped(item, lease_until) for item in popped]
 
@@ -78,10 +84,13 @@ class RemotePlacing(Placing):
         if failure.reason in _PERMANENT and not error.passing:
             raise failure from None
 
+        now = self._clock.monotonic()
         if earlier_failures == 0:
+            self._error_due = now + _ERROR_SECONDS
             self._log.info("cannot pop from the server; retrying", reason=str(error))
-        elif earlier_failures == len(_RETRY_PAUSES):  # a change of leader would be over by now
-            self._log.warning("still cannot pop from the server; retrying", reason=str(error))
+        elif now >= self._error_due:
+            self._error_due = now + _ERROR_SECONDS
+            self._log.error("still cannot pop from the server; retrying", reason=str(error))
 
         pause_index = min(earlier_failures, len(_RETRY_PAUSES) - 1)
         await asyncio.sleep(_RETRY_PAUSES[pause_index])

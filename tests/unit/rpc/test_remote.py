@@ -16,6 +16,7 @@ from berth_server.driver.loop import Driver
 from berth_server.rpc.remote import RemotePlacing
 from berth_server.rpc.server import RpcServer
 from testkit.builders import run, runtime_pod
+from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.harness import Harness
 from testkit.invariants import check_one
@@ -154,7 +155,7 @@ async def test_a_server_that_is_away_is_waited_for(monkeypatch: pytest.MonkeyPat
             popped = await RemotePlacing(client, harness.clock, log, lease=LEASE).pop(max_items=1, wait=0)
     assert [each.item.name for each in popped] == ["a"]
     assert pauses == [1.0, 2.0, 5.0]
-    assert len(log.lines) == 1
+    assert [event for event, _ in log.lines] == ["cannot pop from the server; retrying", "the server answers again"]
 
 
 async def by_hand(harness: Harness) -> None:
@@ -222,3 +223,22 @@ async def test_a_slow_plan_is_not_overtaken() -> None:
         assert not first.done()
         harness.pump()
         assert [(await each).WhichOneof("result") for each in (first, second)] == ["reserved", "unschedulable"]
+
+
+@pytest.mark.parametrize(("failures", "want_errors"), [(2, 0), (3, 1), (7, 3)], ids=["failover", "outage", "long"])
+async def test_a_driver_without_a_server_keeps_logging_errors(failures, want_errors, monkeypatch):
+    clock, log, errors = FakeClock(), NullLog(), NullLog()
+    log.error = errors.error
+    back_at = clock.monotonic() + 10 * failures
+
+    class Unreachable:
+        async def pop(self, **_):
+            if clock.monotonic() >= back_at:
+                return []
+            clock.advance(10)
+            raise berth.BerthError(grpc.StatusCode.UNAVAILABLE, "bad certificate")
+
+    monkeypatch.setattr("berth_server.rpc.remote._RETRY_PAUSES", (0,))
+    await RemotePlacing(Unreachable(), clock, log, lease=LEASE).pop(max_items=1, wait=20)
+    assert [values for _, values in errors.lines] == [{"reason": "bad certificate"}] * want_errors
+    assert log.lines[-1] == ("the server answers again", {})

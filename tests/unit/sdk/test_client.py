@@ -241,7 +241,7 @@ async def test_retries_a_server_that_is_not_ready(rig: Rig, client: berth.Client
     assert len(rig.service.asked) == 4
 
 
-@pytest.mark.parametrize("reason", [Reason.OVER_LIMIT, Reason.STALE_ITEM, Reason.UNKNOWN_ITEM, Reason.INTERNAL])
+@pytest.mark.parametrize("reason", [Reason.TOO_MANY_HELD, Reason.STALE_ITEM, Reason.UNKNOWN_ITEM, Reason.INTERNAL])
 async def test_retries_nothing_else(rig: Rig, client: berth.Client, reason: Reason) -> None:
     """The other status codes describe the request or the state, so a retry would not help."""
     rig.service.failure = PlacementError(reason, "No.")

@@ -54,6 +54,14 @@ async def test_a_write_is_repeated_within_one_deadline(server, client, error, wa
     assert [(call.at, call.timeout) for call in server.calls] == [(at, 10 - at) for at in want_times]
 
 
+async def test_a_refused_read_is_repeated_within_a_short_deadline(server):
+    server.on("Score", BUSY)
+    async with berth.Client(deadline=1) as client:
+        with pytest.raises(errors.ResourceExhaustedError):
+            await client.score(POD)
+    assert [(call.at, call.timeout) for call in server.calls] == [(0, 1), (0.25, 0.75), (0.75, 0.25)]
+
+
 async def test_a_wait_extends_the_deadline_and_a_repeated_one_asks_only_for_the_rest(server, client):
     server.on("WaitForReservation", Late(19.75, BUSY), None)
     await client.pop(wait=5)
@@ -197,7 +205,7 @@ async def test_a_repeated_bind_succeeds_only_if_the_item_is_in_its_place(server,
     else:
         assert result == placement_pb.BindResponse(outcome="BIND_OUTCOME_ALREADY_BOUND", candidate=NODE)
     assert all(request.dry_run and request.item.HasField(kind.lower()) for request in server.sent("Plan"))
-    assert now() == (9 if plan is BUSY else 0)
+    assert now() == (9.95 if plan is BUSY else 0)
 
 
 async def test_a_bind_by_its_id_alone_cannot_look_for_the_item(server, client):

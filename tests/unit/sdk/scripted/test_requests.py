@@ -173,16 +173,23 @@ async def test_a_request_has_the_arguments_and_nothing_else(
         assert [(call.method, fields(call.request)) for call in server.calls] == [(want_method, want | want_more)]
 
 
-async def test_only_a_call_that_changes_a_reservation_is_repeated_for_a_busy_server(server, client):
+@pytest.mark.parametrize(
+    ("error", "want"),
+    [
+        pytest.param(refusal("RESOURCE_EXHAUSTED", "OVER_LIMIT"), READS + WRITES, id="busy"),
+        pytest.param(refusal("UNAVAILABLE", "VIEW_TOO_OLD"), WRITES, id="behind"),
+    ],
+)
+async def test_which_calls_are_repeated(server, client, error, want):
     repeated = []
     for name, arguments, method, *_ in READS + WRITES:
-        server.on(method, refusal("RESOURCE_EXHAUSTED", "OVER_LIMIT"), None)
+        server.on(method, error, None)
         try:
             await getattr(client, name)(*arguments)
-        except errors.ResourceExhaustedError:
+        except errors.BerthError:
             continue
         repeated.append(name)
-    assert repeated == [row[0] for row in WRITES]
+    assert repeated == [row[0] for row in want]
 
 
 @pytest.mark.parametrize(
@@ -194,8 +201,8 @@ async def test_only_a_call_that_changes_a_reservation_is_repeated_for_a_busy_ser
 )
 async def test_a_dry_run_is_a_read(server, client, call):
     for method in ("Plan", "PlanBatch"):
-        server.on(method, refusal("RESOURCE_EXHAUSTED", "OVER_LIMIT"), None)
-    with pytest.raises(errors.ResourceExhaustedError):
+        server.on(method, refusal("UNAVAILABLE", "VIEW_TOO_OLD"), None)
+    with pytest.raises(errors.UnavailableError):
         await call(client)
 
 

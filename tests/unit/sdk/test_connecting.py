@@ -1,0 +1,126 @@
+"""A client copes with replaced certificates, a proxy in the environment, and forks."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+import trustme
+
+import berth
+from berth import channel, in_cluster
+from berth.testing import Cluster
+from berth_server.api.errors import PlacementError, Reason
+from testkit.rpc.rig import ANY_PORT, serving
+from testkit.rpc.tls import TlsFolder
+
+
+def issue(files):
+    """Write the files of the server and of the client, and return the server's certificates."""
+    files.write()
+    own = files.callers.issue_cert("me")
+    files.put("trusted", files.servers.cert_pem.bytes())
+    files.put("me.crt", own.cert_chain_pems[0].bytes())
+    files.put("me.key", own.private_key_pem.bytes())
+    files.put("token", b"t")
+    return files.certificates(mutual=True)
+
+
+def credentials_in(folder):
+    files = {"cert_file": folder / "me.crt", "key_file": folder / "me.key", "token_file": folder / "token"}
+    return berth.tls_credentials(folder / "trusted", **files)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("is_redirected", [False, True], ids=["target", "leader"])
+@pytest.mark.parametrize("replaced", ["servers", "callers"])
+@pytest.mark.parametrize("kind", [berth.Client, berth.StreamClient])
+async def test_a_client_connects_with_the_current_files(tmp_path, kind, replaced, is_redirected):
+    files = TlsFolder(tmp_path)
+    async with serving(certificates=issue(files)) as standby, serving(certificates=issue(files)) as leader:
+        address = leader.server.addresses[0]
+        standby.service.failure = PlacementError(Reason.NOT_LEADER, "no.", metadata={"leader_address": str(address)})
+        target = standby.server.addresses[0] if is_redirected else address
+        async with kind(str(target), credentials=credentials_in(tmp_path)) as client:
+            await client.score("train")
+            await leader.server.stop(0)
+            setattr(files, replaced, trustme.CA())
+            async with serving(address, certificates=issue(files)):
+                assert (await client.score("train")).chosen.name == "py-1"
+
+
+@pytest.mark.parametrize("content", [None, b"", b"-----BEGIN"], ids=["missing", "empty", "half written"])
+@pytest.mark.parametrize("name", ["trusted", "me.crt", "me.key"])
+def test_an_unusable_file_leaves_the_last_credentials(tmp_path, name, content):
+    files = TlsFolder(tmp_path)
+    issue(files)
+    credentials = credentials_in(tmp_path)
+    before = credentials.current()
+    (tmp_path / name).unlink()
+    if content is not None:
+        files.put(name, content)
+    assert credentials.current() is before
+
+
+@pytest.mark.costly
+async def test_a_client_in_a_pod_follows_the_published_ca(tmp_path, monkeypatch):
+    files = TlsFolder(tmp_path)
+    issue(files)
+
+    def config_map(*_):
+        return 200, json.dumps({"data": {"address": str(address), "ca.crt": (tmp_path / "trusted").read_text()}})
+
+    monkeypatch.setattr(in_cluster, "_get", config_map)
+    monkeypatch.setattr(in_cluster, "ACCOUNT_FOLDER", tmp_path)
+    monkeypatch.setattr(in_cluster, "READ_CA_AGAIN_SECONDS", 0)
+    async with serving(ANY_PORT, certificates=files.certificates(mutual=False)) as first:
+        address = first.server.addresses[0]
+        async with berth.Client.in_cluster("system") as client:
+            await client.score("train")
+            await first.server.stop(0)
+            issue(TlsFolder(tmp_path))
+            async with serving(address, certificates=files.certificates(mutual=False)):
+                assert (await client.score("train")).chosen.name == "py-1"
+
+
+LOCAL = ["127.0.0.1:1", "127.3.2.1:1", "[::1]:1", "LOCALHOST:1", "dns:///localhost:1", "ipv4:127.0.0.1:1", "localhost"]
+
+
+@pytest.mark.parametrize("target", [*LOCAL, "192.0.2.1:1", "berth.svc:1", "localhost.example:1"])
+def test_only_loopback_ignores_a_proxy_and_every_idle_connection_is_checked(target, monkeypatch):
+    monkeypatch.setattr("grpc.aio.insecure_channel", lambda _target, options: dict(options))
+    options = channel.open_channel(target)
+    assert options.get("grpc.enable_http_proxy", 1) == (target not in LOCAL)
+    assert options["grpc.keepalive_permit_without_calls"]
+
+
+FORKING = """
+import gc, os, signal, sys
+import berth
+
+client = berth.SyncClient(sys.argv[1])
+if sys.argv[2] != "unused":
+    client.__enter__().server_info()
+if sys.argv[2] == "closed":
+    client.close()
+    gc.collect()
+if os.fork() == 0:
+    signal.alarm(30)
+    try:
+        with berth.SyncClient(sys.argv[1]) as own:
+            own.server_info()
+        print("works", flush=True)
+    except RuntimeError as error:
+        print(error, flush=True)
+    os._exit(0)
+os.wait()
+client.close()
+"""
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(("parent", "want"), [("unused", "works"), ("closed", "works"), ("open", "before fork()")])
+def test_a_new_client_in_a_forked_child_never_hangs(parent, want):
+    with Cluster() as cluster:
+        command = [sys.executable, "-c", FORKING, cluster.target, parent]
+        assert want in subprocess.run(command, capture_output=True, text=True, check=True).stdout  # noqa: S603
