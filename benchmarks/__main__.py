@@ -26,6 +26,7 @@ from benchmarks.in_process.waiting_gangs import waiting_gangs
 from benchmarks.lived_in.holds import holds
 from benchmarks.lived_in.leader import leader
 from benchmarks.lived_in.steering import steering
+from benchmarks.processes.asking import asking
 from benchmarks.processes.crowding import crowding
 from benchmarks.processes.serving import serving
 from benchmarks.processes.streaming import streaming
@@ -56,6 +57,7 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "cluster": cluster,
     "remote": remote_driving,
     "latency": latency,
+    "asking": asking,
     "crowding": crowding,
     "hopeless-gang": hopeless_gang,
     "busy-leader": leader,

@@ -174,6 +174,12 @@
 - name: loop lag of the driver alone, p99
 - name: loop lag beside 32 callers of Score, p99
   limit: {at_least: 0.5, of: "loop lag of the driver alone, p99"}
+- name: Reserve beside one asker
+- name: Reserve beside 200 askers
+  limit: {at_most: 5, of: Reserve beside one asker}
+- name: Scores of one asker
+- name: Scores of 200 askers
+  limit: {at_least: 1.0, of: Scores of one asker}
 - name: one Pod on an idle queue
 - name: one Pod behind a hopeless gang of 64
   limit: {at_most: 5, of: one Pod on an idle queue}

@@ -25,6 +25,9 @@ class Listener:
         self._calls = set()
         self._is_open = True
 
+    def add_registered_method_handlers(self, _service, _handlers):
+        """The generic handlers have the same methods."""
+
     def add_generic_rpc_handlers(self, services):
         self._services += services
 

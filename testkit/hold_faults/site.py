@@ -55,9 +55,7 @@ class Site:
         access = access_control(self.reviewer, self._clock, self.leader.log)
         middleware = CallMiddleware(listener, CallLimiter(), _metrics(), deadlines, authenticator=access.authenticator)
         service = AuthorizingService(self.leader.service, access.authorizer)
-        add_PlacementServiceServicer_to_server(
-            PlacementServicer(service, deadlines, middleware.read_throttle), middleware
-        )
+        add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines), middleware)
         add_GroupServiceServicer_to_server(GroupServicer(service, deadlines), middleware)
         return listener
 

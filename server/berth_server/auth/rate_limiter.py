@@ -17,6 +17,8 @@ BURST: Final = 2000.0
 """The number of calls that an idle caller may make at once."""
 BYTES_PER_CALL: Final = 1024
 """A large request counts as several calls: one for each this many bytes."""
+_SHARE_KEPT_FROM_READS: Final = 0.05
+"""Reads leave this share of a bucket, so that a flood of them cannot stop the same caller's renewals."""
 _MAX_BUCKETS: Final = 4096
 _MIN_WAIT_SECONDS: Final = 0.001
 """The shortest wait. Without it, rounding could cause a loop of waits of zero length."""
@@ -31,9 +33,10 @@ class RateLimiter:
         self._burst = burst
         self._buckets: OrderedDict[str, TokenBucket] = OrderedDict()
 
-    def take(self, identity: str) -> None:
+    def take(self, identity: str, *, is_read: bool = False) -> None:
         """Take one token, or raise PlacementError OVER_LIMIT. A rejected call takes no token."""
-        seconds_until_available = self.try_take(identity, count=1.0)
+        leaving = _SHARE_KEPT_FROM_READS * self._burst if is_read else 0.0
+        seconds_until_available = self.try_take(identity, count=1.0, leaving=leaving)
         if seconds_until_available > 0:
             raise PlacementError(
                 Reason.OVER_LIMIT,
@@ -42,16 +45,16 @@ class RateLimiter:
                 retry_after=seconds_until_available,
             )
 
-    def try_take(self, identity: str, count: float) -> float:
+    def try_take(self, identity: str, count: float, leaving: float = 0.0) -> float:
         """Take `count` tokens and return 0, or take none and return the seconds until they are available.
 
-        `count` must be less than `burst`.
+        `leaving` tokens must remain. The sum of both must be less than `burst`.
         """
         bucket = self._refilled_bucket(identity)
-        if bucket.balance >= count:
+        if bucket.balance >= count + leaving:
             bucket.balance -= count
             return 0.0
-        return max(bucket.seconds_to_reach(count), _MIN_WAIT_SECONDS)
+        return max(bucket.seconds_to_reach(count + leaving), _MIN_WAIT_SECONDS)
 
     def charge(self, identity: str, size: int, paid: float = 1.0) -> None:
         """Take one token for each BYTES_PER_CALL of a request's `size`, minus the `paid` tokens already taken.

@@ -200,6 +200,9 @@ class Metrics:
             labels,
             buckets=CALL_BUCKETS,
         )
+        self.waiting_reads = self._new_gauge(
+            "berth_waiting_reads", "Reads, such as Score, that wait for their turn. A large request counts as several."
+        )
 
     def _add_scheduling(self, rejections: Iterable[tuple[str, str]]) -> None:
         prefix = "kruntimes_scheduler_"

@@ -13,7 +13,9 @@ What every call passes through:
 - `callers`: reads the caller's certificate and token.
 - `method_rights`: the rights that each RPC needs, and which RPCs are reads.
 - `admission`: limits the calls in progress, under load and at shutdown.
-- `read_throttle`: keeps reads from delaying binds and the renewal of the Lease.
+- `read_throttle`: keeps reads from delaying other calls and the renewal of the Lease.
+- `intake`: the pauses between reads, in which gRPC hands over new calls.
+- `read_line`: the order of the waiting reads.
 - `deadlines`: gives each call a deadline.
 - `forwarding`: passes calls from a standby to the leader.
 - `response_writer`: writes the responses of a stream.

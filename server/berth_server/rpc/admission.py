@@ -41,6 +41,11 @@ class CallLimiter:
         self._turned_away = 0
 
     @property
+    def limit(self) -> int:
+        """The most calls in progress."""
+        return self._limit
+
+    @property
     def turned_away(self) -> int:
         """The number of calls rejected since `close`."""
         return self._turned_away

@@ -4,9 +4,12 @@ from typing import Any, Final
 
 import grpc.aio
 
-from berth_server.auth.callers import CERTIFICATE, LOCAL_IDENTITY, UNIX_IDENTITY, calling
+from berth_server.auth.callers import CERTIFICATE, LOCAL_IDENTITY, UNIX_IDENTITY, calling, known_caller
+from berth_server.rpc.read_line import Origin
 
 Context = grpc.aio.ServicerContext[Any, Any]
+FORWARDED_KEY: Final = "berth-forwarded"
+"""Marks a forwarded call, which is not forwarded again, and has the client's address. It grants no right."""
 _SCHEME: Final = "bearer "
 
 
@@ -14,6 +17,15 @@ def caller_of(context: Context) -> str:
     """Return the identity of the authenticated caller, or that of the connection if authentication is off."""
     caller = calling.get()  # a context variable, which authentication sets for the current call
     return identity_of(context) if caller is None else caller.identity
+
+
+def origin_of(context: Context) -> Origin:
+    """Return with whom the reads of this call share their turns."""
+    # All clients behind a standby have its address. Those on a Unix socket have none, so the SDKs vary the user agent.
+    metadata = context.invocation_metadata() or ()
+    marks = [str(value) for key, value in metadata if key in (FORWARDED_KEY, "user-agent")]
+    connection = " ".join([context.peer(), *marks])
+    return Origin(known_caller() or connection, connection)
 
 
 def identity_of(context: Context) -> str:

@@ -14,8 +14,8 @@ DEADLINE_KEY: Final = "berth-deadline-seconds"
 """The trailer that tells a client without a deadline which default deadline its call had."""
 
 
-class DefaultDeadlineError(Exception):
-    """The server's default deadline has expired."""
+class DeadlineError(Exception):
+    """A deadline has passed, and gRPC has not ended the call."""
 
 
 class CallDeadlines(Frozen):
@@ -34,7 +34,7 @@ class CallDeadlines(Frozen):
     async def run_with_default_deadline(
         self, respond: Callable[[], Awaitable[Any]], context: grpc.aio.ServicerContext[Any, Any]
     ) -> Any:
-        """Run `respond`. Raises DefaultDeadlineError if the client set no deadline, and the default one expires."""
+        """Run `respond`. Raises DeadlineError if the client set no deadline, and the default one expires."""
         if time_remaining(context) is not None:
             return await respond()  # gRPC enforces a client's deadline itself
 
@@ -48,7 +48,7 @@ class CallDeadlines(Frozen):
             if not timeout.expired():
                 raise  # `respond` itself has raised it
             message = f"No answer within {seconds} s, the limit for a call without a deadline."
-            raise DefaultDeadlineError(message) from None
+            raise DeadlineError(message) from None
 
 
 def time_remaining(context: grpc.aio.ServicerContext[Any, Any]) -> float | None:

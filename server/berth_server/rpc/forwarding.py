@@ -23,14 +23,12 @@ from berth_server.auth.callers import LOCAL_IDENTITY
 from berth_server.config.addresses import parse_tcp_address
 from berth_server.objects.clock import Clock
 from berth_server.observability.logging import Log
-from berth_server.rpc.callers import Context, identity_of, token_of
+from berth_server.rpc.callers import FORWARDED_KEY, Context, identity_of, token_of
 from berth_server.rpc.codec.by_name import MAX_RESPONSE_BYTES
 from berth_server.rpc.deadlines import time_remaining
 from berth_server.rpc.response_writer import ResponseWriter
 from berth_server.rpc.tls import Certificates, PeerTrust
 
-FORWARDED_KEY: Final = "berth-forwarded"
-"""Marks a forwarded call, which is not forwarded again. It grants nothing, so a client gains nothing by setting it."""
 CONNECT_SECONDS: Final = 2.0
 _KEYS_TO_PASS_ON: Final = frozenset({"authorization", "traceparent", "tracestate"})
 _CODES_OF_LOST_CONNECTION: Final = frozenset({StatusCode.UNAVAILABLE, StatusCode.CANCELLED, StatusCode.INTERNAL})
@@ -164,7 +162,7 @@ def _was_forwarded(context: Context) -> bool:
 def _metadata_for_leader(context: Context) -> grpc.aio.Metadata:
     metadata = context.invocation_metadata() or ()
     passed_on = [(key, value) for key, value in metadata if key in _KEYS_TO_PASS_ON]
-    return grpc.aio.Metadata(*passed_on, (FORWARDED_KEY, "1"))
+    return grpc.aio.Metadata(*passed_on, (FORWARDED_KEY, context.peer()))
 
 
 def _seconds_to_connect(context: Context) -> float:

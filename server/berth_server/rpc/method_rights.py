@@ -3,8 +3,12 @@
 from collections.abc import Mapping
 from typing import Final
 
+from google.protobuf.message import DecodeError
+
+from berth.v1.placement_service_pb2 import PlanBatchRequest, PlanRequest
 from berth_server.auth import rights
 from berth_server.objects.access import Right
+from berth_server.rpc.codec.decode import MAX_BATCH
 
 RIGHTS: Final[Mapping[str, tuple[Right, ...]]] = {
     "/berth.v1.PlacementService/Filter": (rights.READ,),
@@ -46,15 +50,24 @@ RIGHTS: Final[Mapping[str, tuple[Right, ...]]] = {
 An empty tuple admits any authenticated caller. If there are several rights, the request determines which are needed.
 """
 
-SERVER_INFO: Final = "/berth.v1.InspectionService/GetServerInfo"
-"""A busy server delays this read but does not reject it, because it is used to diagnose the server."""
 _READ_RIGHTS: Final = frozenset({rights.READ, rights.ITEMS, rights.CANDIDATES, rights.RESERVATIONS, rights.PENDING})
+READS: Final = frozenset(method for method, needed in RIGHTS.items() if _READ_RIGHTS.issuperset(needed))
+"""The RPCs that change nothing, whatever the request."""
 
 
-def _is_throttled_read(method: str) -> bool:
-    needs_only_read_rights = _READ_RIGHTS.issuperset(RIGHTS[method])
-    return needs_only_read_rights and method != SERVER_INFO
+def is_read(method: str, request: bytes) -> bool:
+    """Whether a unary call takes turns with the other reads. For a plan, that depends on the request."""
+    try:
+        if method == "/berth.v1.PlacementService/Plan":
+            return reserves_nothing(PlanRequest.FromString(request))
+        if method == "/berth.v1.PlacementService/PlanBatch":
+            plans = PlanBatchRequest.FromString(request).plans[:MAX_BATCH]  # the decoder refuses a longer batch
+            return any(map(reserves_nothing, plans))
+    except DecodeError:
+        return False  # the decoder reports this too
+    return method in READS
 
 
-READS: Final = frozenset(method for method in RIGHTS if _is_throttled_read(method))
-"""The RPCs that a busy server throttles, and may reject."""
+def reserves_nothing(plan: PlanRequest) -> bool:
+    """Whether a Plan is a dry run, or its item is a manifest, which cannot be reserved."""
+    return plan.dry_run or plan.item.HasField("manifest")

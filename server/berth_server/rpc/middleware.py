@@ -4,8 +4,8 @@ A unary call passes these steps, from the outside in:
 
 1. Its metrics are recorded, and an exception becomes a gRPC status.
 2. It gets the default deadline, if the client set none.
-3. The caller is authenticated, and the caller's rate limit is applied.
-4. The call takes a slot of its concurrency limit, and a read waits for the `ReadThrottle`.
+3. The caller is authenticated, and a read waits for its turn in the `ReadThrottle`.
+4. The caller's rate limit is applied, and the call takes a slot of its concurrency limit.
 5. The request is decoded, and the servicer runs. After NOT_LEADER, a standby tries to forward the call.
    If the caller loses its access meanwhile, `auth.rechecks` ends the call.
 
@@ -20,7 +20,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Container, Mapping, Sequence
 from contextlib import AbstractContextManager, aclosing, nullcontext
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from inspect import isasyncgen
 from typing import Any, Final
 
@@ -30,6 +30,7 @@ from grpc import StatusCode
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.auth.access import Authenticator
+from berth_server.auth.callers import known_caller
 from berth_server.auth.rate_limiter import RateLimiter
 from berth_server.auth.rechecks import run_while_allowed
 from berth_server.objects.clock import Clock
@@ -37,8 +38,8 @@ from berth_server.observability.metrics import Metrics, ObserveCall
 from berth_server.observability.tracing import OtelTracer
 from berth_server.rpc import errors
 from berth_server.rpc.admission import EXPENSIVE_CALLS, CallLimiter, LongLivedCalls, one_at_a_time
-from berth_server.rpc.callers import Context, identity_of, token_of
-from berth_server.rpc.deadlines import CallDeadlines, DefaultDeadlineError, time_remaining
+from berth_server.rpc.callers import Context, identity_of, origin_of, token_of
+from berth_server.rpc.deadlines import CallDeadlines, DeadlineError, time_remaining
 from berth_server.rpc.forwarding import Forwarder, LeaderStatusError
 from berth_server.rpc.handlers import (
     Behaviour,
@@ -48,7 +49,7 @@ from berth_server.rpc.handlers import (
     decode_request,
     handler_for_raw_requests,
 )
-from berth_server.rpc.method_rights import READS, RIGHTS, SERVER_INFO
+from berth_server.rpc.method_rights import RIGHTS, is_read
 from berth_server.rpc.read_throttle import ReadThrottle
 from berth_server.rpc.response_writer import ResponseWriter
 
@@ -63,12 +64,14 @@ _RESERVATION_UPKEEP: Final = _RENEWALS | {"GetReservation", "Release", "ReleaseG
 
 Binds that wait for volumes can fill the general limit for longer than a reservation lasts.
 """
+_WITH_OWN_LINE: Final = _RENEWALS | {"Filter", "Score", "Reserve", "Bind", "Check"}
+"""Inside gRPC, these methods neither wait for another method nor delay it. Each further line slows every call."""
 _NO_LIMIT: Final[AbstractContextManager[Any]] = nullcontext()
 
 
 @dataclass(frozen=True, slots=True)
 class _WrappedMethod:
-    """What the middleware needs to know about one RPC. It is worked out once, at the RPC's first call."""
+    """What the middleware needs to know about one RPC. It is worked out once."""
 
     path: str
     """For example, `/berth.v1.PlacementService/Plan`."""
@@ -107,11 +110,15 @@ class CallMiddleware:
         self._open_to_all = open_to_all
         self._forwarder = forwarder
 
+        # Reads have slots of their own, so that they cannot use up those of the calls that reserve, renew and bind.
+        self._read_limit = CallLimiter(admission.limit)
+
         # The calls inside a Drive stream count against these three limits too.
         self.admission = admission
         """The general concurrency limit of unary calls."""
         self.rate_limiter = RateLimiter(deadlines.clock)
-        self.read_throttle = ReadThrottle(deadlines.clock)
+        self.read_throttle = ReadThrottle(deadlines.clock, self._read_limit)
+        metrics.waiting_reads.set_function(lambda: self.read_throttle.waiting)
 
         self._stream_limit = CallLimiter(MAX_STREAMS, "streams")
         self._upkeep_limit = CallLimiter(what="renewals and releases")
@@ -122,16 +129,19 @@ class CallMiddleware:
         self._server.add_generic_rpc_handlers([WrappedHandlers(handler, self._wrap) for handler in handlers])
 
     def add_registered_method_handlers(self, service: str, handlers: Mapping[str, Any]) -> None:
-        """Do nothing: the asyncio server takes generic handlers only. Called by generated code."""
+        """Give some methods a line of their own inside gRPC. An older grpcio ignores this. Called by generated code."""
+        wrapped = {name: self._wrap(f"/{service}/{name}", handlers[name]) for name in handlers.keys() & _WITH_OWN_LINE}
+        self._server.add_registered_method_handlers(service, wrapped)
 
     @property
     def turned_away(self) -> int:
         """How many calls were refused since `drain`."""
-        return self.admission.turned_away + self._upkeep_limit.turned_away
+        return self.admission.turned_away + self._read_limit.turned_away + self._upkeep_limit.turned_away
 
     def drain(self) -> None:
         """Reject new Berth calls and end streams and long polls, all with SHUTTING_DOWN. Other calls continue."""
         self.admission.close()
+        self._read_limit.close()
         self._upkeep_limit.close()
         self._long_lived_calls.drain()
 
@@ -143,12 +153,13 @@ class CallMiddleware:
         _, service, name = path.split("/")
         method = self._describe_method(path, handler)
         serve = self._serve_stream if handler.response_streaming else self._serve_unary
-        observe = self._metrics.call_observer(service, name)
+        observer = cache(partial(self._metrics.call_observer, service, name))  # the first call creates the series
         clock = self._deadlines.clock
 
         # grpc.aio requires a coroutine function here, so this cannot be a partial or a callable object.
         async def serve_and_report(request: Any, context: Context) -> Any:
-            return await run_and_report(serve(method, request, context), path, context, observe, clock)
+            self.read_throttle.intake.note_call()
+            return await run_and_report(serve(method, request, context), path, context, observer(), clock)
 
         behaviour: Behaviour = serve_and_report
         if self._tracer is not None and _is_berth_method(path):
@@ -192,13 +203,17 @@ class CallMiddleware:
 
     async def _admit_and_respond(self, method: _WrappedMethod, request: Any, context: Context) -> Any:
         # Authenticate first, so that an unauthenticated call is never decoded and takes no slot.
-        await self._check_caller(method, request, context)
+        await _authenticate(method, context)
+        if is_read(method.path, request):
+            read = partial(self._start_read, method, request, context)
+            return await self.read_throttle.run(read, origin_of(context), self._deadlines.until(context), len(request))
+        _charge_caller(self.rate_limiter, request)
         with method.concurrency_limit:
-            if method.path in READS:
-                await self.read_throttle.wait_or_reject()
-            elif method.path == SERVER_INFO:
-                await self.read_throttle.wait()
             return await run_while_allowed(self._respond_or_forward(method, request, context), self._deadlines.clock)
+
+    def _start_read(self, method: _WrappedMethod, request: bytes, context: Context) -> Awaitable[Any]:
+        _charge_caller(self.rate_limiter, request, is_read=True)  # only now, because the line evens out a burst
+        return run_while_allowed(self._respond_or_forward(method, request, context), self._deadlines.clock)
 
     async def _respond_or_forward(self, method: _WrappedMethod, request: Any, context: Context) -> Any:
         """Run the servicer. If only the leader can respond, try to get the response from the leader."""
@@ -216,7 +231,8 @@ class CallMiddleware:
 
     async def _serve_stream(self, method: _WrappedMethod, request: Any, context: Context) -> None:
         """Serve a stream. It has no default deadline, but `drain` ends it."""
-        await self._check_caller(method, request, context)
+        await _authenticate(method, context)
+        _charge_caller(self.rate_limiter, request)
         with method.concurrency_limit:
             stream = self._forward_or_stream(method, request, context)
             await self._long_lived_calls.run(run_while_allowed(stream, self._deadlines.clock))
@@ -235,21 +251,21 @@ class CallMiddleware:
         else:
             await servicer_call
 
-    # --- both -----------------------------------------------------------------------------------------------------
 
-    async def _check_caller(self, method: _WrappedMethod, request: object, context: Context) -> None:
-        """Authenticate the caller, and charge the call and its size to the rate limit. Raises PlacementError."""
-        if method.authenticator is None:
-            return
-        caller = await method.authenticator.authenticate(
-            identity_of(context), token_of(context), is_renewal=method.is_renewal
-        )
-        if caller.user is None:
-            return  # a trusted caller, such as one on the unix socket, has no user and no rate limit
+async def _authenticate(method: _WrappedMethod, context: Context) -> None:
+    """Identify the caller, unless anybody may call the method. Raises PlacementError."""
+    if method.authenticator is not None:
+        await method.authenticator.authenticate(identity_of(context), token_of(context), is_renewal=method.is_renewal)
 
-        self.rate_limiter.take(caller.identity)
-        if isinstance(request, bytes):  # otherwise it is a stream of requests
-            self.rate_limiter.charge(caller.identity, len(request))
+
+def _charge_caller(rate_limiter: RateLimiter, request: object, *, is_read: bool = False) -> None:
+    """Charge the call and its size to the caller's rate limit. Raises PlacementError."""
+    caller = known_caller()
+    if not caller:
+        return  # a trusted caller, such as one on the unix socket, has no rate limit
+    rate_limiter.take(caller, is_read=is_read)
+    if isinstance(request, bytes):  # otherwise it is a stream of requests
+        rate_limiter.charge(caller, len(request))
 
 
 def _is_berth_method(path: str) -> bool:
@@ -320,7 +336,7 @@ def _status_of_error(error: Exception, method: str, context: Context) -> grpc.St
         return error  # it has the attributes of a status, with the values that the leader sent
     if isinstance(error, PlacementError):
         return errors.status_of(error)
-    if isinstance(error, DefaultDeadlineError):
+    if isinstance(error, DeadlineError):
         return errors.plain_status(StatusCode.DEADLINE_EXCEEDED, str(error))
 
     internal_error = errors.of_bug(error, method=method, peer=context.peer())

@@ -1,113 +1,153 @@
-"""Starts at most one read, and continues at most one, in each iteration of the event loop.
+"""Makes reads take turns, so that they delay neither writes nor the reads of other callers.
 
-Without the throttle, reads that arrive together would all run in one iteration and delay other work, such as a bind or
-a lease renewal. If iterations are slow despite the throttle, a read that cannot start at once is rejected with a retry
-delay. The throttle treats all callers alike, and writes bypass it.
+gRPC hands calls to Python one by one, in order of arrival. If each read were computed as it came, a line would form
+inside gRPC, where no caller can overtake, and which no limit or metric sees. So two phases alternate:
 
-A long read works in short steps (`objects.steps`). Between two steps, a task awaits the function in the context
-variable NEXT_STEP. The throttle sets that variable for each read, so that the steps of all running reads also take
-turns.
+1. A turn: one waiting read starts, and one long read takes its next step (`objects.steps`).
+2. A pause (`intake`), until gRPC has no more calls to hand over. New reads only join the line, and others run.
 
-So there are two lines. New reads wait in `_waiting`: if A, B and C arrive together, A starts at once, B in the next
-iteration, and C in the one after. Running reads wait for `_step_lock` before each further step. A read that must not be
-rejected, such as a dry run of Plan, skips the first line and joins the second.
+On an idle server, a read starts at once.
 """
 
 import asyncio
-from collections import deque
-from typing import Final
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final, TypeVar
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.objects.clock import Clock
 from berth_server.objects.steps import NEXT_STEP
+from berth_server.rpc.admission import CallLimiter
+from berth_server.rpc.deadlines import DeadlineError
+from berth_server.rpc.intake import Intake
+from berth_server.rpc.read_line import Origin, ReadLine, WaitingRead
 
-LATE_SECONDS: Final = 0.05
-"""While an iteration of the event loop takes longer than this, reads are rejected instead of queued."""
-MOST_WAITING: Final = 256
-"""While this many reads wait to start, further reads are rejected."""
+T = TypeVar("T")
+MOST_WAITING: Final = 3000
+"""The places in the line. A refusal costs half as much as a Score, so a burst is better kept than sent back."""
+BYTES_PER_PLACE: Final = 32 * 2**10
+"""A request takes a further place for each this many bytes, which is about the memory of a waiting call."""
+MOST_RUNNING: Final = 128
+"""While this many reads of a caller have started and not ended, its others stay in line."""
 RETRY_SECONDS: Final = 0.1
-"""How long a rejected caller should wait before it tries again. The error carries this delay."""
+"""How long a refused caller should wait before it tries again. The error carries this delay."""
+_USABLE_SHARE_OF_DEADLINE: Final = 0.8
+"""A read is refused if it would wait for more than this share of its time."""
 
 
 class ReadThrottle:
-    """Call `await throttle.wait_or_reject()` before each read. An instance belongs to one event loop.
+    """Run each read through `run`. An instance belongs to one event loop."""
 
-    A read that waits, for example for a resourceVersion, blocks no other read.
-    """
-
-    def __init__(
-        self, clock: Clock, *, late: float = LATE_SECONDS, most: int = MOST_WAITING, retry: float = RETRY_SECONDS
-    ) -> None:
-        """`late`, `most` and `retry` override LATE_SECONDS, MOST_WAITING and RETRY_SECONDS."""
+    def __init__(self, clock: Clock, limit: CallLimiter, *, most: int = MOST_WAITING) -> None:
+        """`limit` counts the running reads. `most` overrides MOST_WAITING."""
         self._now = clock.monotonic
-        self._slow_iteration_seconds = late
+        self._limit = limit
         self._max_waiting = most
-        self._retry_seconds = retry
+        self.intake = Intake(clock.monotonic, on_end=self._give_turn)
 
-        self._has_started_a_read = False
-        """Whether a read has started in this iteration, so that further reads must wait."""
-        self._waiting: deque[asyncio.Future[None]] = deque()
-        """A future for each read that waits to start, oldest first."""
-        self._last_iteration_seconds = 0.0
-        """The duration of the last iteration in which a read started."""
+        self._new_reads = ReadLine()
+        self._next_steps = ReadLine()
+        """A line of its own, because others may depend on a read that has started, as for an index that it builds."""
+        self._running: dict[str, int] = {}
 
-        self._step_lock = asyncio.Lock()
-        """Lets only one running read begin its next step in each iteration."""
+    @property
+    def waiting(self) -> int:
+        """How many places of the line are taken."""
+        return self._new_reads.places
 
-    async def wait_or_reject(self) -> None:
-        """Wait until this read may start. Reads start in order of arrival.
+    async def run(self, read: Callable[[], Awaitable[T]], origin: Origin, deadline: float, size: int) -> T:
+        """Run a read of `size` bytes in its turn. Raises PlacementError, or DeadlineError after `deadline`."""
+        if not self.intake.is_pausing and self._may_start(origin.caller):
+            self.intake.pause_after_lone_read()
+        else:
+            await self._wait_to_start(origin, deadline, size)
+        if self._now() >= deadline:
+            raise DeadlineError("The deadline passed before the read could start.")
 
-        Raises PlacementError OVER_LIMIT instead of waiting if iterations are slow or too many reads are waiting.
-        """
-        NEXT_STEP.set(self._wait_for_next_step)
-        if not self._has_started_a_read:
-            self._claim_this_iteration()
-            return
-        if self._is_overloaded():
-            raise self._busy_error()
+        outer_step = NEXT_STEP.get()
+        NEXT_STEP.set(partial(self._wait_for_next_step, origin))
+        self._running[origin.caller] = self._running.get(origin.caller, 0) + 1
+        try:
+            with self._limit:
+                return await read()
+        finally:
+            NEXT_STEP.set(outer_step)
+            self._end_read(origin.caller)
 
-        may_start: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._waiting.append(may_start)
-        # If this read is cancelled just as it may start, `_start_next_read` is already scheduled for the next one.
-        await may_start
+    def _may_start(self, caller: str) -> bool:
+        return self._running.get(caller, 0) < MOST_RUNNING
 
-    async def wait(self) -> None:
-        """Wait until a read that is never rejected may start. It starts in turn with the steps of the running reads."""
-        NEXT_STEP.set(self._wait_for_next_step)
-        await self._wait_for_next_step()
+    def _end_read(self, caller: str) -> None:
+        self._running[caller] -= 1
+        if not self._running[caller]:
+            del self._running[caller]
+        if self.waiting:
+            self.intake.pause_soon()  # the caller may have been at MOST_RUNNING
 
-    async def _wait_for_next_step(self) -> None:
-        # Each read holds the lock for one iteration. The lock is fair, and its next owner wakes only after this task
-        # has run its step.
-        async with self._step_lock:
-            await asyncio.sleep(0)
+    async def _wait_to_start(self, origin: Origin, deadline: float, size: int) -> None:
+        line = self._new_reads
+        if line.places < self._max_waiting:  # pauses that only bring refusals would starve the line
+            self.intake.note_waiting_read()
+        read = WaitingRead(
+            origin,
+            asyncio.get_running_loop().create_future(),
+            places=1 + size // BYTES_PER_PLACE,
+            since=self._now(),
+            reads_ahead=len(line.reads_of(origin)),
+        )
+        if self._would_wait_too_long(read, deadline):
+            raise self._busy_error("this read would not start before its deadline")
 
-    def _claim_this_iteration(self) -> None:
-        """Give this iteration to one read, and let the next read start in the next iteration."""
-        self._has_started_a_read = True
-        asyncio.get_running_loop().call_soon(self._start_next_read, self._now())
+        line.add(read)
+        while line.places > self._max_waiting:
+            excess = line.pop_excess()
+            if not excess.turn.cancelled():
+                excess.turn.set_result(False)
+        if not await self._wait_in(line, read):
+            raise self._busy_error("its line of reads is full")
 
-    def _start_next_read(self, last_read_started_at: float) -> None:
-        """Wake the read that has waited longest, if any read waits."""
-        self._last_iteration_seconds = self._now() - last_read_started_at
-        while self._waiting:
-            may_start = self._waiting.popleft()
-            if may_start.cancelled():
-                continue
-            may_start.set_result(None)
-            self._claim_this_iteration()
-            return
-        self._has_started_a_read = False
+    def _would_wait_too_long(self, read: WaitingRead, deadline: float) -> bool:
+        """Judge by the oldest read of the same connection, unless that one has joined a longer line."""
+        oldest = next(iter(self._new_reads.reads_of(read.origin)), None)
+        if oldest is None or oldest.reads_ahead > read.reads_ahead:
+            return False
+        expected_wait = read.since - oldest.since
+        return expected_wait > _USABLE_SHARE_OF_DEADLINE * (deadline - read.since)
 
-    def _is_overloaded(self) -> bool:
-        is_loop_slow = self._last_iteration_seconds > self._slow_iteration_seconds
-        return is_loop_slow or len(self._waiting) >= self._max_waiting
+    async def _wait_for_next_step(self, origin: Origin) -> None:
+        read = WaitingRead(origin, asyncio.get_running_loop().create_future())
+        self._next_steps.add(read)
+        await self._wait_in(self._next_steps, read)
 
-    def _busy_error(self) -> PlacementError:
-        reads_ahead = len(self._waiting) + 1  # one more has started in this iteration
+    async def _wait_in(self, line: ReadLine, read: WaitingRead) -> bool:
+        self.intake.pause_soon()
+        try:
+            return await read.turn
+        except asyncio.CancelledError:
+            line.discard(read)
+            raise
+
+    def _busy_error(self, why: str) -> PlacementError:
         return PlacementError(
             Reason.OVER_LIMIT,
-            f"The server is busy, with {reads_ahead} reads ahead of this one: try again in {self._retry_seconds:g} s.",
+            f"The server is busy, and {why}: try again in {RETRY_SECONDS:g} s, or send fewer reads at once.",
             metadata={"limit": str(self._max_waiting), "subject": "reads"},
-            retry_after=self._retry_seconds,
+            retry_after=RETRY_SECONDS,
         )
+
+    def _give_turn(self) -> None:
+        if not self._new_reads.places and not self._next_steps.places:
+            return
+        has_started = _wake_next(self._new_reads, self._may_start)
+        has_continued = _wake_next(self._next_steps, lambda _caller: True)
+        if has_started or has_continued:
+            self.intake.pause_soon()
+
+
+def _wake_next(line: ReadLine, may_run: Callable[[str], bool]) -> bool:
+    """Wake the read whose turn it is. Return False if there is none."""
+    while read := line.pop_next(may_run):
+        if not read.turn.cancelled():
+            read.turn.set_result(True)
+            return True
+    return False

@@ -39,6 +39,7 @@ from berth_server.rpc.tls import Certificates
 
 MAX_REQUEST_BYTES: Final = 4 * 2**20
 MAX_CONNECTIONS: Final = 4096
+_MAX_CALLS_INSIDE_GRPC: Final = 50_000
 PLACEMENT: Final = placement_service_pb2.DESCRIPTOR.services_by_name["PlacementService"].full_name
 GROUPS: Final = group_service_pb2.DESCRIPTOR.services_by_name["GroupService"].full_name
 INSPECTION: Final = inspection_service_pb2.DESCRIPTOR.services_by_name["InspectionService"].full_name
@@ -56,6 +57,10 @@ OPTIONS: Final = (
     # Limit the connections of a port: an idle one costs 40 KiB and a file descriptor.
     ("grpc.max_allowed_incoming_connections", MAX_CONNECTIONS),
     ("grpc.max_send_message_length", MAX_RESPONSE_BYTES),
+    # By default gRPC cancels calls at random, renewals too, while more than 1,000 wait to be handed over. A burst must
+    # reach `read_throttle` instead, which refuses only reads, and says why.
+    ("grpc.server.max_pending_requests", _MAX_CALLS_INSIDE_GRPC),
+    ("grpc.server.max_pending_requests_hard_limit", _MAX_CALLS_INSIDE_GRPC),
     # Go clients ping every 10 s; the default minimum of 5 min would end their connections with too_many_pings.
     ("grpc.http2.min_ping_interval_without_data_ms", 10_000),
     ("grpc.keepalive_permit_without_calls", 1),
@@ -164,7 +169,7 @@ def _add_services(
         middleware.admission, middleware.rate_limiter, middleware.read_throttle, metrics, deadlines
     )
     server = _as_server(middleware)
-    add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines, middleware.read_throttle), server)
+    add_PlacementServiceServicer_to_server(PlacementServicer(service, deadlines), server)
     add_GroupServiceServicer_to_server(GroupServicer(service, deadlines), server)
     add_InspectionServiceServicer_to_server(InspectionServicer(inspection, deadlines, audit), server)
     add_QueueServiceServicer_to_server(QueueServicer(service, inspection, deadlines, stream_rules), server)

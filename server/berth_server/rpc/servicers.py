@@ -29,12 +29,11 @@ from berth_server.inspection.watch import watch
 from berth_server.objects.steps import ShortSteps
 from berth_server.observability.logging import Log
 from berth_server.rpc.admission import CallLimiter
-from berth_server.rpc.callers import Context, caller_of
+from berth_server.rpc.callers import Context, caller_of, origin_of
 from berth_server.rpc.codec import decode, decode_groups, decode_inspection, encode, history, queue, simulation
 from berth_server.rpc.codec.manifest import POD, RUN
 from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.deadlines import CallDeadlines, time_remaining
-from berth_server.rpc.read_throttle import ReadThrottle
 from berth_server.rpc.stream.rules import StreamRules
 from berth_server.rpc.stream.session import StreamSession
 
@@ -42,11 +41,9 @@ from berth_server.rpc.stream.session import StreamSession
 class PlacementServicer(PlacementServiceServicer):
     """Serves placement RPCs from a `Service`. `CallMiddleware` converts the service's exceptions to statuses."""
 
-    def __init__(self, service: Service, deadlines: CallDeadlines, read_throttle: ReadThrottle) -> None:
-        """`read_throttle` is for Plans that are dry runs. The middleware cannot tell them from Plans that reserve."""
+    def __init__(self, service: Service, deadlines: CallDeadlines) -> None:
         self._service = service
         self._deadlines = deadlines
-        self._read_throttle = read_throttle
 
     @override
     async def Filter(self, request: pb.FilterRequest, context: Context) -> pb.FilterResponse:
@@ -60,18 +57,11 @@ class PlacementServicer(PlacementServiceServicer):
 
     @override
     async def Plan(self, request: pb.PlanRequest, context: Context) -> pb.PlanResponse:
-        if _is_read(request):
-            await self._read_throttle.wait()
         decoded = decode.plan_request(request, identity=caller_of(context), deadline=self._deadlines.until(context))
         return encode.plan_response(await self._service.plan(decoded))
 
     @override
     async def PlanBatch(self, request: pb.PlanBatchRequest, context: Context) -> pb.PlanBatchResponse:
-        # Look no further than the limit of a batch: the decoder refuses a longer one.
-        plans = request.plans[: decode.MAX_BATCH]
-        if any(_is_read(plan) for plan in plans):
-            await self._read_throttle.wait()
-
         pause = ShortSteps(self._deadlines.clock)  # lets other tasks run while a large batch is decoded and encoded
         batch = await decode.plan_batch(
             request, pause, identity=caller_of(context), deadline=self._deadlines.until(context)
@@ -133,11 +123,6 @@ class PlacementServicer(PlacementServiceServicer):
     async def Bind(self, request: pb.BindRequest, context: Context) -> pb.BindResponse:
         decoded = decode.bind_request(request, identity=caller_of(context), deadline=self._deadlines.until(context))
         return encode.bind_response(await self._service.bind(decoded))
-
-
-def _is_read(request: pb.PlanRequest) -> bool:
-    """Whether a Plan is throttled as a read: it is a dry run, or its item is a manifest, which cannot be reserved."""
-    return request.dry_run or request.item.HasField("manifest")
 
 
 class GroupServicer(GroupServiceServicer):
@@ -220,7 +205,9 @@ class QueueServicer(QueueServiceServicer):
         self, request_iterator: AsyncIterator[queue_pb.DriveRequest], context: Context
     ) -> AsyncGenerator[queue_pb.DriveResponse, None]:
         is_rate_limited = _caller_has_quotas()
-        session = StreamSession(self._service, self._rules, caller_of(context), is_rate_limited=is_rate_limited)
+        session = StreamSession(
+            self._service, self._rules, caller_of(context), origin_of(context), is_rate_limited=is_rate_limited
+        )
         return session.serve(request_iterator)
 
 

@@ -310,6 +310,9 @@ def test_nothing_goes_along_with_what_is_not_ours(tracer: OtelTracer) -> None:
 class _Registry:
     """Captures the handlers that a CallMiddleware registers."""
 
+    def add_registered_method_handlers(self, _service, _handlers):
+        """The generic handlers have the same methods."""
+
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
         """See grpc.aio.Server."""
         (self.handlers,) = handlers
@@ -340,9 +343,7 @@ async def test_without_tracing_nobody_looks_at_the_metadata(tracer: OtelTracer, 
     registry, call, deadlines = _Registry(), _Call(), CallDeadlines()
     server: Any = registry
     middleware: Any = CallMiddleware(server, CallLimiter(), new_metrics(), deadlines, tracer if traced else None)
-    add_PlacementServiceServicer_to_server(
-        PlacementServicer(FakeService(), deadlines, middleware.read_throttle), middleware
-    )
+    add_PlacementServiceServicer_to_server(PlacementServicer(FakeService(), deadlines), middleware)
     details: Any = SimpleNamespace(method="/berth.v1.PlacementService/Release")
     handler: Any = registry.handlers.service(details)
     response = await handler.unary_unary(pb.ReleaseRequest(reservation_id="r").SerializeToString(), call)

@@ -58,3 +58,12 @@ def test_what_is_remembered_is_bounded() -> None:
     for number in range(10_000):
         pace.take(str(number))
     assert len(pace._buckets) == 4096
+
+
+def test_reads_leave_tokens_for_the_same_callers_writes():
+    limiter = RateLimiter(FakeClock(), rate=10, burst=20)
+    for _ in range(19):
+        limiter.take("a", is_read=True)
+    with pytest.raises(PlacementError):
+        limiter.take("a", is_read=True)
+    limiter.take("a")

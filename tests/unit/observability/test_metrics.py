@@ -11,6 +11,7 @@ from berth_server.queue.wait import WAIT_REASONS
 WANT_FAMILIES = {
     "grpc_server_handled": "counter",
     "grpc_server_handling_seconds": "histogram",
+    "berth_waiting_reads": "gauge",
     "kruntimes_scheduler_sync": "counter",
     "kruntimes_scheduler_sync_duration_seconds": "histogram",
     "kruntimes_scheduler_run_queue_duration_seconds": "histogram",

@@ -1,134 +1,173 @@
-"""ReadThrottle yields to the event loop between reads, and rejects reads while the loop is lagging."""
+"""Reads take turns by caller, leave pauses for other calls, and are refused if they cannot be served."""
 
 import asyncio
+import math
 
 import pytest
 
 from berth.v1.queue_service_pb2 import DriveCall
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.api.requests import HypotheticalItem, PlanRequest
 from berth_server.objects.steps import STEP_SECONDS, ShortSteps
-from berth_server.rpc.read_throttle import ReadThrottle
+from berth_server.rpc.admission import CallLimiter
+from berth_server.rpc.deadlines import DeadlineError
+from berth_server.rpc.intake import LONGEST_LOOK_SECONDS, LONGEST_PAUSE_SECONDS, READS_PER_THOROUGH_PAUSE
+from berth_server.rpc.method_rights import is_read
+from berth_server.rpc.read_line import Origin
+from berth_server.rpc.read_throttle import BYTES_PER_PLACE, MOST_RUNNING, ReadThrottle
 from berth_server.rpc.stream.call import Call
+from testkit.cluster.berth import until
 from testkit.fakes.clock import FakeClock
 
 
-async def read(turns: ReadThrottle, name: str, said: list[str]) -> None:
-    """Pass the throttle and record `name`."""
-    await turns.wait_or_reject()
-    said.append(name)
+class Reads:
+    """A read named `ax1` comes from the connection `x` of the caller `a`."""
+
+    def __init__(self, **options):
+        self.clock = FakeClock()
+        self.throttle = ReadThrottle(self.clock, CallLimiter(), **options)
+        self.started = []
+
+    def send(self, name, *, within=math.inf, size=0, work=None):
+        async def read():
+            self.started.append(name)
+            if work:
+                await work()
+
+        deadline = self.clock.monotonic() + within
+        return asyncio.create_task(self.throttle.run(read, Origin(name[0], name[1]), deadline, size))
 
 
-async def turned(times: int = 8) -> None:
-    """Run the event loop for `times` iterations."""
-    for _ in range(times):
+async def iterations(count):
+    for _ in range(count):
         await asyncio.sleep(0)
 
 
-async def test_reads_that_come_together_let_others_in_between() -> None:
-    """Other ready tasks run after each read."""
-    turns, said = ReadThrottle(FakeClock()), list[str]()
-
-    async def other() -> None:
-        for _ in range(12):
-            said.append("-")
-            await asyncio.sleep(0)
-
-    await asyncio.gather(*(read(turns, name, said) for name in "abcd"), other())
-    line = "".join(said)
-    assert [each for each in line if each != "-"] == list("abcd"), "in the order in which they came"
-    assert all(each not in line for each in ("ab", "bc", "cd"))
-
-
-async def test_one_alone_waits_for_nobody() -> None:
-    """Sequential reads on an idle server are not delayed."""
-    turns, said = ReadThrottle(FakeClock()), list[str]()
-    for name in "abc":
-        await read(turns, name, said)
-    assert said == ["a", "b", "c"]
-
-
-async def test_a_read_that_waits_itself_keeps_nobody_waiting() -> None:
-    """A read that blocks, for example on a resource version, does not delay other reads."""
-    turns, said, there = ReadThrottle(FakeClock()), list[str](), asyncio.Event()
-
-    async def patient() -> None:
-        await read(turns, "begins", said)
-        await there.wait()
-        said.append("ends")
-
-    waiting = asyncio.create_task(patient())
-    await asyncio.gather(*(read(turns, name, said) for name in "ab"))
-    there.set()
-    await waiting
-    assert sorted(said[:3]) == ["a", "b", "begins"]
-    assert said[3:] == ["ends"]
+@pytest.mark.parametrize(
+    ("most", "size", "sent", "want"),
+    [
+        pytest.param(9, 0, "ax1 ax2 ax3", "ax1 ax2 ax3", id="one connection keeps its order"),
+        pytest.param(9, 0, "ax1 ax2 ax3 bx1 bx2", "ax1 bx1 ax2 bx2 ax3", id="callers alternate"),
+        pytest.param(9, 0, "ax1 ax2 ax3 ay1", "ax1 ay1 ax2 ax3", id="connections alternate"),
+        pytest.param(9, 0, "ax1 ay1 az1 bx1 bx2", "ax1 bx1 ay1 bx2 az1", id="more connections gain nothing"),
+        pytest.param(2, 0, "ax1 ax2 ax3 ax4", "ax1 ax2", id="a full line refuses the newest"),
+        pytest.param(3, 0, "ax1 ax2 ax3 bx1", "ax1 bx1 ax2", id="a flood makes room for another caller"),
+        pytest.param(3, 0, "ax1 ax2 ax3 ay1", "ax1 ay1 ax2", id="and for another connection"),
+        pytest.param(4, BYTES_PER_PLACE, "ax1 ax2 ax3", "ax1 ax2", id="large requests"),
+    ],
+)
+async def test_who_is_served_and_in_which_order(most, size, sent, want):
+    reads = Reads(most=most)
+    tasks = [reads.send(name, size=size) for name in ["first", *sent.split()]]
+    errors = list(filter(None, await asyncio.gather(*tasks, return_exceptions=True)))
+    assert reads.started == ["first", *want.split()]
+    assert all((error.reason, error.retry_after) == (Reason.OVER_LIMIT, 0.1) for error in errors)
+    assert reads.throttle.waiting == 0
 
 
-async def test_reads_are_sent_away_while_turns_are_long() -> None:
-    """Queued reads still run, new reads are rejected with a retry delay, and reads are accepted again later."""
-    clock, said = FakeClock(), list[str]()
-    turns = ReadThrottle(clock, late=0.05)
-    waiting = asyncio.create_task(read(turns, "waits", said))
-    await turns.wait_or_reject()
-    clock.advance(0.06)
-    await asyncio.sleep(0)
-    with pytest.raises(PlacementError) as caught:
-        await turns.wait_or_reject()
-    assert (caught.value.reason, caught.value.retry_after) == (Reason.OVER_LIMIT, 0.1)
-    await waiting
-    await turned()
-    await asyncio.gather(*(read(turns, name, said) for name in "ab"))
-    assert said == ["waits", "a", "b"]
+async def test_the_first_read_starts_at_once_and_arriving_calls_delay_the_next_for_a_limited_time():
+    reads = Reads()
+    tasks = [reads.send("ax1"), reads.send("ax2")]
+    for _ in range(50):
+        await iterations(1)
+        reads.throttle.intake.note_call()
+        assert reads.started == ["ax1"]
+    reads.clock.advance(2 * LONGEST_LOOK_SECONDS)
+    reads.throttle.intake.note_call()
+    await iterations(3)
+    assert all(task.done() for task in tasks)
 
 
-@pytest.mark.parametrize(("verb", "rejected"), [("filter", 2), ("score", 2), ("plan", 0), ("bind", 0)])
-async def test_a_stream_rejects_only_what_a_unary_call_would(verb, rejected):
-    turns, call = ReadThrottle(FakeClock(), most=2), Call(DriveCall(**{verb: {}}), 0.0, 1.0)
-    call.request = PlanRequest(HypotheticalItem("Pod", b"{}"), "caller", dry_run=True)
-    results = await asyncio.gather(*(call.wait_for_throttle(turns) for _ in range(5)), return_exceptions=True)
-    assert [error.reason for error in results if error] == [Reason.OVER_LIMIT] * rejected
+@pytest.mark.parametrize("seconds_a_read", [0, LONGEST_PAUSE_SECONDS / 10], ids=["idle share", "longest pause"])
+async def test_reads_that_keep_coming_prolong_a_pause_but_not_for_ever(seconds_a_read, monkeypatch):
+    reads, sleep = Reads(), asyncio.sleep
+    tasks = [reads.send("ax") for _ in range(1 + READS_PER_THOROUGH_PAUSE)]
+    late = []
+
+    async def send_during_sleep(seconds):
+        if seconds and len(reads.started) == 1:
+            late.append(reads.send("ax"))
+            reads.clock.advance(seconds_a_read)
+        await sleep(0)
+
+    monkeypatch.setattr(asyncio, "sleep", send_during_sleep)
+    monkeypatch.setattr("time.thread_time", lambda: 0.0)
+    await asyncio.gather(*tasks)
+    await asyncio.gather(*late)
+    assert len(late) == pytest.approx(10 if seconds_a_read else 40, abs=1)
 
 
-async def test_the_queue_is_bounded() -> None:
-    """Reads over the queue limit are rejected, and queued reads keep their position."""
-    turns, said = ReadThrottle(FakeClock(), most=2), list[str]()
-    results = await asyncio.gather(*(read(turns, name, said) for name in "abcde"), return_exceptions=True)
-    assert [type(each) for each in results] == [type(None)] * 3 + [PlacementError] * 2
-    assert said == ["a", "b", "c"]
+async def test_a_read_is_not_computed_after_its_deadline_and_refused_at_once_if_that_is_foreseeable():
+    reads = Reads()
+    tasks = [reads.send("ax1"), reads.send("ax2", within=1), reads.send("ax3")]
+    await iterations(1)
+    reads.clock.advance(2)
+    tasks += [reads.send("ax4", within=2), reads.send("ax5", within=3), reads.send("ay1", within=1)]
+    results = await asyncio.gather(*tasks, return_exceptions=True)
+    assert [type(error) for error in results if error] == [DeadlineError, PlacementError]
+    assert sorted(reads.started) == ["ax1", "ax3", "ax5", "ay1"]
 
 
-@pytest.mark.parametrize("turns_before", range(4))
-async def test_one_that_is_cancelled_blocks_nobody(turns_before: int) -> None:
-    """The read is cancelled either while it is queued or just as it is admitted."""
-    turns, said = ReadThrottle(FakeClock()), list[str]()
-    tasks = [asyncio.create_task(read(turns, name, said)) for name in ("first", "leaver", "stayer")]
-    await turned(turns_before)
+async def test_the_end_of_a_long_burst_refuses_nothing():
+    reads = Reads()
+    tasks = [reads.send("ax") for _ in range(10)]
+    await tasks[7]
+    reads.clock.advance(5)
+    await asyncio.gather(reads.send("ax-last", within=1), *tasks)
+    assert reads.started[-1] == "ax-last"
+
+
+async def test_blocked_reads_keep_only_their_own_caller_in_line():
+    reads, gate = Reads(), asyncio.Event()
+    tasks = [reads.send("ax", work=gate.wait) for _ in range(MOST_RUNNING + 5)]
+    await until(lambda: len(reads.started) == MOST_RUNNING, "the first reads start")
+    await reads.send("bx")
+    await iterations(20)
+    assert reads.throttle.waiting == 5
+    gate.set()
+    await asyncio.gather(*tasks)
+
+
+@pytest.mark.parametrize("after", range(10))
+async def test_a_cancelled_read_blocks_nobody(after):
+    reads = Reads()
+    tasks = [reads.send(name) for name in ("ax1", "ax2", "ax3")]
+    await iterations(after)
     tasks[1].cancel()
-    await asyncio.wait_for(asyncio.gather(*tasks, return_exceptions=True), 5)
-    assert [each for each in said if each != "leaver"] == ["first", "stayer"]
-    await turned()
-    await read(turns, "later", said)
+    await asyncio.gather(*tasks, return_exceptions=True)
+    assert (reads.started[-1], reads.throttle.waiting) == ("ax3", 0)
 
 
-@pytest.mark.parametrize("start", [ReadThrottle.wait_or_reject, ReadThrottle.wait], ids=["rejectable", "patient"])
-async def test_long_reads_take_turns(start) -> None:
+async def test_long_reads_take_turns():
     """However many there are, an iteration stays short. A read that is cancelled holds up no other."""
-    clock, steps = FakeClock(), [0]
-    turns = ReadThrottle(clock)
+    reads, steps = Reads(), [0]
 
-    async def long_read() -> None:
-        await start(turns)
-        async for _ in ShortSteps(clock).each(range(10)):
+    async def work():
+        async for _ in ShortSteps(reads.clock).each(range(10)):
             steps[-1] += 1
-            clock.advance(2 * STEP_SECONDS)
+            reads.clock.advance(2 * STEP_SECONDS)
 
-    reads = [asyncio.create_task(long_read()) for _ in range(50)]
-    for iteration in range(2_000):
-        await asyncio.sleep(0)
+    tasks = [reads.send("ax", work=work) for _ in range(50)]
+    while not all(task.done() for task in tasks):
+        await iterations(1)
         steps.append(0)
-        if 100 <= iteration < 110:
-            reads.pop(0).cancel()
-    assert [read.result() for read in reads] == [None] * 40
+        if len(reads.started) > 20 and len(tasks) > 40:
+            tasks.pop(0).cancel()
+    assert [task.result() for task in tasks] == [None] * 40
     assert sum(steps) >= 400
     assert max(steps) <= 2
+
+
+@pytest.mark.parametrize(
+    ("verb", "fields", "want"),
+    [
+        pytest.param("filter", {}, True, id="filter"),
+        pytest.param("score", {}, True, id="score"),
+        pytest.param("plan", {"dry_run": True}, True, id="dry run"),
+        pytest.param("plan", {}, False, id="plan"),
+        pytest.param("bind", {}, False, id="bind"),
+    ],
+)
+def test_the_same_calls_are_reads_on_a_stream(verb, fields, want):
+    message = DriveCall(**{verb: fields})
+    assert Call(message, 0.0, 1.0).is_read is want
+    assert is_read(f"/berth.v1.PlacementService/{verb.title()}", getattr(message, verb).SerializeToString()) is want

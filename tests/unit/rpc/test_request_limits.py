@@ -19,7 +19,6 @@ from berth_server.placement.context.manifests import ManifestItemBuilder
 from berth_server.rpc.codec import by_name, manifest
 from berth_server.rpc.codec.simulation import MAX_DEVICES, MAX_SHARED
 from berth_server.rpc.deadlines import CallDeadlines
-from berth_server.rpc.read_throttle import ReadThrottle
 from berth_server.rpc.server import MAX_REQUEST_BYTES
 from berth_server.rpc.servicers import GroupServicer, InspectionServicer, PlacementServicer
 from berth_server.state.fork import Fork
@@ -43,7 +42,7 @@ async def harness():
 async def call(harness, request):
     deadlines, rpc = CallDeadlines(clock=harness.clock), type(request).__name__.removesuffix("Request")
     servicers = (
-        PlacementServicer(harness.service, deadlines, ReadThrottle(harness.clock)),
+        PlacementServicer(harness.service, deadlines),
         GroupServicer(harness.service, deadlines),
         InspectionServicer(harness.inspector, deadlines, harness.log),
     )

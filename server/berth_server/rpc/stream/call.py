@@ -11,11 +11,10 @@ import grpc
 
 from berth.v1 import queue_service_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.api.requests import HypotheticalItem
 from berth_server.rpc import errors
 from berth_server.rpc.codec import fields
 from berth_server.rpc.codec.fields import Violations
-from berth_server.rpc.read_throttle import ReadThrottle
+from berth_server.rpc.method_rights import reserves_nothing
 from berth_server.rpc.stream.verbs import PLAN, UNKNOWN_VERB, Verb
 
 MAX_TIMEOUT: Final = 300
@@ -56,13 +55,10 @@ class Call:
         except Exception as error:  # noqa: BLE001 - see fail
             self.fail(error)
 
-    async def wait_for_throttle(self, read_throttle: ReadThrottle) -> None:
-        """Throttle a decoded read as its unary RPC is. A Plan may have to wait, but is never rejected."""
-        if self.verb in ("filter", "score"):
-            await read_throttle.wait_or_reject()
-        elif self.verb == PLAN and isinstance(self.request.item, HypotheticalItem):
-            # A Plan of a manifest reserves nothing, so it counts as a read.
-            await read_throttle.wait()
+    @property
+    def is_read(self) -> bool:
+        """Whether the call takes turns with the other reads, as its unary RPC does."""
+        return reserves_nothing(self.message.plan) if self.verb == PLAN else self.verb in ("filter", "score")
 
     def time_out(self) -> None:
         """End the call at its deadline. A call that already has an error, such as an invalid field, reports that."""

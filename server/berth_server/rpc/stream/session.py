@@ -17,7 +17,7 @@ of the series goes on under a new timer.
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Sequence
 from itertools import groupby
 from typing import Final
 
@@ -27,6 +27,8 @@ from berth_server.api.ports import Service
 from berth_server.auth.rechecks import run_while_allowed
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.tasks import Tasks
+from berth_server.rpc.deadlines import DeadlineError
+from berth_server.rpc.read_line import Origin
 from berth_server.rpc.stream.call import Call
 from berth_server.rpc.stream.call_ordering import CallOrdering
 from berth_server.rpc.stream.rules import StreamRules
@@ -46,11 +48,14 @@ RATE_SHARE: Final = 1 / 3
 class StreamSession:
     """The state of one Drive stream. It cannot be reused."""
 
-    def __init__(self, service: Service, rules: StreamRules, identity: str, *, is_rate_limited: bool) -> None:
+    def __init__(
+        self, service: Service, rules: StreamRules, identity: str, origin: Origin, *, is_rate_limited: bool
+    ) -> None:
         """`identity` is the caller's."""
         self._service = service
         self._rules = rules
         self._identity = identity
+        self._origin = origin
         self._is_rate_limited = is_rate_limited
         self._clock = rules.deadlines.clock
         self._verbs = verbs_of(service, self._clock, identity)
@@ -197,9 +202,10 @@ class StreamSession:
         if call.error is not None:
             return  # the call could not be decoded
         try:
-            with self._rules.admission:
-                await call.wait_for_throttle(self._rules.read_throttle)
-                call.result = await run_while_allowed(self._verbs[call.verb].execute(call.request), self._clock)
+            call.result = await self._admit_and_run(call)
+        except DeadlineError:
+            call.time_out()
+            return
         except Exception as error:  # noqa: BLE001 - see Call.fail
             call.fail(error)
             return
@@ -209,6 +215,15 @@ class StreamSession:
             self._ordering.record_popped(call.result, self._clock.monotonic())
         elif call.verb == "done":
             self._ordering.forget_attempt(attempt_id=call.request)
+
+    async def _admit_and_run(self, call: Call) -> object:
+        def run() -> Awaitable[object]:
+            return run_while_allowed(self._verbs[call.verb].execute(call.request), self._clock)
+
+        if call.is_read:
+            return await self._rules.read_throttle.run(run, self._origin, call.deadline, call.message.ByteSize())
+        with self._rules.admission:
+            return await run()
 
 
 def _too_many_calls_error(count: int) -> PlacementError:
