@@ -203,12 +203,16 @@ class Transport:
         """Like `_send`, and repeat the call while the server is too busy for it."""
         until = time.monotonic() + self._deadline + wait
         tries = count(1)
+        refusal: BerthError | None = None
         while True:
             try:
                 return await self._call_until(method, request, until)
             except BerthError as error:
+                if refusal is not None and error.code is grpc.StatusCode.DEADLINE_EXCEEDED:
+                    raise refusal from None  # a try that the deadline has cut short says less
                 if error.reason != "OVER_LIMIT" or not self.waits_for_leader:
                     raise
+                refusal = error
                 await self._pause_or_raise(error, until, next(tries), _READ_SECONDS)
 
     async def _send(self, method: "_Method[Request, Response]", request: Request, wait: float = 0.0) -> Response:

@@ -54,8 +54,9 @@ async def test_a_write_is_repeated_within_one_deadline(server, client, error, wa
     assert [(call.at, call.timeout) for call in server.calls] == [(at, 10 - at) for at in want_times]
 
 
-async def test_a_refused_read_is_repeated_within_a_short_deadline(server):
-    server.on("Score", BUSY)
+@pytest.mark.parametrize("last", [BUSY, SILENCE], ids=["refused", "cut short"])
+async def test_a_refused_read_is_repeated_within_a_short_deadline(server, last):
+    server.on("Score", BUSY, BUSY, last)
     async with berth.Client(deadline=1) as client:
         with pytest.raises(errors.ResourceExhaustedError):
             await client.score(POD)
