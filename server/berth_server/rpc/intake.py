@@ -23,6 +23,8 @@ _SLEEP_SECONDS: Final = 0.001
 """The shortest timer of uvloop."""
 _EMPTY_LOOKS: Final = 3
 """A thorough pause ends after this many looks in a row without a new read."""
+_READS_OF_A_BURST: Final = 5
+"""A pause that runs out of time after finding this many reads has probably left more."""
 _IDLE_SHARE: Final = 0.15
 """The most of its time that the loop idles in pauses. A steady stream of reads would otherwise never let one end."""
 LONGEST_PAUSE_SECONDS: Final = 0.04
@@ -87,10 +89,13 @@ class Intake:
 
     async def _look_thoroughly(self) -> None:
         end = self._now() + LONGEST_PAUSE_SECONDS
+        reads_at_start = self._reads
         empty_looks = 0
         while empty_looks < _EMPTY_LOOKS and self._may_idle():
             if self._now() >= end:
-                return  # the next pause goes on from here
+                if self._reads - reads_at_start < _READS_OF_A_BURST:
+                    break  # the time went to other work, or to other processes
+                return  # the next pause is thorough too
             reads_before = self._reads
             await self._sleep_and_look()
             empty_looks = empty_looks + 1 if self._reads == reads_before else 0

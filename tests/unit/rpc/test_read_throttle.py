@@ -96,6 +96,19 @@ async def test_reads_that_keep_coming_prolong_a_pause_but_not_for_ever(seconds_a
     assert len(late) == pytest.approx(10 if seconds_a_read else 40, abs=1)
 
 
+async def test_a_slow_machine_does_not_make_every_pause_long(monkeypatch):
+    reads, sleep = Reads(), asyncio.sleep
+    began = reads.clock.monotonic()
+
+    async def oversleep(seconds):
+        reads.clock.advance(1 if seconds else 0)
+        await sleep(0)
+
+    monkeypatch.setattr(asyncio, "sleep", oversleep)
+    await asyncio.gather(*(reads.send("ax") for _ in range(50)))
+    assert reads.clock.monotonic() - began == pytest.approx(1)
+
+
 async def test_a_read_is_not_computed_after_its_deadline_and_refused_at_once_if_that_is_foreseeable():
     reads = Reads()
     tasks = [reads.send("ax1"), reads.send("ax2", within=1), reads.send("ax3")]
