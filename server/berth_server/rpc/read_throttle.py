@@ -31,8 +31,8 @@ MOST_RUNNING: Final = 128
 """While this many reads of a caller have started and not ended, its others stay in line."""
 RETRY_SECONDS: Final = 0.1
 """How long a refused caller should wait before it tries again. The error carries this delay."""
-_USABLE_SHARE_OF_DEADLINE: Final = 0.8
-"""A read is refused if it would wait for more than this share of its time."""
+_USABLE_SHARE_OF_DEADLINE: Final = 0.9
+"""A read is refused if it waits, or would wait, for more than this share of its time."""
 
 
 class ReadThrottle:
@@ -95,24 +95,33 @@ class ReadThrottle:
             since=self._now(),
             reads_ahead=len(line.reads_of(origin)),
         )
-        if self._would_wait_too_long(read, deadline):
+        usable_seconds = _USABLE_SHARE_OF_DEADLINE * (deadline - read.since)
+        if self._would_wait_too_long(read, usable_seconds):
             raise self._busy_error("this read would not start before its deadline")
 
         line.add(read)
         while line.places > self._max_waiting:
-            excess = line.pop_excess()
-            if not excess.turn.cancelled():
-                excess.turn.set_result(False)
-        if not await self._wait_in(line, read):
-            raise self._busy_error("its line of reads is full")
+            self._refuse(line.pop_excess())
+        # Not every long wait can be foreseen, and a timeout would tell the caller nothing.
+        timer = asyncio.get_running_loop().call_later(usable_seconds, self._refuse, read)
+        try:
+            if not await self._wait_in(line, read):
+                raise self._busy_error("too many reads wait")
+        finally:
+            timer.cancel()
 
-    def _would_wait_too_long(self, read: WaitingRead, deadline: float) -> bool:
+    def _refuse(self, read: WaitingRead) -> None:
+        self._new_reads.discard(read)
+        if not read.turn.done():
+            read.turn.set_result(False)
+
+    def _would_wait_too_long(self, read: WaitingRead, usable_seconds: float) -> bool:
         """Judge by the oldest read of the same connection, unless that one has joined a longer line."""
         oldest = next(iter(self._new_reads.reads_of(read.origin)), None)
         if oldest is None or oldest.reads_ahead > read.reads_ahead:
             return False
         expected_wait = read.since - oldest.since
-        return expected_wait > _USABLE_SHARE_OF_DEADLINE * (deadline - read.since)
+        return expected_wait > usable_seconds
 
     async def _wait_for_next_step(self, origin: Origin) -> None:
         read = WaitingRead(origin, asyncio.get_running_loop().create_future())

@@ -140,6 +140,17 @@ async def test_blocked_reads_keep_only_their_own_caller_in_line():
     await asyncio.gather(*tasks)
 
 
+async def test_a_wait_that_nobody_foresaw_ends_with_a_refusal():
+    reads, gate = Reads(), asyncio.Event()
+    tasks = [reads.send("ax", work=gate.wait) for _ in range(MOST_RUNNING)]
+    await until(lambda: len(reads.started) == MOST_RUNNING, "the first reads start")
+    with pytest.raises(PlacementError, match="too many reads wait"):
+        await reads.send("ax", within=0.01)
+    assert reads.throttle.waiting == 0
+    gate.set()
+    await asyncio.gather(*tasks)
+
+
 @pytest.mark.parametrize("after", range(10))
 async def test_a_cancelled_read_blocks_nobody(after):
     reads = Reads()
