@@ -135,7 +135,14 @@ class Pool:
         return share, self.served.index(team) if team in self.served else -1
 
     def is_due(self, run):
-        return (run.may_be_due_at if self.has_shares else run.created + RESERVE_AFTER) <= self.now
+        """Whether a Pod that is kept for the Run may be closed to its own priority."""
+        is_old = run.created + RESERVE_AFTER <= self.now
+        return is_old and (not self.has_shares or run.may_be_due_at < inf or self._is_oldest(run))
+
+    def _is_oldest(self, run):
+        lane = (each for each in self.waiting.values() if (each.team, each.priority) == (run.team, run.priority))
+        older = [each for each in lane if each.number < run.number]
+        return not any(self.could_fit(each, pod) for each in older for pod in self.pods.values())
 
     # --- the filters ------------------------------------------------------------------------------------------------
 

@@ -274,6 +274,8 @@ class PendingQueue(QueueReads):
             self._classes.review_probes(now)
             for pool in list(self._offers.to_search):
                 self._classes.make_offer(pool, now)
+                if must_pause():
+                    break
             record = self._queues.take_next(now)
             if record is None and not popped and (outdated := self._offers.take_refresh()):
                 self._classes.refresh(outdated, now)

@@ -102,6 +102,7 @@ class ClusterState:
         # The parts that every View reads.
         self._shared = SharedState(
             occupancy=self.occupancy,
+            items=self.items,
             candidates=self.candidates,
             candidate_uids=self.candidate_uids,
             related=self.related,

@@ -313,6 +313,10 @@ class View:
         """Return the UIDs of a PodGroup's members."""
         return self._state.groups.linked(group)
 
+    def member_items(self, group: Group) -> list[Item]:
+        """Return the members of a PodGroup."""
+        return [self._state.items[uid] for uid in self.members(group) if uid in self._state.items]
+
     # --- the candidates -------------------------------------------------------------------------------------------
 
     def candidate_named(self, name: str) -> Candidate | None:

@@ -25,6 +25,7 @@ class SharedState(Frozen):
     """The live parts of the state that all views share. Each field is the attribute of `ClusterState` of that name."""
 
     occupancy: Occupancy
+    items: Mapping[str, Item]
     candidates: Mapping[str, Candidate]
     candidate_uids: Mapping[Named, str]
     related: Mapping[RelatedKey, Related]

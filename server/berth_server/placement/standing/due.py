@@ -6,6 +6,9 @@ priority of a share has its own oldest Run. Two sorts of Run do not count as the
 - A Run that can never fit, such as one that requests a misspelled resource.
 - A Run that has been due for a further `reserveAfter` while others were placed, and the Runs that wait for the same.
   For example, they need a GPU that a session holds for hours.
+
+The Run whose turn has come anyway need not pass anybody, so it may have a reservation as soon as its age is
+`reserveAfter`. Otherwise a team's sessions would start only one in each `reserveAfter`, however small its share.
 """
 
 from collections import defaultdict
@@ -55,6 +58,23 @@ class DueRuns:
                 lanes[_lane_of(entry)].append(entry)
         for entries in lanes.values():
             await self._time_oldest(entries, pause)
+        for entry in self._next_in_turn():
+            if entry.arrival <= self._rules.latest_due_arrival():
+                self._allow_reservation(entry)
+
+    def _next_in_turn(self) -> list[QueueEntry]:
+        """Return the first entry after the due ones, for each pool and priority."""
+        shares = self._queue.shares
+        oldest = [entry for entry, _since in self._timed.values() if not shares.is_due(entry.uid)]
+        firsts: dict[Hashable, QueueEntry] = {}
+        for entry in sorted(oldest, key=shares.order_of):
+            firsts.setdefault((entry.pool, entry.priority), entry)
+        return list(firsts.values())
+
+    def _allow_reservation(self, entry: QueueEntry) -> None:
+        _entry, since = self._timed[entry.uid]
+        seconds = self._clock.monotonic() - since
+        self._rules.oldest_since.setdefault(entry.uid, self._clock.wall() - round(seconds * SECOND))
 
     def _update(self, entry: QueueEntry, since: float) -> None:
         now = self._clock.monotonic()
@@ -64,15 +84,15 @@ class DueRuns:
             self._rules.oldest_since.pop(entry.uid, None)
             self._queue.set_due(entry.uid, now, is_due=False)
         elif now - since >= self._rules.config.reserve_after:
-            self._rules.oldest_since.setdefault(entry.uid, self._clock.wall() - round((now - since) * SECOND))
+            self._allow_reservation(entry)
             self._queue.set_due(entry.uid, now, is_due=True)
 
     async def _time_oldest(self, entries: list[QueueEntry], pause: ShortSteps) -> None:
         stuck: set[Hashable] = set()
         async for entry in pause.each(sorted(entries, key=lambda entry: entry.order)):
             if self._is_stuck(entry):
-                stuck.add(self._what_it_waits_for(entry))
-            elif not (stuck and self._what_it_waits_for(entry) in stuck) and self.could_fit(entry):
+                stuck.add(self.what_it_waits_for(entry))
+            elif not (stuck and self.what_it_waits_for(entry) in stuck) and self.could_fit(entry):
                 self._timed.setdefault(entry.uid, (entry, self._clock.monotonic()))
                 return
 
@@ -82,11 +102,11 @@ class DueRuns:
         _entry, since = self._timed[entry.uid]
         return self._clock.monotonic() - since >= 2 * self._rules.config.reserve_after
 
-    def _what_it_waits_for(self, entry: QueueEntry) -> Hashable:
-        """Requests within a factor of two count as alike."""
+    def what_it_waits_for(self, entry: QueueEntry) -> Hashable:
+        """Return a key for Runs that wait for the same. Requests within a factor of two count as alike."""
         sizes = tuple((resource, amount.bit_length()) for resource, amount in entry.requests)
         item = self._state.items.get(entry.uid)
-        return sizes, item and item.effects, self._queue.pinned_candidate(entry.uid)
+        return sizes, item and (item.is_exclusive, bool(item.effects)), self._queue.pinned_candidate(entry.uid)
 
     def could_fit(self, entry: QueueEntry) -> bool:
         """Whether the entry waits only for Runs to end. A group is taken to."""

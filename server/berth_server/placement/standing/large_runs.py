@@ -12,8 +12,8 @@ it is due and the very first in line.
 That is checked periodically, and before each attempt on a later Run, which could take the slot.
 """
 
-from collections import defaultdict
-from collections.abc import Sequence
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import compress
@@ -100,6 +100,9 @@ class LargeRuns:
             self._unchecked[entry.pool] = LazyHeap()
         self._unchecked[entry.pool].push(entry.uid, self._queue.shares.order_of(entry))
 
+    def _set_aside(self, entry: QueueEntry) -> None:
+        self._needless.setdefault(entry.pool, {})[entry.uid] = entry
+
     def _forget(self, pool: PoolKey, uid: str) -> None:
         if pool in self._unchecked:
             self._unchecked[pool].discard(uid)
@@ -164,15 +167,24 @@ class LargeRuns:
     async def _reserve_in_order(
         self, pool: PoolKey, lowest_priority: float, pause: ShortSteps, *, later: QueueEntry | None = None
     ) -> None:
-        """Make reservations for the unchecked entries before `later` that are due, or above `lowest_priority`."""
+        """Make reservations for the unchecked entries before `later` that are due, or above `lowest_priority`.
+
+        A few tries in vain stand for all alike entries, so that a thousand of them neither cost much nor hide another.
+        """
+        vain_tries = Counter[Hashable]()
         unserved: list[QueueEntry] = []
         least_free = self._least_free(pool)
-        while len(unserved) < TRIES_A_CHECK and (entry := self._first_entitled(pool, lowest_priority, later)):
+        while entry := self._first_entitled(pool, lowest_priority, later):
             if not self._rules.is_within_limit(self._ranked(entry), is_soft=False):
                 break
             self._forget(pool, entry.uid)
-            if self._may_be_large(entry, least_free) and not await self._serve(entry, lowest_priority, pause):
-                unserved.append(entry)
+            sort = entry.priority, self._queue.state_of(entry.uid), self._due.what_it_waits_for(entry)
+            if vain_tries[sort] >= TRIES_A_CHECK:
+                self._set_aside(entry)
+            elif self._may_be_large(entry, least_free):
+                if not await self._serve(entry, lowest_priority, pause):
+                    unserved.append(entry)
+                vain_tries[sort] += self._state.kept_places.standing(entry.uid) is None
             await pause()
         for entry in unserved:
             self.note(entry)
@@ -227,12 +239,15 @@ class LargeRuns:
             return False  # it may fit
         if self._rules.is_passed_over(entry):
             return entry.is_group  # a gang may never fit, but a Run has only found all its Pods kept
+        with_free_slot = self._pods_with_free_slot(entry)
+        if entry.priority <= lowest_priority and not with_free_slot:
+            return False
         usable = self._pods_to_gather_on(entry)
         if not usable:
-            self._needless.setdefault(entry.pool, {})[entry.uid] = entry
+            self._set_aside(entry)
             return True
         if self._rules.is_due(entry) and not self._queue.may_fit_before(entry, self._reader.clock.monotonic()):
-            in_turn = usable & self._pods_with_free_slot(entry)  # no earlier Run has a use for these slots
+            in_turn = usable & with_free_slot  # no earlier Run has a use for these slots
             if in_turn:
                 closed = _ALL_OPEN if entry.is_group else usable - in_turn
                 return await self._reserve(entry, pause, is_early=False, closed=closed)

@@ -330,19 +330,24 @@ async def estimate_outlook(
         if uid not in state.candidates:
             raise OutdatedError
 
+        placed = items_placed_on(state, uid)
+        has_session = any(item.is_exclusive for item in placed)
         lack = _lack_on(state, uid, requests)
         # Other items may take more of the other resources, which is no step back.
         capacity = state.candidates[uid].capacity or {}
         bottlenecks = shortfall_of(requests, capacity, state.occupancy.ledger.charges(uid)).bottlenecks
         for resource, amount in requests:
             needed[resource] += amount
-            if resource in bottlenecks:
+            if has_session:
+                in_use[resource] += amount
+            elif resource in bottlenecks:
                 in_use[resource] += min(lack[resource], amount)
 
-        placed = items_placed_on(state, uid)
         if is_blocker is not None:
             blocker_count += sum(1 for item in placed if is_blocker(item))
         wait = max(wait, _seconds_until_freed(state, uid, lack, placed, now))
+        if has_session:
+            wait = max(wait, *(declared_end(item, now) for item in placed))
 
     share_in_use = max((in_use[resource] / needed[resource] for resource in needed), default=0.0)
     if is_blocker is None:

@@ -63,10 +63,10 @@ class StandingRules:
         return self.is_due(entry) and not has_hard_form
 
     def is_due(self, entry: QueueEntry) -> bool:
-        """Whether the entry has waited for `reserveAfter`. With shares, only its time as the oldest counts."""
+        """Whether the entry has waited long enough for the hard form. With shares, `DueRuns` decides that."""
         if entry.share is None:
             return entry.arrival <= self.latest_due_arrival()
-        return self._queue.shares.is_due(entry.uid)
+        return entry.uid in self.oldest_since
 
     def is_passed_over(self, entry: QueueEntry) -> bool:
         """Whether a try to give the entry the hard form has failed lately."""

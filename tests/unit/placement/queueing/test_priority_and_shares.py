@@ -169,6 +169,43 @@ async def test_a_session_leaves_a_workflow_its_pod(mode, workspaces, want):
     assert harness.status("r")["assignedPod"] == want
 
 
+@pytest.mark.parametrize("count", [1, 12, 100])
+@pytest.mark.parametrize("stuck", [{"workspace": "w", "requests": {"runs": 2}}, {"requests": {"gpu": 2}}], ids=str)
+async def test_large_runs_that_wait_for_a_held_pod_hide_no_later_one(stuck, count):
+    held = runtime_pod("held", capacity={"runs": 4, "gpu": 2})
+    others = [team_run(f"stuck-{number}", age=900, **stuck) for number in range(count)]
+    others += [team_run("endless", on=held, mode=SESSION), team_run("session", age=800, mode=SESSION), team_run("task")]
+    harness = await Harness(POD, held, workspace(bound="held"), *RUNNING, *others, queue=STANDING).start()
+    await harness.drive()
+    await free(harness, 1)
+    assert (recipients(harness), scheduled(harness)) == (["session"], [])
+
+
+@pytest.mark.parametrize(
+    ("team", "other_team", "age", "want"),
+    [
+        pytest.param("b", "a", 400, ["session"], id="the smallest share"),
+        pytest.param("a", "a", 400, ["session"], id="the only share"),
+        pytest.param("a", "b", 400, [], id="a larger share"),
+        pytest.param("b", "a", 200, [], id="too young"),
+    ],
+)
+async def test_an_old_session_whose_turn_has_come_does_not_wait_a_second_time(team, other_team, age, want):
+    sessions = team_run("session", team, age=age, mode=SESSION), team_run("next", other_team, mode=SESSION)
+    harness = await driven(POD, *RUNNING, *sessions)
+    await checked_for(harness, 0)
+    assert recipients(harness) == want
+
+
+@pytest.mark.parametrize("large", [{"mode": SESSION}, {"requests": {"runs": 2}}], ids=["session", "two slots"])
+async def test_room_is_gathered_where_tasks_end_and_not_behind_a_session(large):
+    held = runtime_pod("held", capacity={"runs": 4})
+    harness = await driven(POD, held, *RUNNING, team_run("s", on=held, mode=SESSION), team_run("r", age=400, **large))
+    await checked_for(harness, 100)
+    (standing,) = harness.service.state.kept_places.standings
+    assert list(standing.kept) == [POD["metadata"]["uid"]]
+
+
 async def test_a_start_knows_all_priorities(monkeypatch):
     monkeypatch.setattr("berth_server.placement.context.priorities.ShortSteps", lambda _: ALWAYS_USED_UP)
     service = Harness(URGENT, *(team_run(name, priority="urgent") for name in "abc"), kinds=BY_TEAM).service

@@ -107,6 +107,44 @@ async def test_a_gang_uses_a_paused_pod_last(more, want):
     assert (len(pods), pods.count("ns/sick")) == (2, want)
 
 
+@pytest.mark.parametrize(("mode", "want_pod"), [("task", "sick"), ("session", None)])
+async def test_only_a_session_waits_for_the_end_of_a_session(mode, want_pod):
+    harness = await with_sick_pod(run("endless", on=WELL, mode={"session": {}}), run("r", mode={mode: {}}))
+    assert harness.status("r").get("assignedPod") == want_pod
+
+
+@pytest.mark.parametrize(
+    ("second", "want_placed"),
+    [
+        pytest.param({}, False, id="the other Pod can hold it"),
+        pytest.param({"requests": {"runs": 2}}, True, id="unequal members"),
+        pytest.param({"mode": {"session": {}}}, True, id="a session"),
+        pytest.param({"workspace": "w"}, True, id="a workspace"),
+    ],
+)
+async def test_a_gang_in_a_full_pool_waits_for_a_healthy_pod(second, want_placed):
+    well = runtime_pod("well", capacity={"runs": 2})
+    busy = [] if "mode" in second else [run("busy", on=well)]
+    gang = pod_group(), member_run("m0"), member_run("m1", **second)
+    harness = await Harness(SICK, well, workspace(bound="sick"), *busy, *gang, config=ON, kinds=BY_TEAM).start()
+    await end_runs(harness, SICK, "F" * 10)
+    await harness.advance(1)
+    await harness.drive()
+    assert ("ns/m0" in harness.placements()) == want_placed
+
+
+@pytest.mark.parametrize(
+    "status",
+    [{"attempt": 2}, {"conditions": [{"type": "TakenBack", "status": "True", "message": "sick"}]}],
+    ids=["retried", "rescued"],
+)
+async def test_a_run_on_its_second_try_is_no_probe(status):
+    harness = await with_sick_pod(BUSY, run("again") | {"status": {"phase": "Pending", **status}}, run("new"))
+    await harness.advance(1)
+    await harness.drive()
+    assert sorted(harness.placements()) == ["ns/busy", "ns/new"]
+
+
 async def test_at_most_half_of_a_pool_is_paused():
     pods = [runtime_pod(name) for name in "abcd"]
     harness = await Harness(*pods, config=ON).start()

@@ -9,12 +9,13 @@ from typing_extensions import override
 
 from berth_server.framework.contracts import FEASIBLE, Codes, Nearest
 from berth_server.framework.fast_paths import Alike
-from berth_server.kinds.run.item import retry_of
+from berth_server.kinds.run.item import former_pods
 from berth_server.kinds.run.objects import RUNS
 from berth_server.kinds.run.plugins.run_affinity import find_affinity_targets
 from berth_server.kinds.run.plugins.workspace_placement import has_bound_workspace
-from berth_server.kinds.run.spec import parsed
+from berth_server.kinds.run.spec import SESSION, parsed
 from berth_server.objects.changes import ChangeKind
+from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHint, QueueingHints, Scope
 from berth_server.state.pauses import Pauses
@@ -44,15 +45,16 @@ class FailingPodPause(Alike):
             return None
         codes = np.zeros(len(view.columns), np.uint8)
         rows = _paused_rows(view)
-        # A gang may need every Pod, so its members only use a paused one last.
-        if item.group is None and _has_other_pod(item, view, rows):
-            used_slots = view.used[view.columns.resources[RUNS]]
-            codes[[row for row in rows if used_slots[row] > pauses[view.columns.uids[row]].probe_at_slots]] = _PAUSED
+        if _can_do_without(item, view, rows):
+            codes[rows] = _PAUSED
+        if _may_probe(item):
+            used = view.used[view.columns.resources[RUNS]]
+            codes[[row for row in rows if used[row] <= pauses[view.columns.uids[row]].probe_at_slots]] = FEASIBLE
         return codes
 
     def reluctance(self, item: Item, view: View) -> Int64s | None:
-        """Implement `Reluctant`, for the members of groups, and for Runs that were rescued or have failed before."""
-        rows = _paused_rows(view) if item.group is not None or retry_of(item) else []
+        """Implement `Reluctant`: a gang that may need a paused Pod uses that Pod last."""
+        rows = _paused_rows(view) if item.group is not None else []
         return np.bincount(rows, minlength=len(view.columns)) if rows else None
 
     @override
@@ -95,21 +97,45 @@ def _paused_rows(view: View) -> list[int]:
     return [row_of_uid[uid] for uid in view.index(Pauses).of(view.pool.key) if uid in row_of_uid]
 
 
-def _has_other_pod(item: Item, view: View, paused_rows: list[int]) -> bool:
-    """Whether a Pod that is not paused could take the Run, now or once its Runs have ended."""
+def _may_probe(item: Item) -> bool:
+    """A failed probe would cost a whole gang. A Run that is placed again keeps its turn, and would be every probe."""
+    return item.group is None and item.attempt <= 1 and not former_pods(item)
+
+
+def _can_do_without(item: Item, view: View, paused_rows: list[int]) -> bool:
+    """Whether the Pods that are not paused could take the Run with its gang, now or once their Runs have ended."""
     if has_bound_workspace(item, view):
         return False
     columns = view.columns
     could_take = columns.availability == FEASIBLE
     could_take[paused_rows] = False
+    if not item.is_exclusive:  # a session may last for hours, which only another session expects
+        could_take &= view.having(SESSION, item.namespace) == 0
     for resource, amount in item.requests:
         could_take &= resource in columns.resources and columns.capacity[columns.resources[resource]] >= amount
     for target_rows in find_affinity_targets(item, view).values():
         could_take &= np.bincount(target_rows, minlength=len(columns)) > 0
-    return bool(could_take.any())
+    group = view.group(item.namespace, item.group) if item.group else None
+    return bool(could_take.any()) and (group is None or _surely_fits(group, view, np.flatnonzero(could_take)))
+
+
+def _surely_fits(group: Group, view: View, rows: Rows) -> bool:
+    """Count the places on these Pods as if each member were the largest. Other constraints leave a doubt."""
+    if group.key or group.parent:
+        return False
+    largest = {RUNS: 1}
+    for member in view.member_items(group):
+        if member.fault or member.effects or parsed(member).workspace_name or parsed(member).required_affinity:
+            return False
+        largest |= {resource: amount for resource, amount in member.requests if amount > largest.get(resource, 0)}
+    columns = view.columns
+    if not largest.keys() <= columns.resources.keys():
+        return False
+    places = [columns.capacity[columns.resources[resource], rows] // amount for resource, amount in largest.items()]
+    return bool(np.min(places, axis=0).clip(0, group.minimum).sum() >= group.minimum)
 
 
 def _constraints_of(item: Item) -> Hashable:
     spec = parsed(item)
     can_seed = tuple(selector.matches(item.labels) for selector in spec.required_affinity)
-    return item.group is None, spec.workspace_name, spec.required_affinity, can_seed
+    return item.group, item.is_exclusive, _may_probe(item), spec.workspace_name, spec.required_affinity, can_seed
