@@ -19,6 +19,7 @@ from benchmarks.in_process.gangs import gangs
 from benchmarks.in_process.history import history
 from benchmarks.in_process.memory import memory
 from benchmarks.in_process.plugins import plugins
+from benchmarks.in_process.pool_gauges import pool_gauges
 from benchmarks.in_process.previews import previews
 from benchmarks.in_process.simulating import simulating
 from benchmarks.in_process.starvation import starvation
@@ -49,6 +50,7 @@ SUITES: dict[str, Callable[[], Iterable[Figure]]] = {
     "streaming": streaming,
     "freeing": freeing,
     "backlog": backlogs,
+    "pool-gauges": pool_gauges,
     "memory": memory,
     "history": history,
     "simulating": simulating,

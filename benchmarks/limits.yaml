@@ -139,6 +139,8 @@
   limit: {at_most: 3, of: "backlog of 300, equal Pods"}
 - name: backlog of 3,000, unequal Pods
   limit: {at_most: 2, of: "backlog of 300, unequal Pods"}
+- name: gauges of 200 pools, 10,000 Runs wait
+  limit: {at_most: 0.05}
 - name: JSON of 100,000 Runs and 10,000 Runtime Pods
 - name: memory, 100,000 Runs and 10,000 Runtime Pods
   limit: {at_most: 7.8, of: "JSON of 100,000 Runs and 10,000 Runtime Pods"}

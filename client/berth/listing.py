@@ -33,11 +33,13 @@ def runs(
     phases: Sequence[str] = (),
     names: Sequence[str] = (),
     label_selector: str = "",
+    runtime: str = "",
 ) -> "AsyncIterator[inspection_pb.RunSummary]":
     """Yield Runs, ordered by namespace and name. An empty filter selects all."""
     return _rows_of_all_pages(
         lambda token: client.list_runs(
             namespace=namespace,
+            runtime=runtime,
             phases=phases,
             names=names,
             label_selector=label_selector,
@@ -103,6 +105,16 @@ def candidates(
             page_token=token,
         ),
         lambda page: page.candidates,
+    )
+
+
+def runtimes(
+    client: "Client", *, namespace: str = "", names: Sequence[str] = ()
+) -> "AsyncIterator[inspection_pb.RuntimeSummary]":
+    """Yield the pools of Runtime Pods, ordered by namespace and name. An empty filter selects all."""
+    return _rows_of_all_pages(
+        lambda token: client.list_runtimes(namespace=namespace, names=names, page_size=PAGE, page_token=token),
+        lambda page: page.runtimes,
     )
 
 

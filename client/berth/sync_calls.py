@@ -394,11 +394,13 @@ class BlockingCalls(ABC):
         candidate: str = "",
         page_size: int = 0,
         page_token: str = "",
+        runtime: str = "",
     ) -> inspection_pb.ListRunsResponse:
-        """List one page of Runs. An empty `namespace`, `phases`, `names` or `candidate` selects all."""
+        """List one page of Runs. An empty `namespace`, `runtime`, `phases`, `names` or `candidate` selects all."""
         return self.ask(
             Client.list_runs,
             namespace=namespace,
+            runtime=runtime,
             phases=phases,
             names=names,
             label_selector=label_selector,
@@ -477,6 +479,14 @@ class BlockingCalls(ABC):
             page_size=page_size,
             page_token=page_token,
             include_labels=include_labels,
+        )
+
+    def list_runtimes(
+        self, *, namespace: str = "", names: Sequence[str] = (), page_size: int = 0, page_token: str = ""
+    ) -> inspection_pb.ListRuntimesResponse:
+        """List one page of the pools of Runtime Pods, with their use and backlog. An empty filter selects all."""
+        return self.ask(
+            Client.list_runtimes, namespace=namespace, names=names, page_size=page_size, page_token=page_token
         )
 
     def list_reservations(

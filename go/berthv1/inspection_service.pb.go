@@ -271,7 +271,9 @@ type ListRunsRequest struct {
 	// An optional label selector, in the syntax of `kubectl -l`.
 	LabelSelector string `protobuf:"bytes,6,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
 	// If set, list only the Runs that use capacity on the Runtime Pod with this name.
-	Candidate     string `protobuf:"bytes,7,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	Candidate string `protobuf:"bytes,7,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	// The runtime to list, or empty for all runtimes.
+	Runtime       string `protobuf:"bytes,8,opt,name=runtime,proto3" json:"runtime,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -355,6 +357,13 @@ func (x *ListRunsRequest) GetCandidate() string {
 	return ""
 }
 
+func (x *ListRunsRequest) GetRuntime() string {
+	if x != nil {
+		return x.Runtime
+	}
+	return ""
+}
+
 // One Run as the server sees it.
 type RunSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -369,7 +378,11 @@ type RunSummary struct {
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	Message   string                 `protobuf:"bytes,8,opt,name=message,proto3" json:"message,omitempty"`
 	// Set if the spec is invalid or unsupported: a reason such as InvalidResources or UnsupportedField.
-	Fault         string `protobuf:"bytes,9,opt,name=fault,proto3" json:"fault,omitempty"`
+	Fault string `protobuf:"bytes,9,opt,name=fault,proto3" json:"fault,omitempty"`
+	// The value of the Run's PriorityClass, or 0.
+	Priority int32 `protobuf:"varint,10,opt,name=priority,proto3" json:"priority,omitempty"`
+	// The Run's value of the label that `kinds.run.shareBy` names. Empty without that label or that setting.
+	Share         string `protobuf:"bytes,11,opt,name=share,proto3" json:"share,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -463,6 +476,20 @@ func (x *RunSummary) GetMessage() string {
 func (x *RunSummary) GetFault() string {
 	if x != nil {
 		return x.Fault
+	}
+	return ""
+}
+
+func (x *RunSummary) GetPriority() int32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+func (x *RunSummary) GetShare() string {
+	if x != nil {
+		return x.Share
 	}
 	return ""
 }
@@ -1269,7 +1296,11 @@ type CandidateSummary struct {
 	// Set only with `include_labels`.
 	Labels map[string]string `protobuf:"bytes,11,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The taints of a Node, as kubectl writes them: `key=value:Effect` or `key:Effect`.
-	Taints        []string `protobuf:"bytes,12,rep,name=taints,proto3" json:"taints,omitempty"`
+	Taints []string `protobuf:"bytes,12,rep,name=taints,proto3" json:"taints,omitempty"`
+	// Set if an available Runtime Pod needs attention, such as Draining, Drained or Unclaimed.
+	State string `protobuf:"bytes,13,opt,name=state,proto3" json:"state,omitempty"`
+	// What to do about a Runtime Pod's `reason` or `state`, in whole sentences.
+	NextStep      string `protobuf:"bytes,14,opt,name=next_step,json=nextStep,proto3" json:"next_step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1388,6 +1419,20 @@ func (x *CandidateSummary) GetTaints() []string {
 	return nil
 }
 
+func (x *CandidateSummary) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *CandidateSummary) GetNextStep() string {
+	if x != nil {
+		return x.NextStep
+	}
+	return ""
+}
+
 // A page of Runtime Pods or Nodes.
 type ListCandidatesResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -1442,6 +1487,420 @@ func (x *ListCandidatesResponse) GetNextPageToken() string {
 	return ""
 }
 
+// Selects pools of Runtime Pods.
+type ListRuntimesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The namespace to list, or empty for all namespaces.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// If set, list only the runtimes with these names. At most 1000.
+	Names []string `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"`
+	// Rows per page. Defaults to 100; at most 1000.
+	PageSize int32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
+	// The `next_page_token` of the previous page, or empty for the first page.
+	PageToken     string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRuntimesRequest) Reset() {
+	*x = ListRuntimesRequest{}
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRuntimesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRuntimesRequest) ProtoMessage() {}
+
+func (x *ListRuntimesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRuntimesRequest.ProtoReflect.Descriptor instead.
+func (*ListRuntimesRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ListRuntimesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ListRuntimesRequest) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+func (x *ListRuntimesRequest) GetPageSize() int32 {
+	if x != nil {
+		return x.PageSize
+	}
+	return 0
+}
+
+func (x *ListRuntimesRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+// One pool: the Runtime Pods of a runtime in a namespace, and the Runs that name that runtime.
+type RuntimeSummary struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name      string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The number of Runtime Pods, in any state.
+	Pods int32 `protobuf:"varint,3,opt,name=pods,proto3" json:"pods,omitempty"`
+	// How many Pods have each `reason` or `state` of CandidateSummary. The others are in order.
+	PodStates map[string]int32 `protobuf:"bytes,4,rep,name=pod_states,json=podStates,proto3" json:"pod_states,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// The sums over the available Pods. A draining Pod adds its use but no capacity, and a session uses all of its Pod.
+	Resources map[string]*ResourceUse `protobuf:"bytes,5,rep,name=resources,proto3" json:"resources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Unset for a caller who may list neither items nor the queue.
+	Backlog *RuntimeBacklog `protobuf:"bytes,6,opt,name=backlog,proto3" json:"backlog,omitempty"`
+	// Up to 100 teams, the largest use first. Empty without `kinds.run.shareBy`, or for a caller who may not list items.
+	Shares []*RuntimeShare `protobuf:"bytes,7,rep,name=shares,proto3" json:"shares,omitempty"`
+	// The number of teams, including those that are left out.
+	ShareCount    int32 `protobuf:"varint,8,opt,name=share_count,json=shareCount,proto3" json:"share_count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RuntimeSummary) Reset() {
+	*x = RuntimeSummary{}
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RuntimeSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RuntimeSummary) ProtoMessage() {}
+
+func (x *RuntimeSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RuntimeSummary.ProtoReflect.Descriptor instead.
+func (*RuntimeSummary) Descriptor() ([]byte, []int) {
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *RuntimeSummary) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *RuntimeSummary) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RuntimeSummary) GetPods() int32 {
+	if x != nil {
+		return x.Pods
+	}
+	return 0
+}
+
+func (x *RuntimeSummary) GetPodStates() map[string]int32 {
+	if x != nil {
+		return x.PodStates
+	}
+	return nil
+}
+
+func (x *RuntimeSummary) GetResources() map[string]*ResourceUse {
+	if x != nil {
+		return x.Resources
+	}
+	return nil
+}
+
+func (x *RuntimeSummary) GetBacklog() *RuntimeBacklog {
+	if x != nil {
+		return x.Backlog
+	}
+	return nil
+}
+
+func (x *RuntimeSummary) GetShares() []*RuntimeShare {
+	if x != nil {
+		return x.Shares
+	}
+	return nil
+}
+
+func (x *RuntimeSummary) GetShareCount() int32 {
+	if x != nil {
+		return x.ShareCount
+	}
+	return 0
+}
+
+// The Pending Runs of a pool, without those that are reserved or in a retry delay.
+type RuntimeBacklog struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The Runs that wait for a Runtime Pod.
+	Waiting int32 `protobuf:"varint,1,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// The age of the oldest of them, or 0.
+	OldestWait *durationpb.Duration `protobuf:"bytes,2,opt,name=oldest_wait,json=oldestWait,proto3" json:"oldest_wait,omitempty"`
+	// How many more Pods would start them all.
+	LackingPods int32 `protobuf:"varint,3,opt,name=lacking_pods,json=lackingPods,proto3" json:"lacking_pods,omitempty"`
+	// True if `lacking_pods` comes from a quick packing of the requests, and not from a simulation.
+	Estimated bool `protobuf:"varint,4,opt,name=estimated,proto3" json:"estimated,omitempty"`
+	// The capacity that each of those Pods is taken to have.
+	PodCapacity map[string]int64 `protobuf:"bytes,5,rep,name=pod_capacity,json=podCapacity,proto3" json:"pod_capacity,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// The Runs that no further Pod would help, counted by reason, such as WorkspaceLost. They are not in `waiting`.
+	Blocked       map[string]int32 `protobuf:"bytes,6,rep,name=blocked,proto3" json:"blocked,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RuntimeBacklog) Reset() {
+	*x = RuntimeBacklog{}
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RuntimeBacklog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RuntimeBacklog) ProtoMessage() {}
+
+func (x *RuntimeBacklog) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RuntimeBacklog.ProtoReflect.Descriptor instead.
+func (*RuntimeBacklog) Descriptor() ([]byte, []int) {
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *RuntimeBacklog) GetWaiting() int32 {
+	if x != nil {
+		return x.Waiting
+	}
+	return 0
+}
+
+func (x *RuntimeBacklog) GetOldestWait() *durationpb.Duration {
+	if x != nil {
+		return x.OldestWait
+	}
+	return nil
+}
+
+func (x *RuntimeBacklog) GetLackingPods() int32 {
+	if x != nil {
+		return x.LackingPods
+	}
+	return 0
+}
+
+func (x *RuntimeBacklog) GetEstimated() bool {
+	if x != nil {
+		return x.Estimated
+	}
+	return false
+}
+
+func (x *RuntimeBacklog) GetPodCapacity() map[string]int64 {
+	if x != nil {
+		return x.PodCapacity
+	}
+	return nil
+}
+
+func (x *RuntimeBacklog) GetBlocked() map[string]int32 {
+	if x != nil {
+		return x.Blocked
+	}
+	return nil
+}
+
+// What one team has and awaits in a pool.
+type RuntimeShare struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The value of the label that `kinds.run.shareBy` names. Empty for the Runs without that label.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The number of its Runs that are assigned or reserved.
+	Placed int32 `protobuf:"varint,2,opt,name=placed,proto3" json:"placed,omitempty"`
+	// What those Runs use. A session uses all of its Pod.
+	Used map[string]int64 `protobuf:"bytes,3,rep,name=used,proto3" json:"used,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// As in RuntimeBacklog, and so are `oldest_wait` and `blocked`.
+	Waiting       int32                `protobuf:"varint,4,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	OldestWait    *durationpb.Duration `protobuf:"bytes,5,opt,name=oldest_wait,json=oldestWait,proto3" json:"oldest_wait,omitempty"`
+	Blocked       int32                `protobuf:"varint,6,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RuntimeShare) Reset() {
+	*x = RuntimeShare{}
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RuntimeShare) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RuntimeShare) ProtoMessage() {}
+
+func (x *RuntimeShare) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RuntimeShare.ProtoReflect.Descriptor instead.
+func (*RuntimeShare) Descriptor() ([]byte, []int) {
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *RuntimeShare) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RuntimeShare) GetPlaced() int32 {
+	if x != nil {
+		return x.Placed
+	}
+	return 0
+}
+
+func (x *RuntimeShare) GetUsed() map[string]int64 {
+	if x != nil {
+		return x.Used
+	}
+	return nil
+}
+
+func (x *RuntimeShare) GetWaiting() int32 {
+	if x != nil {
+		return x.Waiting
+	}
+	return 0
+}
+
+func (x *RuntimeShare) GetOldestWait() *durationpb.Duration {
+	if x != nil {
+		return x.OldestWait
+	}
+	return nil
+}
+
+func (x *RuntimeShare) GetBlocked() int32 {
+	if x != nil {
+		return x.Blocked
+	}
+	return 0
+}
+
+// A page of pools.
+type ListRuntimesResponse struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Runtimes []*RuntimeSummary      `protobuf:"bytes,1,rep,name=runtimes,proto3" json:"runtimes,omitempty"`
+	// Empty on the last page.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRuntimesResponse) Reset() {
+	*x = ListRuntimesResponse{}
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRuntimesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRuntimesResponse) ProtoMessage() {}
+
+func (x *ListRuntimesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRuntimesResponse.ProtoReflect.Descriptor instead.
+func (*ListRuntimesResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *ListRuntimesResponse) GetRuntimes() []*RuntimeSummary {
+	if x != nil {
+		return x.Runtimes
+	}
+	return nil
+}
+
+func (x *ListRuntimesResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
 // Selects reservations.
 type ListReservationsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1459,7 +1918,7 @@ type ListReservationsRequest struct {
 
 func (x *ListReservationsRequest) Reset() {
 	*x = ListReservationsRequest{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[13]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1471,7 +1930,7 @@ func (x *ListReservationsRequest) String() string {
 func (*ListReservationsRequest) ProtoMessage() {}
 
 func (x *ListReservationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[13]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1484,7 +1943,7 @@ func (x *ListReservationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReservationsRequest.ProtoReflect.Descriptor instead.
 func (*ListReservationsRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListReservationsRequest) GetNamespace() string {
@@ -1527,7 +1986,7 @@ type ListReservationsResponse struct {
 
 func (x *ListReservationsResponse) Reset() {
 	*x = ListReservationsResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[14]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1539,7 +1998,7 @@ func (x *ListReservationsResponse) String() string {
 func (*ListReservationsResponse) ProtoMessage() {}
 
 func (x *ListReservationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[14]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1552,7 +2011,7 @@ func (x *ListReservationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReservationsResponse.ProtoReflect.Descriptor instead.
 func (*ListReservationsResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListReservationsResponse) GetReservations() []*Reservation {
@@ -1589,7 +2048,7 @@ type ListPendingRequest struct {
 
 func (x *ListPendingRequest) Reset() {
 	*x = ListPendingRequest{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[15]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1601,7 +2060,7 @@ func (x *ListPendingRequest) String() string {
 func (*ListPendingRequest) ProtoMessage() {}
 
 func (x *ListPendingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[15]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1614,7 +2073,7 @@ func (x *ListPendingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPendingRequest.ProtoReflect.Descriptor instead.
 func (*ListPendingRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListPendingRequest) GetNamespace() string {
@@ -1683,8 +2142,8 @@ type PendingItem struct {
 	Priority int32 `protobuf:"varint,14,opt,name=priority,proto3" json:"priority,omitempty"`
 	// A Run's value of the label that `kinds.run.shareBy` names. Empty without that label or that setting.
 	Share string `protobuf:"bytes,15,opt,name=share,proto3" json:"share,omitempty"`
-	// What goes before this Run in its pool, however old the Run is: "a higher priority (1000)" or "a smaller share (2
-	// slots in use, against 38)". Empty if nothing does.
+	// What goes before this Run in its pool, however old the Run is: "a higher priority (1000)" or "a smaller share (its
+	// own team uses 95% of the pool's slots, the other 5%)". Empty if nothing does.
 	Behind        string `protobuf:"bytes,16,opt,name=behind,proto3" json:"behind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1692,7 +2151,7 @@ type PendingItem struct {
 
 func (x *PendingItem) Reset() {
 	*x = PendingItem{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[16]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1704,7 +2163,7 @@ func (x *PendingItem) String() string {
 func (*PendingItem) ProtoMessage() {}
 
 func (x *PendingItem) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[16]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1717,7 +2176,7 @@ func (x *PendingItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingItem.ProtoReflect.Descriptor instead.
 func (*PendingItem) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PendingItem) GetItem() *ObjectKey {
@@ -1844,7 +2303,7 @@ type ListPendingResponse struct {
 
 func (x *ListPendingResponse) Reset() {
 	*x = ListPendingResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[17]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1856,7 +2315,7 @@ func (x *ListPendingResponse) String() string {
 func (*ListPendingResponse) ProtoMessage() {}
 
 func (x *ListPendingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[17]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1869,7 +2328,7 @@ func (x *ListPendingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPendingResponse.ProtoReflect.Descriptor instead.
 func (*ListPendingResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListPendingResponse) GetItems() []*PendingItem {
@@ -1899,7 +2358,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[18]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1911,7 +2370,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[18]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1924,7 +2383,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ExplainRequest) GetItem() *Item {
@@ -1963,7 +2422,7 @@ type QueuePlace struct {
 
 func (x *QueuePlace) Reset() {
 	*x = QueuePlace{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[19]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1975,7 +2434,7 @@ func (x *QueuePlace) String() string {
 func (*QueuePlace) ProtoMessage() {}
 
 func (x *QueuePlace) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[19]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1988,7 +2447,7 @@ func (x *QueuePlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePlace.ProtoReflect.Descriptor instead.
 func (*QueuePlace) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *QueuePlace) GetItem() *PendingItem {
@@ -2034,7 +2493,7 @@ type MatrixRow struct {
 
 func (x *MatrixRow) Reset() {
 	*x = MatrixRow{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[20]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2046,7 +2505,7 @@ func (x *MatrixRow) String() string {
 func (*MatrixRow) ProtoMessage() {}
 
 func (x *MatrixRow) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[20]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2059,7 +2518,7 @@ func (x *MatrixRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MatrixRow.ProtoReflect.Descriptor instead.
 func (*MatrixRow) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *MatrixRow) GetCandidate() *CandidateRef {
@@ -2106,7 +2565,7 @@ type Matrix struct {
 
 func (x *Matrix) Reset() {
 	*x = Matrix{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[21]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2118,7 +2577,7 @@ func (x *Matrix) String() string {
 func (*Matrix) ProtoMessage() {}
 
 func (x *Matrix) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[21]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2131,7 +2590,7 @@ func (x *Matrix) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Matrix.ProtoReflect.Descriptor instead.
 func (*Matrix) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Matrix) GetFilters() []string {
@@ -2208,7 +2667,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[22]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2220,7 +2679,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[22]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2233,7 +2692,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ExplainResponse) GetReason() string {
@@ -2379,7 +2838,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[23]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2391,7 +2850,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[23]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2404,7 +2863,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Report) GetMeaning() ReportMeaning {
@@ -2475,7 +2934,7 @@ type NearestCandidate struct {
 
 func (x *NearestCandidate) Reset() {
 	*x = NearestCandidate{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[24]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2487,7 +2946,7 @@ func (x *NearestCandidate) String() string {
 func (*NearestCandidate) ProtoMessage() {}
 
 func (x *NearestCandidate) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[24]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2500,7 +2959,7 @@ func (x *NearestCandidate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearestCandidate.ProtoReflect.Descriptor instead.
 func (*NearestCandidate) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *NearestCandidate) GetCandidate() *CandidateRef {
@@ -2536,7 +2995,7 @@ type ExplainPendingRequest struct {
 
 func (x *ExplainPendingRequest) Reset() {
 	*x = ExplainPendingRequest{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[25]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2548,7 +3007,7 @@ func (x *ExplainPendingRequest) String() string {
 func (*ExplainPendingRequest) ProtoMessage() {}
 
 func (x *ExplainPendingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[25]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2561,7 +3020,7 @@ func (x *ExplainPendingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainPendingRequest.ProtoReflect.Descriptor instead.
 func (*ExplainPendingRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ExplainPendingRequest) GetNamespace() string {
@@ -2614,7 +3073,7 @@ type PendingWorkload struct {
 
 func (x *PendingWorkload) Reset() {
 	*x = PendingWorkload{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[26]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2626,7 +3085,7 @@ func (x *PendingWorkload) String() string {
 func (*PendingWorkload) ProtoMessage() {}
 
 func (x *PendingWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[26]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2639,7 +3098,7 @@ func (x *PendingWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingWorkload.ProtoReflect.Descriptor instead.
 func (*PendingWorkload) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PendingWorkload) GetNamespace() string {
@@ -2696,7 +3155,7 @@ type PendingCause struct {
 
 func (x *PendingCause) Reset() {
 	*x = PendingCause{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2708,7 +3167,7 @@ func (x *PendingCause) String() string {
 func (*PendingCause) ProtoMessage() {}
 
 func (x *PendingCause) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2721,7 +3180,7 @@ func (x *PendingCause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingCause.ProtoReflect.Descriptor instead.
 func (*PendingCause) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PendingCause) GetKind() string {
@@ -2800,7 +3259,7 @@ type Stalled struct {
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2812,7 +3271,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2825,7 +3284,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Stalled) GetNamespace() string {
@@ -2916,7 +3375,7 @@ type ExplainPendingResponse struct {
 
 func (x *ExplainPendingResponse) Reset() {
 	*x = ExplainPendingResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2928,7 +3387,7 @@ func (x *ExplainPendingResponse) String() string {
 func (*ExplainPendingResponse) ProtoMessage() {}
 
 func (x *ExplainPendingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2941,7 +3400,7 @@ func (x *ExplainPendingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainPendingResponse.ProtoReflect.Descriptor instead.
 func (*ExplainPendingResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ExplainPendingResponse) GetCauses() []*PendingCause {
@@ -3057,7 +3516,7 @@ type WorkloadState struct {
 
 func (x *WorkloadState) Reset() {
 	*x = WorkloadState{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3069,7 +3528,7 @@ func (x *WorkloadState) String() string {
 func (*WorkloadState) ProtoMessage() {}
 
 func (x *WorkloadState) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3082,7 +3541,7 @@ func (x *WorkloadState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadState.ProtoReflect.Descriptor instead.
 func (*WorkloadState) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{30}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *WorkloadState) GetExists() bool {
@@ -3121,7 +3580,7 @@ type ExpectedStart struct {
 
 func (x *ExpectedStart) Reset() {
 	*x = ExpectedStart{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3133,7 +3592,7 @@ func (x *ExpectedStart) String() string {
 func (*ExpectedStart) ProtoMessage() {}
 
 func (x *ExpectedStart) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3146,7 +3605,7 @@ func (x *ExpectedStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectedStart.ProtoReflect.Descriptor instead.
 func (*ExpectedStart) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{31}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ExpectedStart) GetEarliest() *timestamppb.Timestamp {
@@ -3179,7 +3638,7 @@ type GetServerInfoRequest struct {
 
 func (x *GetServerInfoRequest) Reset() {
 	*x = GetServerInfoRequest{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3191,7 +3650,7 @@ func (x *GetServerInfoRequest) String() string {
 func (*GetServerInfoRequest) ProtoMessage() {}
 
 func (x *GetServerInfoRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3204,7 +3663,7 @@ func (x *GetServerInfoRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServerInfoRequest.ProtoReflect.Descriptor instead.
 func (*GetServerInfoRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{32}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{37}
 }
 
 // One plugin of a profile.
@@ -3220,7 +3679,7 @@ type PluginInfo struct {
 
 func (x *PluginInfo) Reset() {
 	*x = PluginInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3232,7 +3691,7 @@ func (x *PluginInfo) String() string {
 func (*PluginInfo) ProtoMessage() {}
 
 func (x *PluginInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3245,7 +3704,7 @@ func (x *PluginInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PluginInfo.ProtoReflect.Descriptor instead.
 func (*PluginInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{33}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PluginInfo) GetName() string {
@@ -3281,7 +3740,7 @@ type ProfileInfo struct {
 
 func (x *ProfileInfo) Reset() {
 	*x = ProfileInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3293,7 +3752,7 @@ func (x *ProfileInfo) String() string {
 func (*ProfileInfo) ProtoMessage() {}
 
 func (x *ProfileInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3306,7 +3765,7 @@ func (x *ProfileInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProfileInfo.ProtoReflect.Descriptor instead.
 func (*ProfileInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{34}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ProfileInfo) GetName() string {
@@ -3346,7 +3805,7 @@ type ViewInfo struct {
 
 func (x *ViewInfo) Reset() {
 	*x = ViewInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3358,7 +3817,7 @@ func (x *ViewInfo) String() string {
 func (*ViewInfo) ProtoMessage() {}
 
 func (x *ViewInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3371,7 +3830,7 @@ func (x *ViewInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewInfo.ProtoReflect.Descriptor instead.
 func (*ViewInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{35}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ViewInfo) GetKind() string {
@@ -3448,7 +3907,7 @@ type GetServerInfoResponse struct {
 
 func (x *GetServerInfoResponse) Reset() {
 	*x = GetServerInfoResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[36]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3460,7 +3919,7 @@ func (x *GetServerInfoResponse) String() string {
 func (*GetServerInfoResponse) ProtoMessage() {}
 
 func (x *GetServerInfoResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[36]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3473,7 +3932,7 @@ func (x *GetServerInfoResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServerInfoResponse.ProtoReflect.Descriptor instead.
 func (*GetServerInfoResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{36}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *GetServerInfoResponse) GetVersion() string {
@@ -3575,7 +4034,7 @@ type ClusterInfo struct {
 
 func (x *ClusterInfo) Reset() {
 	*x = ClusterInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[37]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3587,7 +4046,7 @@ func (x *ClusterInfo) String() string {
 func (*ClusterInfo) ProtoMessage() {}
 
 func (x *ClusterInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[37]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3600,7 +4059,7 @@ func (x *ClusterInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterInfo.ProtoReflect.Descriptor instead.
 func (*ClusterInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{37}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ClusterInfo) GetName() string {
@@ -3628,7 +4087,7 @@ var File_berth_v1_inspection_service_proto protoreflect.FileDescriptor
 
 const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\n" +
-	"!berth/v1/inspection_service.proto\x12\bberth.v1\x1a\x16berth/v1/history.proto\x1a berth/v1/placement_service.proto\x1a\x19berth/v1/preemption.proto\x1a\x18berth/v1/resources.proto\x1a\x19berth/v1/simulation.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xde\x01\n" +
+	"!berth/v1/inspection_service.proto\x12\bberth.v1\x1a\x16berth/v1/history.proto\x1a berth/v1/placement_service.proto\x1a\x19berth/v1/preemption.proto\x1a\x18berth/v1/resources.proto\x1a\x19berth/v1/simulation.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf8\x01\n" +
 	"\x0fListRunsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06phases\x18\x02 \x03(\tR\x06phases\x12\x1b\n" +
@@ -3637,7 +4096,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12\x14\n" +
 	"\x05names\x18\x05 \x03(\tR\x05names\x12%\n" +
 	"\x0elabel_selector\x18\x06 \x01(\tR\rlabelSelector\x12\x1c\n" +
-	"\tcandidate\x18\a \x01(\tR\tcandidate\"\x99\x03\n" +
+	"\tcandidate\x18\a \x01(\tR\tcandidate\x12\x18\n" +
+	"\aruntime\x18\b \x01(\tR\aruntime\"\xcb\x03\n" +
 	"\n" +
 	"RunSummary\x12%\n" +
 	"\x03key\x18\x01 \x01(\v2\x13.berth.v1.ObjectKeyR\x03key\x12\x18\n" +
@@ -3649,7 +4109,10 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x18\n" +
 	"\amessage\x18\b \x01(\tR\amessage\x12\x14\n" +
-	"\x05fault\x18\t \x01(\tR\x05fault\x1a;\n" +
+	"\x05fault\x18\t \x01(\tR\x05fault\x12\x1a\n" +
+	"\bpriority\x18\n" +
+	" \x01(\x05R\bpriority\x12\x14\n" +
+	"\x05share\x18\v \x01(\tR\x05share\x1a;\n" +
 	"\rRequestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"d\n" +
@@ -3722,7 +4185,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x0einclude_labels\x18\b \x01(\bR\rincludeLabels\"=\n" +
 	"\vResourceUse\x12\x1a\n" +
 	"\bcapacity\x18\x01 \x01(\x03R\bcapacity\x12\x12\n" +
-	"\x04used\x18\x02 \x01(\x03R\x04used\"\xd7\x04\n" +
+	"\x04used\x18\x02 \x01(\x03R\x04used\"\x8a\x05\n" +
 	"\x10CandidateSummary\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x124\n" +
 	"\tcandidate\x18\x02 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12\x18\n" +
@@ -3736,7 +4199,9 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\vrestriction\x18\n" +
 	" \x01(\tR\vrestriction\x12>\n" +
 	"\x06labels\x18\v \x03(\v2&.berth.v1.CandidateSummary.LabelsEntryR\x06labels\x12\x16\n" +
-	"\x06taints\x18\f \x03(\tR\x06taints\x1aS\n" +
+	"\x06taints\x18\f \x03(\tR\x06taints\x12\x14\n" +
+	"\x05state\x18\r \x01(\tR\x05state\x12\x1b\n" +
+	"\tnext_step\x18\x0e \x01(\tR\bnextStep\x1aS\n" +
 	"\x0eResourcesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
 	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.ResourceUseR\x05value:\x028\x01\x1a9\n" +
@@ -3747,6 +4212,57 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\n" +
 	"candidates\x18\x01 \x03(\v2\x1a.berth.v1.CandidateSummaryR\n" +
 	"candidates\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x85\x01\n" +
+	"\x13ListRuntimesRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\x05names\x18\x02 \x03(\tR\x05names\x12\x1b\n" +
+	"\tpage_size\x18\x03 \x01(\x05R\bpageSize\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x04 \x01(\tR\tpageToken\"\xfd\x03\n" +
+	"\x0eRuntimeSummary\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
+	"\x04pods\x18\x03 \x01(\x05R\x04pods\x12F\n" +
+	"\n" +
+	"pod_states\x18\x04 \x03(\v2'.berth.v1.RuntimeSummary.PodStatesEntryR\tpodStates\x12E\n" +
+	"\tresources\x18\x05 \x03(\v2'.berth.v1.RuntimeSummary.ResourcesEntryR\tresources\x122\n" +
+	"\abacklog\x18\x06 \x01(\v2\x18.berth.v1.RuntimeBacklogR\abacklog\x12.\n" +
+	"\x06shares\x18\a \x03(\v2\x16.berth.v1.RuntimeShareR\x06shares\x12\x1f\n" +
+	"\vshare_count\x18\b \x01(\x05R\n" +
+	"shareCount\x1a<\n" +
+	"\x0ePodStatesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\x1aS\n" +
+	"\x0eResourcesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.ResourceUseR\x05value:\x028\x01\"\xb2\x03\n" +
+	"\x0eRuntimeBacklog\x12\x18\n" +
+	"\awaiting\x18\x01 \x01(\x05R\awaiting\x12:\n" +
+	"\voldest_wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"oldestWait\x12!\n" +
+	"\flacking_pods\x18\x03 \x01(\x05R\vlackingPods\x12\x1c\n" +
+	"\testimated\x18\x04 \x01(\bR\testimated\x12L\n" +
+	"\fpod_capacity\x18\x05 \x03(\v2).berth.v1.RuntimeBacklog.PodCapacityEntryR\vpodCapacity\x12?\n" +
+	"\ablocked\x18\x06 \x03(\v2%.berth.v1.RuntimeBacklog.BlockedEntryR\ablocked\x1a>\n" +
+	"\x10PodCapacityEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\x1a:\n" +
+	"\fBlockedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\"\x99\x02\n" +
+	"\fRuntimeShare\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06placed\x18\x02 \x01(\x05R\x06placed\x124\n" +
+	"\x04used\x18\x03 \x03(\v2 .berth.v1.RuntimeShare.UsedEntryR\x04used\x12\x18\n" +
+	"\awaiting\x18\x04 \x01(\x05R\awaiting\x12:\n" +
+	"\voldest_wait\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"oldestWait\x12\x18\n" +
+	"\ablocked\x18\x06 \x01(\x05R\ablocked\x1a7\n" +
+	"\tUsedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"t\n" +
+	"\x14ListRuntimesResponse\x124\n" +
+	"\bruntimes\x18\x01 \x03(\v2\x18.berth.v1.RuntimeSummaryR\bruntimes\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x9a\x01\n" +
 	"\x17ListReservationsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1b\n" +
@@ -3977,13 +4493,14 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x1bREPORT_MEANING_NODE_REFUSED\x10\x05\x12\x1e\n" +
 	"\x1aREPORT_MEANING_NODE_EXISTS\x10\x06\x12\x1f\n" +
 	"\x1bREPORT_MEANING_NOT_ADMITTED\x10\a\x12\x1f\n" +
-	"\x1bREPORT_MEANING_NODE_ARRIVED\x10\b2\xf6\a\n" +
+	"\x1bREPORT_MEANING_NODE_ARRIVED\x10\b2\xc5\b\n" +
 	"\x11InspectionService\x12A\n" +
 	"\bListRuns\x12\x19.berth.v1.ListRunsRequest\x1a\x1a.berth.v1.ListRunsResponse\x12A\n" +
 	"\bListPods\x12\x19.berth.v1.ListPodsRequest\x1a\x1a.berth.v1.ListPodsResponse\x12G\n" +
 	"\n" +
 	"ListGroups\x12\x1b.berth.v1.ListGroupsRequest\x1a\x1c.berth.v1.ListGroupsResponse\x12S\n" +
-	"\x0eListCandidates\x12\x1f.berth.v1.ListCandidatesRequest\x1a .berth.v1.ListCandidatesResponse\x12Y\n" +
+	"\x0eListCandidates\x12\x1f.berth.v1.ListCandidatesRequest\x1a .berth.v1.ListCandidatesResponse\x12M\n" +
+	"\fListRuntimes\x12\x1d.berth.v1.ListRuntimesRequest\x1a\x1e.berth.v1.ListRuntimesResponse\x12Y\n" +
 	"\x10ListReservations\x12!.berth.v1.ListReservationsRequest\x1a\".berth.v1.ListReservationsResponse\x12J\n" +
 	"\vListPending\x12\x1c.berth.v1.ListPendingRequest\x1a\x1d.berth.v1.ListPendingResponse\x12>\n" +
 	"\aExplain\x12\x18.berth.v1.ExplainRequest\x1a\x19.berth.v1.ExplainResponse\x12S\n" +
@@ -4007,7 +4524,7 @@ func file_berth_v1_inspection_service_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_inspection_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
+var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
 var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(GroupState)(0),                   // 0: berth.v1.GroupState
 	(PendingState)(0),                 // 1: berth.v1.PendingState
@@ -4025,163 +4542,186 @@ var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(*ResourceUse)(nil),               // 13: berth.v1.ResourceUse
 	(*CandidateSummary)(nil),          // 14: berth.v1.CandidateSummary
 	(*ListCandidatesResponse)(nil),    // 15: berth.v1.ListCandidatesResponse
-	(*ListReservationsRequest)(nil),   // 16: berth.v1.ListReservationsRequest
-	(*ListReservationsResponse)(nil),  // 17: berth.v1.ListReservationsResponse
-	(*ListPendingRequest)(nil),        // 18: berth.v1.ListPendingRequest
-	(*PendingItem)(nil),               // 19: berth.v1.PendingItem
-	(*ListPendingResponse)(nil),       // 20: berth.v1.ListPendingResponse
-	(*ExplainRequest)(nil),            // 21: berth.v1.ExplainRequest
-	(*QueuePlace)(nil),                // 22: berth.v1.QueuePlace
-	(*MatrixRow)(nil),                 // 23: berth.v1.MatrixRow
-	(*Matrix)(nil),                    // 24: berth.v1.Matrix
-	(*ExplainResponse)(nil),           // 25: berth.v1.ExplainResponse
-	(*Report)(nil),                    // 26: berth.v1.Report
-	(*NearestCandidate)(nil),          // 27: berth.v1.NearestCandidate
-	(*ExplainPendingRequest)(nil),     // 28: berth.v1.ExplainPendingRequest
-	(*PendingWorkload)(nil),           // 29: berth.v1.PendingWorkload
-	(*PendingCause)(nil),              // 30: berth.v1.PendingCause
-	(*Stalled)(nil),                   // 31: berth.v1.Stalled
-	(*ExplainPendingResponse)(nil),    // 32: berth.v1.ExplainPendingResponse
-	(*WorkloadState)(nil),             // 33: berth.v1.WorkloadState
-	(*ExpectedStart)(nil),             // 34: berth.v1.ExpectedStart
-	(*GetServerInfoRequest)(nil),      // 35: berth.v1.GetServerInfoRequest
-	(*PluginInfo)(nil),                // 36: berth.v1.PluginInfo
-	(*ProfileInfo)(nil),               // 37: berth.v1.ProfileInfo
-	(*ViewInfo)(nil),                  // 38: berth.v1.ViewInfo
-	(*GetServerInfoResponse)(nil),     // 39: berth.v1.GetServerInfoResponse
-	(*ClusterInfo)(nil),               // 40: berth.v1.ClusterInfo
-	nil,                               // 41: berth.v1.RunSummary.RequestsEntry
-	nil,                               // 42: berth.v1.PodSummary.RequestsEntry
-	nil,                               // 43: berth.v1.CandidateSummary.ResourcesEntry
-	nil,                               // 44: berth.v1.CandidateSummary.LabelsEntry
-	nil,                               // 45: berth.v1.PluginInfo.ArgumentsEntry
-	nil,                               // 46: berth.v1.GetServerInfoResponse.CountsEntry
-	(*ObjectKey)(nil),                 // 47: berth.v1.ObjectKey
-	(*CandidateRef)(nil),              // 48: berth.v1.CandidateRef
-	(*timestamppb.Timestamp)(nil),     // 49: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 50: google.protobuf.Duration
-	(*Reservation)(nil),               // 51: berth.v1.Reservation
-	(*Item)(nil),                      // 52: berth.v1.Item
-	(*ReadOptions)(nil),               // 53: berth.v1.ReadOptions
-	(*Rejection)(nil),                 // 54: berth.v1.Rejection
-	(*PluginScore)(nil),               // 55: berth.v1.PluginScore
-	(*PlanResponse)(nil),              // 56: berth.v1.PlanResponse
-	(*Verdict)(nil),                   // 57: berth.v1.Verdict
-	(*Cause)(nil),                     // 58: berth.v1.Cause
-	(*Remedy)(nil),                    // 59: berth.v1.Remedy
-	(*ReasonCount)(nil),               // 60: berth.v1.ReasonCount
-	(*SimulateRequest)(nil),           // 61: berth.v1.SimulateRequest
-	(*PreviewPreemptionRequest)(nil),  // 62: berth.v1.PreviewPreemptionRequest
-	(*WatchDecisionsRequest)(nil),     // 63: berth.v1.WatchDecisionsRequest
-	(*DumpRequest)(nil),               // 64: berth.v1.DumpRequest
-	(*SimulateResponse)(nil),          // 65: berth.v1.SimulateResponse
-	(*PreviewPreemptionResponse)(nil), // 66: berth.v1.PreviewPreemptionResponse
-	(*WatchDecisionsResponse)(nil),    // 67: berth.v1.WatchDecisionsResponse
-	(*DumpResponse)(nil),              // 68: berth.v1.DumpResponse
+	(*ListRuntimesRequest)(nil),       // 16: berth.v1.ListRuntimesRequest
+	(*RuntimeSummary)(nil),            // 17: berth.v1.RuntimeSummary
+	(*RuntimeBacklog)(nil),            // 18: berth.v1.RuntimeBacklog
+	(*RuntimeShare)(nil),              // 19: berth.v1.RuntimeShare
+	(*ListRuntimesResponse)(nil),      // 20: berth.v1.ListRuntimesResponse
+	(*ListReservationsRequest)(nil),   // 21: berth.v1.ListReservationsRequest
+	(*ListReservationsResponse)(nil),  // 22: berth.v1.ListReservationsResponse
+	(*ListPendingRequest)(nil),        // 23: berth.v1.ListPendingRequest
+	(*PendingItem)(nil),               // 24: berth.v1.PendingItem
+	(*ListPendingResponse)(nil),       // 25: berth.v1.ListPendingResponse
+	(*ExplainRequest)(nil),            // 26: berth.v1.ExplainRequest
+	(*QueuePlace)(nil),                // 27: berth.v1.QueuePlace
+	(*MatrixRow)(nil),                 // 28: berth.v1.MatrixRow
+	(*Matrix)(nil),                    // 29: berth.v1.Matrix
+	(*ExplainResponse)(nil),           // 30: berth.v1.ExplainResponse
+	(*Report)(nil),                    // 31: berth.v1.Report
+	(*NearestCandidate)(nil),          // 32: berth.v1.NearestCandidate
+	(*ExplainPendingRequest)(nil),     // 33: berth.v1.ExplainPendingRequest
+	(*PendingWorkload)(nil),           // 34: berth.v1.PendingWorkload
+	(*PendingCause)(nil),              // 35: berth.v1.PendingCause
+	(*Stalled)(nil),                   // 36: berth.v1.Stalled
+	(*ExplainPendingResponse)(nil),    // 37: berth.v1.ExplainPendingResponse
+	(*WorkloadState)(nil),             // 38: berth.v1.WorkloadState
+	(*ExpectedStart)(nil),             // 39: berth.v1.ExpectedStart
+	(*GetServerInfoRequest)(nil),      // 40: berth.v1.GetServerInfoRequest
+	(*PluginInfo)(nil),                // 41: berth.v1.PluginInfo
+	(*ProfileInfo)(nil),               // 42: berth.v1.ProfileInfo
+	(*ViewInfo)(nil),                  // 43: berth.v1.ViewInfo
+	(*GetServerInfoResponse)(nil),     // 44: berth.v1.GetServerInfoResponse
+	(*ClusterInfo)(nil),               // 45: berth.v1.ClusterInfo
+	nil,                               // 46: berth.v1.RunSummary.RequestsEntry
+	nil,                               // 47: berth.v1.PodSummary.RequestsEntry
+	nil,                               // 48: berth.v1.CandidateSummary.ResourcesEntry
+	nil,                               // 49: berth.v1.CandidateSummary.LabelsEntry
+	nil,                               // 50: berth.v1.RuntimeSummary.PodStatesEntry
+	nil,                               // 51: berth.v1.RuntimeSummary.ResourcesEntry
+	nil,                               // 52: berth.v1.RuntimeBacklog.PodCapacityEntry
+	nil,                               // 53: berth.v1.RuntimeBacklog.BlockedEntry
+	nil,                               // 54: berth.v1.RuntimeShare.UsedEntry
+	nil,                               // 55: berth.v1.PluginInfo.ArgumentsEntry
+	nil,                               // 56: berth.v1.GetServerInfoResponse.CountsEntry
+	(*ObjectKey)(nil),                 // 57: berth.v1.ObjectKey
+	(*CandidateRef)(nil),              // 58: berth.v1.CandidateRef
+	(*timestamppb.Timestamp)(nil),     // 59: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 60: google.protobuf.Duration
+	(*Reservation)(nil),               // 61: berth.v1.Reservation
+	(*Item)(nil),                      // 62: berth.v1.Item
+	(*ReadOptions)(nil),               // 63: berth.v1.ReadOptions
+	(*Rejection)(nil),                 // 64: berth.v1.Rejection
+	(*PluginScore)(nil),               // 65: berth.v1.PluginScore
+	(*PlanResponse)(nil),              // 66: berth.v1.PlanResponse
+	(*Verdict)(nil),                   // 67: berth.v1.Verdict
+	(*Cause)(nil),                     // 68: berth.v1.Cause
+	(*Remedy)(nil),                    // 69: berth.v1.Remedy
+	(*ReasonCount)(nil),               // 70: berth.v1.ReasonCount
+	(*SimulateRequest)(nil),           // 71: berth.v1.SimulateRequest
+	(*PreviewPreemptionRequest)(nil),  // 72: berth.v1.PreviewPreemptionRequest
+	(*WatchDecisionsRequest)(nil),     // 73: berth.v1.WatchDecisionsRequest
+	(*DumpRequest)(nil),               // 74: berth.v1.DumpRequest
+	(*SimulateResponse)(nil),          // 75: berth.v1.SimulateResponse
+	(*PreviewPreemptionResponse)(nil), // 76: berth.v1.PreviewPreemptionResponse
+	(*WatchDecisionsResponse)(nil),    // 77: berth.v1.WatchDecisionsResponse
+	(*DumpResponse)(nil),              // 78: berth.v1.DumpResponse
 }
 var file_berth_v1_inspection_service_proto_depIdxs = []int32{
-	47, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
-	48, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
-	41, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
-	49, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
+	57, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
+	58, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
+	46, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
+	59, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
 	4,  // 4: berth.v1.ListRunsResponse.runs:type_name -> berth.v1.RunSummary
-	47, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
-	48, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
-	42, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
-	49, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
+	57, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
+	58, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
+	47, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
+	59, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
 	7,  // 9: berth.v1.ListPodsResponse.pods:type_name -> berth.v1.PodSummary
-	47, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
+	57, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
 	0,  // 11: berth.v1.GroupSummary.state:type_name -> berth.v1.GroupState
-	50, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
-	49, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
+	60, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
+	59, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
 	10, // 14: berth.v1.ListGroupsResponse.groups:type_name -> berth.v1.GroupSummary
-	48, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
-	43, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
-	44, // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
+	58, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
+	48, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
+	49, // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
 	14, // 18: berth.v1.ListCandidatesResponse.candidates:type_name -> berth.v1.CandidateSummary
-	51, // 19: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
-	47, // 20: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
-	1,  // 21: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
-	49, // 22: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
-	50, // 23: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
-	49, // 24: berth.v1.PendingItem.wait_until:type_name -> google.protobuf.Timestamp
-	19, // 25: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
-	52, // 26: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
-	53, // 27: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
-	19, // 28: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
-	48, // 29: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
-	54, // 30: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
-	55, // 31: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
-	23, // 32: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
-	56, // 33: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
-	49, // 34: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
-	49, // 35: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
-	22, // 36: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
-	24, // 37: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
-	34, // 38: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
-	27, // 39: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
-	57, // 40: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
-	58, // 41: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
-	59, // 42: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
-	26, // 43: berth.v1.ExplainResponse.reports:type_name -> berth.v1.Report
-	2,  // 44: berth.v1.Report.meaning:type_name -> berth.v1.ReportMeaning
-	50, // 45: berth.v1.Report.age:type_name -> google.protobuf.Duration
-	48, // 46: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
-	60, // 47: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
-	53, // 48: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
-	47, // 49: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
-	29, // 50: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
-	25, // 51: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
-	58, // 52: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
-	26, // 53: berth.v1.Stalled.reports:type_name -> berth.v1.Report
-	30, // 54: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
-	57, // 55: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
-	31, // 56: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
-	30, // 57: berth.v1.ExplainPendingResponse.unready_causes:type_name -> berth.v1.PendingCause
-	33, // 58: berth.v1.ExplainPendingResponse.workload:type_name -> berth.v1.WorkloadState
-	30, // 59: berth.v1.ExplainPendingResponse.restarted_causes:type_name -> berth.v1.PendingCause
-	49, // 60: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
-	49, // 61: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
-	45, // 62: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
-	36, // 63: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
-	50, // 64: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
-	38, // 65: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
-	37, // 66: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
-	46, // 67: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
-	49, // 68: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
-	40, // 69: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
-	13, // 70: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	3,  // 71: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
-	6,  // 72: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
-	9,  // 73: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
-	12, // 74: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
-	16, // 75: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
-	18, // 76: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
-	21, // 77: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
-	28, // 78: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
-	61, // 79: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
-	62, // 80: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
-	35, // 81: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
-	63, // 82: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
-	64, // 83: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
-	5,  // 84: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
-	8,  // 85: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
-	11, // 86: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
-	15, // 87: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
-	17, // 88: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
-	20, // 89: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
-	25, // 90: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
-	32, // 91: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
-	65, // 92: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
-	66, // 93: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
-	39, // 94: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
-	67, // 95: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
-	68, // 96: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
-	84, // [84:97] is the sub-list for method output_type
-	71, // [71:84] is the sub-list for method input_type
-	71, // [71:71] is the sub-list for extension type_name
-	71, // [71:71] is the sub-list for extension extendee
-	0,  // [0:71] is the sub-list for field type_name
+	50, // 19: berth.v1.RuntimeSummary.pod_states:type_name -> berth.v1.RuntimeSummary.PodStatesEntry
+	51, // 20: berth.v1.RuntimeSummary.resources:type_name -> berth.v1.RuntimeSummary.ResourcesEntry
+	18, // 21: berth.v1.RuntimeSummary.backlog:type_name -> berth.v1.RuntimeBacklog
+	19, // 22: berth.v1.RuntimeSummary.shares:type_name -> berth.v1.RuntimeShare
+	60, // 23: berth.v1.RuntimeBacklog.oldest_wait:type_name -> google.protobuf.Duration
+	52, // 24: berth.v1.RuntimeBacklog.pod_capacity:type_name -> berth.v1.RuntimeBacklog.PodCapacityEntry
+	53, // 25: berth.v1.RuntimeBacklog.blocked:type_name -> berth.v1.RuntimeBacklog.BlockedEntry
+	54, // 26: berth.v1.RuntimeShare.used:type_name -> berth.v1.RuntimeShare.UsedEntry
+	60, // 27: berth.v1.RuntimeShare.oldest_wait:type_name -> google.protobuf.Duration
+	17, // 28: berth.v1.ListRuntimesResponse.runtimes:type_name -> berth.v1.RuntimeSummary
+	61, // 29: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
+	57, // 30: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
+	1,  // 31: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
+	59, // 32: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
+	60, // 33: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
+	59, // 34: berth.v1.PendingItem.wait_until:type_name -> google.protobuf.Timestamp
+	24, // 35: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
+	62, // 36: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
+	63, // 37: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
+	24, // 38: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
+	58, // 39: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
+	64, // 40: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
+	65, // 41: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
+	28, // 42: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
+	66, // 43: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
+	59, // 44: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
+	59, // 45: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
+	27, // 46: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
+	29, // 47: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
+	39, // 48: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
+	32, // 49: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
+	67, // 50: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
+	68, // 51: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
+	69, // 52: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
+	31, // 53: berth.v1.ExplainResponse.reports:type_name -> berth.v1.Report
+	2,  // 54: berth.v1.Report.meaning:type_name -> berth.v1.ReportMeaning
+	60, // 55: berth.v1.Report.age:type_name -> google.protobuf.Duration
+	58, // 56: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
+	70, // 57: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
+	63, // 58: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
+	57, // 59: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
+	34, // 60: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
+	30, // 61: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
+	68, // 62: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
+	31, // 63: berth.v1.Stalled.reports:type_name -> berth.v1.Report
+	35, // 64: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
+	67, // 65: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
+	36, // 66: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
+	35, // 67: berth.v1.ExplainPendingResponse.unready_causes:type_name -> berth.v1.PendingCause
+	38, // 68: berth.v1.ExplainPendingResponse.workload:type_name -> berth.v1.WorkloadState
+	35, // 69: berth.v1.ExplainPendingResponse.restarted_causes:type_name -> berth.v1.PendingCause
+	59, // 70: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
+	59, // 71: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
+	55, // 72: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
+	41, // 73: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
+	60, // 74: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
+	43, // 75: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
+	42, // 76: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
+	56, // 77: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
+	59, // 78: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
+	45, // 79: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
+	13, // 80: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	13, // 81: berth.v1.RuntimeSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	3,  // 82: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
+	6,  // 83: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
+	9,  // 84: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
+	12, // 85: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
+	16, // 86: berth.v1.InspectionService.ListRuntimes:input_type -> berth.v1.ListRuntimesRequest
+	21, // 87: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
+	23, // 88: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
+	26, // 89: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
+	33, // 90: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
+	71, // 91: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
+	72, // 92: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
+	40, // 93: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
+	73, // 94: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
+	74, // 95: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
+	5,  // 96: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
+	8,  // 97: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
+	11, // 98: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
+	15, // 99: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
+	20, // 100: berth.v1.InspectionService.ListRuntimes:output_type -> berth.v1.ListRuntimesResponse
+	22, // 101: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
+	25, // 102: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
+	30, // 103: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
+	37, // 104: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
+	75, // 105: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
+	76, // 106: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
+	44, // 107: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
+	77, // 108: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
+	78, // 109: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
+	96, // [96:110] is the sub-list for method output_type
+	82, // [82:96] is the sub-list for method input_type
+	82, // [82:82] is the sub-list for extension type_name
+	82, // [82:82] is the sub-list for extension extendee
+	0,  // [0:82] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_inspection_service_proto_init() }
@@ -4200,7 +4740,7 @@ func file_berth_v1_inspection_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_inspection_service_proto_rawDesc), len(file_berth_v1_inspection_service_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   44,
+			NumMessages:   54,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -23,6 +23,7 @@ const (
 	InspectionService_ListPods_FullMethodName          = "/berth.v1.InspectionService/ListPods"
 	InspectionService_ListGroups_FullMethodName        = "/berth.v1.InspectionService/ListGroups"
 	InspectionService_ListCandidates_FullMethodName    = "/berth.v1.InspectionService/ListCandidates"
+	InspectionService_ListRuntimes_FullMethodName      = "/berth.v1.InspectionService/ListRuntimes"
 	InspectionService_ListReservations_FullMethodName  = "/berth.v1.InspectionService/ListReservations"
 	InspectionService_ListPending_FullMethodName       = "/berth.v1.InspectionService/ListPending"
 	InspectionService_Explain_FullMethodName           = "/berth.v1.InspectionService/Explain"
@@ -50,6 +51,8 @@ type InspectionServiceClient interface {
 	ListGroups(ctx context.Context, in *ListGroupsRequest, opts ...grpc.CallOption) (*ListGroupsResponse, error)
 	// ListCandidates lists Runtime Pods or Nodes with their capacity and use, ordered by namespace and name.
 	ListCandidates(ctx context.Context, in *ListCandidatesRequest, opts ...grpc.CallOption) (*ListCandidatesResponse, error)
+	// ListRuntimes lists the pools of Runtime Pods with their use and their backlog, ordered by namespace and name.
+	ListRuntimes(ctx context.Context, in *ListRuntimesRequest, opts ...grpc.CallOption) (*ListRuntimesResponse, error)
 	// ListReservations lists the reservations whose assignment the server has not seen yet, oldest first.
 	ListReservations(ctx context.Context, in *ListReservationsRequest, opts ...grpc.CallOption) (*ListReservationsResponse, error)
 	// ListPending lists the entries of the scheduling queue, next first.
@@ -112,6 +115,16 @@ func (c *inspectionServiceClient) ListCandidates(ctx context.Context, in *ListCa
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListCandidatesResponse)
 	err := c.cc.Invoke(ctx, InspectionService_ListCandidates_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *inspectionServiceClient) ListRuntimes(ctx context.Context, in *ListRuntimesRequest, opts ...grpc.CallOption) (*ListRuntimesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListRuntimesResponse)
+	err := c.cc.Invoke(ctx, InspectionService_ListRuntimes_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -242,6 +255,8 @@ type InspectionServiceServer interface {
 	ListGroups(context.Context, *ListGroupsRequest) (*ListGroupsResponse, error)
 	// ListCandidates lists Runtime Pods or Nodes with their capacity and use, ordered by namespace and name.
 	ListCandidates(context.Context, *ListCandidatesRequest) (*ListCandidatesResponse, error)
+	// ListRuntimes lists the pools of Runtime Pods with their use and their backlog, ordered by namespace and name.
+	ListRuntimes(context.Context, *ListRuntimesRequest) (*ListRuntimesResponse, error)
 	// ListReservations lists the reservations whose assignment the server has not seen yet, oldest first.
 	ListReservations(context.Context, *ListReservationsRequest) (*ListReservationsResponse, error)
 	// ListPending lists the entries of the scheduling queue, next first.
@@ -281,6 +296,9 @@ func (UnimplementedInspectionServiceServer) ListGroups(context.Context, *ListGro
 }
 func (UnimplementedInspectionServiceServer) ListCandidates(context.Context, *ListCandidatesRequest) (*ListCandidatesResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method ListCandidates not implemented")
+}
+func (UnimplementedInspectionServiceServer) ListRuntimes(context.Context, *ListRuntimesRequest) (*ListRuntimesResponse, error) {
+	return nil, status.Errorf(codes.Unimplemented, "method ListRuntimes not implemented")
 }
 func (UnimplementedInspectionServiceServer) ListReservations(context.Context, *ListReservationsRequest) (*ListReservationsResponse, error) {
 	return nil, status.Errorf(codes.Unimplemented, "method ListReservations not implemented")
@@ -398,6 +416,24 @@ func _InspectionService_ListCandidates_Handler(srv interface{}, ctx context.Cont
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(InspectionServiceServer).ListCandidates(ctx, req.(*ListCandidatesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _InspectionService_ListRuntimes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListRuntimesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InspectionServiceServer).ListRuntimes(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InspectionService_ListRuntimes_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InspectionServiceServer).ListRuntimes(ctx, req.(*ListRuntimesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -572,6 +608,10 @@ var InspectionService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListCandidates",
 			Handler:    _InspectionService_ListCandidates_Handler,
+		},
+		{
+			MethodName: "ListRuntimes",
+			Handler:    _InspectionService_ListRuntimes_Handler,
 		},
 		{
 			MethodName: "ListReservations",

@@ -12,6 +12,7 @@ from berth_server.api import explanation, group_results, preemption, requests, r
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.paging import ListQuery
 from berth_server.api.ports import LEASE_SECONDS
+from berth_server.api.runtimes import RuntimeSummary
 from berth_server.api.server_info import PluginInfo, ProfileInfo, ServerInfo, ViewInfo
 from berth_server.objects.candidate import CandidateRef, PoolKey
 
@@ -300,6 +301,10 @@ class FakeService:
         return results.Page([run], "more")
 
     async def list_groups(self, query: ListQuery) -> results.Page[group_results.GroupSummary]:
+        await self._meet(query)
+        return results.Page([])
+
+    async def list_runtimes(self, query: ListQuery) -> results.Page[RuntimeSummary]:
         await self._meet(query)
         return results.Page([])
 

@@ -72,6 +72,7 @@ def calls_in(namespace: str) -> list[tuple[str, dict[str, Any], Right]]:
         ("ListGroups", {"namespace": namespace}, named.ITEMS),
         ("ListRuns", {"namespace": namespace}, named.ITEMS),
         ("ListPods", {"namespace": namespace}, named.ITEMS),
+        ("ListRuntimes", {"namespace": namespace}, named.CANDIDATES),
         ("ListCandidates", {"namespace": namespace}, named.CANDIDATES),
         ("ListReservations", {"namespace": namespace}, named.RESERVATIONS),
         ("ListPending", {"namespace": namespace}, named.PENDING),

@@ -30,6 +30,23 @@ _LOOSELY_SIMILAR: Final = 0.7
 Findings = Iterator[tuple[Path, str]]
 """The path of each unknown field, and a message."""
 
+_USE_PRIORITY_LABEL: Final = "name the PriorityClass in the label berth.dev/priority-class"
+_SET_ON_RUNTIME: Final = "a Run goes to a Pod of its Runtime, so set this there"
+_IGNORED_IN_RUN: Final = {
+    ("spec", "resources", "limits"): "write the amounts under spec.resources.requests",
+    ("spec", "priorityClassName"): _USE_PRIORITY_LABEL,
+    ("spec", "priority"): _USE_PRIORITY_LABEL,
+    ("metadata", "annotations", "berth.dev/priority-class"): "write it as a label",
+    ("metadata", "labels", "berth.dev/pod-group-name"): "write it as an annotation",
+    ("spec", "schedulingGroup"): "name the PodGroup in the annotation berth.dev/pod-group-name",
+    ("spec", "nodeSelector"): _SET_ON_RUNTIME,
+    ("spec", "tolerations"): _SET_ON_RUNTIME,
+    ("spec", "affinity", "nodeAffinity"): _SET_ON_RUNTIME,
+    ("spec", "affinity", "podAffinity"): "write runAffinity",
+    ("spec", "affinity", "podAntiAffinity"): "write runAntiAffinity",
+}
+"""What users of Pods write into a Run by habit, and the fix."""
+
 
 class _TypedPath(NamedTuple):
     """Where an object is in a manifest, and its built-in type, such as `core.v1.Container`."""
@@ -168,6 +185,13 @@ def _known_fields_by_object(dotted_paths: Iterable[str]) -> dict[Path, set[str]]
             known_fields.setdefault(parent, set()).add(key)
             parent = (*parent, key)
     return known_fields
+
+
+def ignored_in_run(run: Any) -> Findings:
+    """Yield the fields of a Run that look as if they decided its placement, and do not."""
+    for path, fix in _IGNORED_IN_RUN.items():
+        if get(run, *path):
+            yield path, f"has no effect on a Run; {fix}"
 
 
 def beside_template(value: Any, template: Path) -> Findings:

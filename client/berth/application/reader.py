@@ -26,7 +26,7 @@ import msgspec
 from berth import items
 from berth.application import gangs, operators, pod_sets, queues, trainer
 from berth.application.expansion import ExpansionLimit
-from berth.application.fields import POD_TEMPLATE, Findings, near_misses, type_of, unknown_fields
+from berth.application.fields import POD_TEMPLATE, Findings, ignored_in_run, near_misses, type_of, unknown_fields
 from berth.application.kinds import Embeds, KindRule, Rules, load
 from berth.application.model import Application, Entry, InputError, Origin
 from berth.application.pod_sets import PodSet
@@ -178,6 +178,8 @@ class _Reader:
 
         self._warn(origin, unknown_fields(body, whole.path, type_of(body)))
         self._warn(origin, whole.with_full_paths(near_misses(body, _PATHS_CHECKED_FOR_TYPOS.get(kind, ()))))
+        if kind == "Run" and group in ("", "kruntimes.io"):
+            self._warn(origin, whole.with_full_paths(ignored_in_run(body)))
 
         rule = self._rules.get((group, kind))
         if rule is not None:

@@ -36,8 +36,8 @@ except ModuleNotFoundError:
 _SECTIONS = {
     "Find out why something waits": {
         "why": ("berth.cli.why.command:why", "Show why Pods, Runs or groups are pending, and what would help."),
-        "get": ("berth.cli.get.command:get", "List Runs, Pods, groups, candidates, reservations or the queue."),
-        "describe": ("berth.cli.describe:describe", "Show the details of a Run, Pod, group, Runtime Pod or Node."),
+        "get": ("berth.cli.get.command:get", "List Runs, Pods, groups, runtimes, reservations or the queue."),
+        "describe": ("berth.cli.describe:describe", "Show a Run, Pod, group, runtime, Runtime Pod or Node in detail."),
         "simulate": (
             "berth.cli.simulate.command:simulate",
             "Test what would fit in the cluster, or in a changed copy of it.",

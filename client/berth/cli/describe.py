@@ -1,7 +1,8 @@
 """`berth describe`: prints the details of one object as text.
 
 As in `kubectl describe`, the output starts with the fields of the object. An item then gets the answer of `berth why`,
-a group its plan and its members, and a candidate its resources and the items on it.
+a group its plan and its members, and a candidate its resources and the items on it. A runtime gets its
+teams and its Pods.
 """
 
 import asyncio
@@ -15,9 +16,11 @@ from berth.amounts import listed, rounded
 from berth.cli.arguments import options
 from berth.cli.connection.session import Session, now
 from berth.cli.failures import CliError, ServerError
+from berth.cli.get import columns
 from berth.cli.get.columns import age, group_state
 from berth.cli.output.printing import print_lines
 from berth.cli.output.table import Table
+from berth.cli.wording import runtime_text
 from berth.durations import span
 
 if TYPE_CHECKING:
@@ -29,16 +32,18 @@ Examples:
   berth describe run/train-7 -n team-a
   berth describe pod/web-1
   berth describe group/training
+  berth describe runtime/python -n team-a
   berth describe candidate/gpu-2 -n team-a
   berth describe node worker-1
 """
-_KINDS: Final = ("run", "pod", "group", "candidate", "node")
-_DATA_TO_READ: Final = {"run": ("Run",), "candidate": ("Run",), "pod": ("Pod",), "node": ("Pod",)}
+_KINDS: Final = ("run", "pod", "group", "candidate", "node", "runtime")
+_DATA_TO_READ: Final = {"run": ("Run",), "runtime": ("Run",), "candidate": ("Run",), "pod": ("Pod",), "node": ("Pod",)}
 """What `--cluster kubernetes` must read to describe each kind. For a Node, that is the data that places Pods."""
 _DATA_TO_READ_FOR_GROUP: Final = ("groups", "members")
 _KIND_BY_ALIAS: Final = {
     **dict.fromkeys(("run", "runs"), "run"),
-    **dict.fromkeys(("candidate", "candidates"), "candidate"),
+    **dict.fromkeys(("candidate", "candidates", "runtimepod", "runtimepods"), "candidate"),
+    **dict.fromkeys(("runtime", "runtimes"), "runtime"),
     **dict.fromkeys(("pod", "pods", "po"), "pod"),
     **dict.fromkeys(("node", "nodes", "no"), "node"),
 }
@@ -52,7 +57,7 @@ _Field = tuple[str, str]
 @options.namespace_option
 @options.pass_read_session
 def describe(session: Session, what: Sequence[str]) -> None:
-    """Show the details of Runs, Pods, groups, candidates (Runtime Pods) or Nodes."""
+    """Show the details of Runs, Pods, groups, runtimes, candidates (Runtime Pods) or Nodes."""
     subjects = [_parse_kind_and_name(argument) for argument in options.with_kind_prefix(what, _is_kind)]
 
     data_to_read: list[str] = []
@@ -93,6 +98,8 @@ async def _describe_one(client: "Client", session: Session, subject: tuple[str, 
         return await _describe_group(client, session, subject)
     if kind in ("run", "pod"):
         return await _describe_item(client, session, kind, name)
+    if kind == "runtime":
+        return await _describe_runtime(client, session.settings.namespace, name)
     if kind == "node":
         return await _describe_node(client, name)
     return await _describe_runtime_pod(client, session.settings.namespace, name)
@@ -166,6 +173,52 @@ def _fields_of_group(group: "inspection_pb.GroupSummary", current_time: datetime
     ]
 
 
+async def _describe_runtime(client: "Client", namespace: str, name: str) -> list[str]:
+    from berth import listing  # noqa: PLC0415 - used when a server is called
+
+    page = await client.list_runtimes(namespace=namespace, names=[name])
+    if not page.runtimes:
+        raise CliError(f"runtime {name} has no Pod in namespace {namespace}; see `berth get runtimes -A`")
+    runtime = page.runtimes[0]
+    pods = [pod async for pod in listing.candidates(client, namespace=namespace, runtime=name)]
+
+    lines = _format_fields(_fields_of_runtime(runtime))
+    if runtime.shares:
+        lines += ["", *_table_of_teams(runtime.shares).lines()]
+    if left_out := runtime.share_count - len(runtime.shares):
+        lines.append(f"and {left_out} more")
+    if pods:
+        rows = [[pod.candidate.name, columns.status(pod), columns.use(pod)] for pod in pods]
+        lines += ["", *Table(("POD", "STATUS", "USE"), rows).lines()]
+    if steps := [f"{pod.candidate.name}: {pod.next_step}" for pod in pods if pod.next_step]:
+        lines += ["", *steps]
+    return lines
+
+
+def _fields_of_runtime(runtime: "inspection_pb.RuntimeSummary") -> Iterator[_Field]:
+    states = runtime_text.counts(runtime.pod_states)
+    yield "Name", runtime.name
+    yield "Namespace", runtime.namespace
+    yield "Pods", f"{runtime.pods} ({states})" if states else str(runtime.pods)
+    yield "Use", columns.use(runtime)
+    if not runtime.HasField("backlog"):
+        yield "Waiting Runs", "not shown without the right to list items"
+        return
+    yield "Waiting Runs", str(runtime.backlog.waiting)
+    yield "Oldest wait", runtime_text.oldest_wait(runtime.backlog)
+    yield "Lacks", runtime_text.lacking_pods(runtime.backlog)
+    if blocked := runtime_text.counts(runtime.backlog.blocked):
+        yield "Blocked Runs", f"{blocked}; more Pods would not help: see `berth why -n {runtime.namespace}`"
+
+
+def _table_of_teams(shares: Sequence["inspection_pb.RuntimeShare"]) -> Table:
+    rows = []
+    for share in shares:
+        backlog = [str(share.waiting), runtime_text.oldest_wait(share), str(share.blocked)]
+        rows.append([runtime_text.team(share), str(share.placed), *backlog, listed(share.used)])
+    return Table(("TEAM", "PLACED", "WAITING", "OLDEST", "BLOCKED", "USE"), rows)
+
+
 async def _describe_node(client: "Client", name: str) -> list[str]:
     from berth import listing  # noqa: PLC0415 - used when a server is called
 
@@ -215,6 +268,8 @@ def _format_candidate(
         ("Runtime", summary.runtime),
         ("Node", host_node),
         ("Available", "yes" if summary.available else f"no: {summary.reason}"),
+        ("State", summary.state),
+        ("Next step", summary.next_step),
         ("Restriction", summary.restriction),
         ("Taints", ", ".join(summary.taints)),
         ("Overcommitted", "yes" if summary.overcommitted else ""),

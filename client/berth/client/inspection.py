@@ -148,10 +148,12 @@ class InspectionCalls(Transport):
         candidate: str = "",
         page_size: int = 0,
         page_token: str = "",
+        runtime: str = "",
     ) -> inspection_pb.ListRunsResponse:
-        """List one page of Runs. An empty `namespace`, `phases`, `names` or `candidate` selects all."""
+        """List one page of Runs. An empty `namespace`, `runtime`, `phases`, `names` or `candidate` selects all."""
         request = inspection_pb.ListRunsRequest(
             namespace=namespace,
+            runtime=runtime,
             phases=phases,
             names=names,
             label_selector=label_selector,
@@ -228,6 +230,15 @@ class InspectionCalls(Transport):
             include_labels=include_labels,
         )
         return await self._call(lambda stubs: stubs.inspection.ListCandidates, request)
+
+    async def list_runtimes(
+        self, *, namespace: str = "", names: Sequence[str] = (), page_size: int = 0, page_token: str = ""
+    ) -> inspection_pb.ListRuntimesResponse:
+        """List one page of the pools of Runtime Pods, with their use and backlog. An empty filter selects all."""
+        request = inspection_pb.ListRuntimesRequest(
+            namespace=namespace, names=names, page_size=page_size, page_token=page_token
+        )
+        return await self._call(lambda stubs: stubs.inspection.ListRuntimes, request)
 
     async def list_reservations(
         self, *, namespace: str = "", label_selector: str = "", page_size: int = 0, page_token: str = ""

@@ -78,7 +78,9 @@ class Inventory:
         """
         candidates_having = Counter[str]()
         for candidate in self.candidates:
-            candidates_having.update(name for name, use in candidate.resources.items() if use.capacity)
+            candidates_having.update(
+                name for name, use in candidate.resources.items() if use.capacity or name == "runs"
+            )
 
         def sort_key(resource: str) -> tuple[bool, int, str]:
             is_rare = 2 * candidates_having[resource] <= len(self.candidates)
@@ -137,6 +139,7 @@ class Tile:
     """`new` or `drained` if a simulation adds or drains the Node, and otherwise empty."""
     taints: Sequence[str] = ()
     """The taints that keep Pods away, which are all but PreferNoSchedule."""
+    may_be_overcommitted: bool = True
 
     @property
     def free(self) -> int:
@@ -147,8 +150,8 @@ class Tile:
 
     @property
     def is_overcommitted(self) -> bool:
-        """Whether the use exceeds the capacity."""
-        return self.used > self.capacity
+        """Whether the use exceeds the capacity. A draining Runtime Pod has no slots on purpose."""
+        return self.used > self.capacity and self.may_be_overcommitted
 
     @property
     def segments(self) -> int:
@@ -280,6 +283,7 @@ def _build_tile(candidate: CandidateSummary, resource: str, reserved: _ReservedA
         used=reported_used - ordinary,
         reserved=ordinary + standing,
         unavailable=_why_unavailable(candidate),
+        may_be_overcommitted=candidate.kind != "Run" or candidate.overcommitted,
         taints=[taint for taint in candidate.taints if not taint.endswith(":PreferNoSchedule")],
     )
 
@@ -288,7 +292,7 @@ def _why_unavailable(candidate: CandidateSummary) -> str:
     if not candidate.available:
         return candidate.reason or "Unavailable"
     # An available Node has a `restriction`, such as Cordoned, if it takes only Pods that tolerate its state.
-    return candidate.restriction
+    return candidate.restriction or candidate.state
 
 
 def shorten_names(names: set[str]) -> dict[str, str]:

@@ -11,8 +11,10 @@ from markupsafe import Markup
 
 from berth import amounts
 from berth.cli.explain import matrices
+from berth.cli.get import columns
 from berth.cli.output.table import cut, printable
 from berth.cli.why.pending_text import all_clear
+from berth.cli.wording import runtime_text
 from berth.cli.wording.group_text import counted
 from berth.cli.wording.item_text import caveat
 from berth.durations import span
@@ -85,5 +87,6 @@ def _environment() -> Environment:
     # The functions and modules that the templates use.
     environment.globals |= {"url": url, "object_url": object_url, "percent": percent, "counted": counted}
     environment.globals |= {"span": span, "amounts": amounts, "matrices": matrices, "layout": cluster_map}
+    environment.globals |= {"runtime_text": runtime_text, "columns": columns}
     environment.filters |= {"breakable": _with_line_break_hints, "cut": cut, "caveat": caveat, "all_clear": all_clear}
     return environment

@@ -37,6 +37,7 @@ _TITLE_BY_STATUS: Final = {
 }
 _TITLE_BY_SECTION: Final = {
     "cluster": "Cluster",
+    "runs": "Runs",
     "waiting": "Waiting",
     "reservations": "Reservations",
     "groups": "Groups",
@@ -123,10 +124,17 @@ def _visible_tabs(source: Source, info: GetServerInfoResponse | None, open_secti
     hidden_sections = set()
     if info is None or not _has_groups(info):
         hidden_sections.add("groups")
+    if info is None or not _has_runs(info):
+        hidden_sections.add("runs")
     if not source.is_live:
         hidden_sections.update(("reservations", "decisions"))
     hidden_sections.discard(open_section)
     return {section: title for section, title in _TITLE_BY_SECTION.items() if section not in hidden_sections}
+
+
+def _has_runs(info: GetServerInfoResponse) -> bool:
+    """Whether the cluster has Runs, or the server watches nothing else."""
+    return bool(info.counts.get("runs")) or "pods" not in info.counts
 
 
 def _has_groups(info: GetServerInfoResponse) -> bool:

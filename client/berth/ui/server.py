@@ -123,7 +123,7 @@ def _add_pages(router: web.UrlDispatcher, source: Source) -> None:
     # Each route has its path, the section whose tab is highlighted, and the function that builds the page.
     routes: list[tuple[str, str, ShowPage]] = [
         ("/", "cluster", cluster.show),
-        ("/runs", "cluster", runs.show),
+        ("/runs", "runs", runs.show),
         ("/waiting", "waiting", waiting.show),
         ("/{kind:pods|runs}" + _OBJECT_PATH, "waiting", item.show),
         ("/groups", "groups", groups.show_all),

@@ -178,6 +178,7 @@ class ListRunsRequest(_message.Message):
     NAMES_FIELD_NUMBER: _builtins.int
     LABEL_SELECTOR_FIELD_NUMBER: _builtins.int
     CANDIDATE_FIELD_NUMBER: _builtins.int
+    RUNTIME_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """The namespace to list, or empty for all namespaces."""
     page_size: _builtins.int
@@ -188,6 +189,8 @@ class ListRunsRequest(_message.Message):
     """An optional label selector, in the syntax of `kubectl -l`."""
     candidate: _builtins.str
     """If set, list only the Runs that use capacity on the Runtime Pod with this name."""
+    runtime: _builtins.str
+    """The runtime to list, or empty for all runtimes."""
     @_builtins.property
     def phases(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """If set, list only objects with one of these values of status.phase."""
@@ -206,10 +209,11 @@ class ListRunsRequest(_message.Message):
         names: _abc.Iterable[_builtins.str] | None = ...,
         label_selector: _builtins.str = ...,
         candidate: _builtins.str = ...,
+        runtime: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "label_selector", b"label_selector", "names", b"names", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token", "phases", b"phases"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "label_selector", b"label_selector", "names", b"names", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token", "phases", b"phases", "runtime", b"runtime"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -250,12 +254,18 @@ class RunSummary(_message.Message):
     CREATED_AT_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
     FAULT_FIELD_NUMBER: _builtins.int
+    PRIORITY_FIELD_NUMBER: _builtins.int
+    SHARE_FIELD_NUMBER: _builtins.int
     runtime: _builtins.str
     phase: _builtins.str
     attempt: _builtins.int
     message: _builtins.str
     fault: _builtins.str
     """Set if the spec is invalid or unsupported: a reason such as InvalidResources or UnsupportedField."""
+    priority: _builtins.int
+    """The value of the Run's PriorityClass, or 0."""
+    share: _builtins.str
+    """The Run's value of the label that `kinds.run.shareBy` names. Empty without that label or that setting."""
     @_builtins.property
     def key(self) -> _resources_pb2.ObjectKey:
         """Its `min_resource_version` is the resourceVersion that the server has seen."""
@@ -280,10 +290,12 @@ class RunSummary(_message.Message):
         created_at: _timestamp_pb2.Timestamp | None = ...,
         message: _builtins.str = ...,
         fault: _builtins.str = ...,
+        priority: _builtins.int = ...,
+        share: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["assigned", b"assigned", "created_at", b"created_at", "key", b"key"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assigned", b"assigned", "attempt", b"attempt", "created_at", b"created_at", "fault", b"fault", "key", b"key", "message", b"message", "phase", b"phase", "requests", b"requests", "runtime", b"runtime"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assigned", b"assigned", "attempt", b"attempt", "created_at", b"created_at", "fault", b"fault", "key", b"key", "message", b"message", "phase", b"phase", "priority", b"priority", "requests", b"requests", "runtime", b"runtime", "share", b"share"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -747,6 +759,8 @@ class CandidateSummary(_message.Message):
     RESTRICTION_FIELD_NUMBER: _builtins.int
     LABELS_FIELD_NUMBER: _builtins.int
     TAINTS_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    NEXT_STEP_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     runtime: _builtins.str
     available: _builtins.bool
@@ -760,6 +774,10 @@ class CandidateSummary(_message.Message):
     """The kind of item that the candidate takes: Run or Pod."""
     restriction: _builtins.str
     """Set if an available Node takes only Pods that tolerate its state, such as Cordoned or NotReady."""
+    state: _builtins.str
+    """Set if an available Runtime Pod needs attention, such as Draining, Drained or Unclaimed."""
+    next_step: _builtins.str
+    """What to do about a Runtime Pod's `reason` or `state`, in whole sentences."""
     @_builtins.property
     def candidate(self) -> _resources_pb2.CandidateRef: ...
     @_builtins.property
@@ -787,10 +805,12 @@ class CandidateSummary(_message.Message):
         restriction: _builtins.str = ...,
         labels: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         taints: _abc.Iterable[_builtins.str] | None = ...,
+        state: _builtins.str = ...,
+        next_step: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "candidate", b"candidate", "kind", b"kind", "labels", b"labels", "namespace", b"namespace", "node", b"node", "overcommitted", b"overcommitted", "reason", b"reason", "resources", b"resources", "restriction", b"restriction", "runtime", b"runtime", "taints", b"taints"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "candidate", b"candidate", "kind", b"kind", "labels", b"labels", "namespace", b"namespace", "next_step", b"next_step", "node", b"node", "overcommitted", b"overcommitted", "reason", b"reason", "resources", b"resources", "restriction", b"restriction", "runtime", b"runtime", "state", b"state", "taints", b"taints"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -821,6 +841,316 @@ class ListCandidatesResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ListCandidatesResponse: _TypeAlias = ListCandidatesResponse  # noqa: Y015
+
+@_typing.final
+class ListRuntimesRequest(_message.Message):
+    """Selects pools of Runtime Pods."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAMESPACE_FIELD_NUMBER: _builtins.int
+    NAMES_FIELD_NUMBER: _builtins.int
+    PAGE_SIZE_FIELD_NUMBER: _builtins.int
+    PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    namespace: _builtins.str
+    """The namespace to list, or empty for all namespaces."""
+    page_size: _builtins.int
+    """Rows per page. Defaults to 100; at most 1000."""
+    page_token: _builtins.str
+    """The `next_page_token` of the previous page, or empty for the first page."""
+    @_builtins.property
+    def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """If set, list only the runtimes with these names. At most 1000."""
+
+    def __init__(
+        self,
+        *,
+        namespace: _builtins.str = ...,
+        names: _abc.Iterable[_builtins.str] | None = ...,
+        page_size: _builtins.int = ...,
+        page_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListRuntimesRequest: _TypeAlias = ListRuntimesRequest  # noqa: Y015
+
+@_typing.final
+class RuntimeSummary(_message.Message):
+    """One pool: the Runtime Pods of a runtime in a namespace, and the Runs that name that runtime."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class PodStatesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class ResourcesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        @_builtins.property
+        def value(self) -> Global___ResourceUse: ...
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: Global___ResourceUse | None = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    NAMESPACE_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    PODS_FIELD_NUMBER: _builtins.int
+    POD_STATES_FIELD_NUMBER: _builtins.int
+    RESOURCES_FIELD_NUMBER: _builtins.int
+    BACKLOG_FIELD_NUMBER: _builtins.int
+    SHARES_FIELD_NUMBER: _builtins.int
+    SHARE_COUNT_FIELD_NUMBER: _builtins.int
+    namespace: _builtins.str
+    name: _builtins.str
+    pods: _builtins.int
+    """The number of Runtime Pods, in any state."""
+    share_count: _builtins.int
+    """The number of teams, including those that are left out."""
+    @_builtins.property
+    def pod_states(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """How many Pods have each `reason` or `state` of CandidateSummary. The others are in order."""
+
+    @_builtins.property
+    def resources(self) -> _containers.MessageMap[_builtins.str, Global___ResourceUse]:
+        """The sums over the available Pods. A draining Pod adds its use but no capacity, and a session uses all of its Pod."""
+
+    @_builtins.property
+    def backlog(self) -> Global___RuntimeBacklog:
+        """Unset for a caller who may list neither items nor the queue."""
+
+    @_builtins.property
+    def shares(self) -> _containers.RepeatedCompositeFieldContainer[Global___RuntimeShare]:
+        """Up to 100 teams, the largest use first. Empty without `kinds.run.shareBy`, or for a caller who may not list items."""
+
+    def __init__(
+        self,
+        *,
+        namespace: _builtins.str = ...,
+        name: _builtins.str = ...,
+        pods: _builtins.int = ...,
+        pod_states: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        resources: _abc.Mapping[_builtins.str, Global___ResourceUse] | None = ...,
+        backlog: Global___RuntimeBacklog | None = ...,
+        shares: _abc.Iterable[Global___RuntimeShare] | None = ...,
+        share_count: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["backlog", b"backlog"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backlog", b"backlog", "name", b"name", "namespace", b"namespace", "pod_states", b"pod_states", "pods", b"pods", "resources", b"resources", "share_count", b"share_count", "shares", b"shares"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RuntimeSummary: _TypeAlias = RuntimeSummary  # noqa: Y015
+
+@_typing.final
+class RuntimeBacklog(_message.Message):
+    """The Pending Runs of a pool, without those that are reserved or in a retry delay."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class PodCapacityEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
+    class BlockedEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    WAITING_FIELD_NUMBER: _builtins.int
+    OLDEST_WAIT_FIELD_NUMBER: _builtins.int
+    LACKING_PODS_FIELD_NUMBER: _builtins.int
+    ESTIMATED_FIELD_NUMBER: _builtins.int
+    POD_CAPACITY_FIELD_NUMBER: _builtins.int
+    BLOCKED_FIELD_NUMBER: _builtins.int
+    waiting: _builtins.int
+    """The Runs that wait for a Runtime Pod."""
+    lacking_pods: _builtins.int
+    """How many more Pods would start them all."""
+    estimated: _builtins.bool
+    """True if `lacking_pods` comes from a quick packing of the requests, and not from a simulation."""
+    @_builtins.property
+    def oldest_wait(self) -> _duration_pb2.Duration:
+        """The age of the oldest of them, or 0."""
+
+    @_builtins.property
+    def pod_capacity(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """The capacity that each of those Pods is taken to have."""
+
+    @_builtins.property
+    def blocked(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """The Runs that no further Pod would help, counted by reason, such as WorkspaceLost. They are not in `waiting`."""
+
+    def __init__(
+        self,
+        *,
+        waiting: _builtins.int = ...,
+        oldest_wait: _duration_pb2.Duration | None = ...,
+        lacking_pods: _builtins.int = ...,
+        estimated: _builtins.bool = ...,
+        pod_capacity: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        blocked: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["oldest_wait", b"oldest_wait"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocked", b"blocked", "estimated", b"estimated", "lacking_pods", b"lacking_pods", "oldest_wait", b"oldest_wait", "pod_capacity", b"pod_capacity", "waiting", b"waiting"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RuntimeBacklog: _TypeAlias = RuntimeBacklog  # noqa: Y015
+
+@_typing.final
+class RuntimeShare(_message.Message):
+    """What one team has and awaits in a pool."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class UsedEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    NAME_FIELD_NUMBER: _builtins.int
+    PLACED_FIELD_NUMBER: _builtins.int
+    USED_FIELD_NUMBER: _builtins.int
+    WAITING_FIELD_NUMBER: _builtins.int
+    OLDEST_WAIT_FIELD_NUMBER: _builtins.int
+    BLOCKED_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """The value of the label that `kinds.run.shareBy` names. Empty for the Runs without that label."""
+    placed: _builtins.int
+    """The number of its Runs that are assigned or reserved."""
+    waiting: _builtins.int
+    """As in RuntimeBacklog, and so are `oldest_wait` and `blocked`."""
+    blocked: _builtins.int
+    @_builtins.property
+    def used(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """What those Runs use. A session uses all of its Pod."""
+
+    @_builtins.property
+    def oldest_wait(self) -> _duration_pb2.Duration: ...
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        placed: _builtins.int = ...,
+        used: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        waiting: _builtins.int = ...,
+        oldest_wait: _duration_pb2.Duration | None = ...,
+        blocked: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["oldest_wait", b"oldest_wait"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocked", b"blocked", "name", b"name", "oldest_wait", b"oldest_wait", "placed", b"placed", "used", b"used", "waiting", b"waiting"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RuntimeShare: _TypeAlias = RuntimeShare  # noqa: Y015
+
+@_typing.final
+class ListRuntimesResponse(_message.Message):
+    """A page of pools."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RUNTIMES_FIELD_NUMBER: _builtins.int
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    next_page_token: _builtins.str
+    """Empty on the last page."""
+    @_builtins.property
+    def runtimes(self) -> _containers.RepeatedCompositeFieldContainer[Global___RuntimeSummary]: ...
+    def __init__(
+        self,
+        *,
+        runtimes: _abc.Iterable[Global___RuntimeSummary] | None = ...,
+        next_page_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["next_page_token", b"next_page_token", "runtimes", b"runtimes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListRuntimesResponse: _TypeAlias = ListRuntimesResponse  # noqa: Y015
 
 @_typing.final
 class ListReservationsRequest(_message.Message):
@@ -964,8 +1294,8 @@ class PendingItem(_message.Message):
     share: _builtins.str
     """A Run's value of the label that `kinds.run.shareBy` names. Empty without that label or that setting."""
     behind: _builtins.str
-    """What goes before this Run in its pool, however old the Run is: "a higher priority (1000)" or "a smaller share (2
-    slots in use, against 38)". Empty if nothing does.
+    """What goes before this Run in its pool, however old the Run is: "a higher priority (1000)" or "a smaller share (its
+    own team uses 95% of the pool's slots, the other 5%)". Empty if nothing does.
     """
     @_builtins.property
     def item(self) -> _resources_pb2.ObjectKey: ...

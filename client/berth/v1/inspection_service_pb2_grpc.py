@@ -58,6 +58,11 @@ class InspectionServiceStub(object):
                 request_serializer=berth_dot_v1_dot_inspection__service__pb2.ListCandidatesRequest.SerializeToString,
                 response_deserializer=berth_dot_v1_dot_inspection__service__pb2.ListCandidatesResponse.FromString,
                 _registered_method=True)
+        self.ListRuntimes = channel.unary_unary(
+                '/berth.v1.InspectionService/ListRuntimes',
+                request_serializer=berth_dot_v1_dot_inspection__service__pb2.ListRuntimesRequest.SerializeToString,
+                response_deserializer=berth_dot_v1_dot_inspection__service__pb2.ListRuntimesResponse.FromString,
+                _registered_method=True)
         self.ListReservations = channel.unary_unary(
                 '/berth.v1.InspectionService/ListReservations',
                 request_serializer=berth_dot_v1_dot_inspection__service__pb2.ListReservationsRequest.SerializeToString,
@@ -134,6 +139,13 @@ class InspectionServiceServicer(object):
 
     def ListCandidates(self, request, context):
         """ListCandidates lists Runtime Pods or Nodes with their capacity and use, ordered by namespace and name.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListRuntimes(self, request, context):
+        """ListRuntimes lists the pools of Runtime Pods with their use and their backlog, ordered by namespace and name.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -224,6 +236,11 @@ def add_InspectionServiceServicer_to_server(servicer, server):
                     servicer.ListCandidates,
                     request_deserializer=berth_dot_v1_dot_inspection__service__pb2.ListCandidatesRequest.FromString,
                     response_serializer=berth_dot_v1_dot_inspection__service__pb2.ListCandidatesResponse.SerializeToString,
+            ),
+            'ListRuntimes': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListRuntimes,
+                    request_deserializer=berth_dot_v1_dot_inspection__service__pb2.ListRuntimesRequest.FromString,
+                    response_serializer=berth_dot_v1_dot_inspection__service__pb2.ListRuntimesResponse.SerializeToString,
             ),
             'ListReservations': grpc.unary_unary_rpc_method_handler(
                     servicer.ListReservations,
@@ -380,6 +397,33 @@ class InspectionService(object):
             '/berth.v1.InspectionService/ListCandidates',
             berth_dot_v1_dot_inspection__service__pb2.ListCandidatesRequest.SerializeToString,
             berth_dot_v1_dot_inspection__service__pb2.ListCandidatesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListRuntimes(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/berth.v1.InspectionService/ListRuntimes',
+            berth_dot_v1_dot_inspection__service__pb2.ListRuntimesRequest.SerializeToString,
+            berth_dot_v1_dot_inspection__service__pb2.ListRuntimesResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -31,6 +31,8 @@ class InspectionServiceStub:
     """
     ListCandidates: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ListCandidatesRequest, _inspection_service_pb2.ListCandidatesResponse]
     """ListCandidates lists Runtime Pods or Nodes with their capacity and use, ordered by namespace and name."""
+    ListRuntimes: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ListRuntimesRequest, _inspection_service_pb2.ListRuntimesResponse]
+    """ListRuntimes lists the pools of Runtime Pods with their use and their backlog, ordered by namespace and name."""
     ListReservations: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ListReservationsRequest, _inspection_service_pb2.ListReservationsResponse]
     """ListReservations lists the reservations whose assignment the server has not seen yet, oldest first."""
     ListPending: _aio.UnaryUnaryMultiCallable[_inspection_service_pb2.ListPendingRequest, _inspection_service_pb2.ListPendingResponse]
@@ -88,6 +90,14 @@ class InspectionServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_inspection_service_pb2.ListCandidatesRequest, _abc.Awaitable[_inspection_service_pb2.ListCandidatesResponse]],
     ) -> _abc.Awaitable[_inspection_service_pb2.ListCandidatesResponse]:
         """ListCandidates lists Runtime Pods or Nodes with their capacity and use, ordered by namespace and name."""
+
+    @_abc_1.abstractmethod
+    def ListRuntimes(
+        self,
+        request: _inspection_service_pb2.ListRuntimesRequest,
+        context: _aio.ServicerContext[_inspection_service_pb2.ListRuntimesRequest, _abc.Awaitable[_inspection_service_pb2.ListRuntimesResponse]],
+    ) -> _abc.Awaitable[_inspection_service_pb2.ListRuntimesResponse]:
+        """ListRuntimes lists the pools of Runtime Pods with their use and their backlog, ordered by namespace and name."""
 
     @_abc_1.abstractmethod
     def ListReservations(

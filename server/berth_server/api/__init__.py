@@ -13,6 +13,7 @@ Placing items and groups:
 Inspecting the scheduler:
 
 - `explanation`: why an item waits.
+- `runtimes`: the use and the backlog of each pool of Runtime Pods.
 - `simulation`: what would fit after hypothetical changes.
 - `preemption`: what a preemption would evict.
 - `decisions`: the records of past decisions.

@@ -134,6 +134,8 @@ class ExplainResult(Frozen):
     remedies_incomplete: bool = False
     """True if the search for remedies reached its limit, so that other remedies may exist."""
     reports: Sequence[Report] = ()
+    private_notes: Sequence[str] = ()
+    """Those of `notes` that only a caller who may list candidates gets."""
 
 
 class ExplainPendingRequest(Frozen):

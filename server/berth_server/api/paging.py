@@ -41,6 +41,8 @@ class ListQuery(Frozen, kw_only=True):
     include_labels: bool = False
     include_unqueued: bool = False
     """For the list of pending items: whether the items that wait outside the queue are appended."""
+    include_backlog: bool = True
+    """For the list of runtimes: whether it may show anything about Pending Runs."""
     group: str = ""
     """The name of the group in `namespace` whose members are listed, with those of its descendants."""
 

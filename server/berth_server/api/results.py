@@ -357,6 +357,7 @@ class ItemSummary(Frozen):
     fault: str
     """A reason such as InvalidResources if the item's spec is invalid or unsupported; otherwise empty."""
     priority: int = 0
+    share: str = ""
 
 
 class CandidateSummary(Frozen):
@@ -374,6 +375,9 @@ class CandidateSummary(Frozen):
     """Set if an available Node takes only Pods that tolerate its state, such as Cordoned or NotReady."""
     labels: Mapping[str, str] | None = None
     taints: Sequence[str] = ()
+    state: str = ""
+    """Set if an available Runtime Pod needs attention, such as Draining."""
+    next_step: str = ""
 
 
 class Page(Frozen, Generic[T]):

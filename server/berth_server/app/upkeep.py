@@ -8,7 +8,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from berth_server.config.file import QueueConfig
-from berth_server.inspection import gauges, pool_gauges
+from berth_server.inspection import gauges
 from berth_server.placement.recovery import sweep
 from berth_server.placement.service import PlacementService
 
@@ -21,7 +21,6 @@ async def upkeep(
     queue: QueueConfig,
     *,
     rescues: bool = True,
-    max_pools: int = 0,
     sleep: "Sleep" = asyncio.sleep,
 ) -> None:
     """Run until cancelled. With `rescues`, also requeue the Runs that their Runtime Pod cannot claim."""
@@ -35,7 +34,6 @@ async def upkeep(
         service.preemption.resume()  # a new leader takes over its predecessor's taints and evictions
         await service.standing.check(queue)  # updates the standing reservations
         gauges.refresh(service)
-        pool_gauges.refresh(service, max_pools)
         if rescues:
             service.recovery.rescuer.check()
         round_number += 1

@@ -34,6 +34,7 @@ from berth_server.config.file import Config
 from berth_server.config.settings import KUBERNETES, Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.inspection.inspector import Inspector
+from berth_server.inspection.pools import gauges as pool_gauges
 from berth_server.kube.scheme import Scheme
 from berth_server.kube.writer import StatusWriter
 from berth_server.objects.access import User
@@ -145,6 +146,8 @@ def build_parts(
         tracer=NoTracer() if tracer is None else tracer,
     )
     service = PlacementService(dependencies, only_explains=only_explains)
+    if frozen_at_micros is not None:
+        service.reader.stop_clock(frozen_at_micros)
     kruntimes_watch = _build_kruntimes_watch(settings, service, cluster.connection)
 
     return Parts(
@@ -236,11 +239,11 @@ def _background_tasks(
         "ingest": service.follow,  # applies the events of the watches
         "time": service.timers.keep,  # runs the timers that are due
         "settler": service.binding.settler.run,  # finds out whether binds with an unknown outcome were applied
-        "upkeep": lambda: upkeep(
-            service, config.queue, rescues=settings.rescue_scheduled, max_pools=config.pool_metrics
-        ),
+        "upkeep": lambda: upkeep(service, config.queue, rescues=settings.rescue_scheduled),
         **cluster.background,
     }
+    if config.pool_metrics:
+        tasks["pool gauges"] = lambda: pool_gauges.keep_current(service, config.pool_metrics, log)
     if cluster.connection is not None:
         lease_watch = _kube_scheduler_watch(settings, config, cluster.connection, service.clock, log)
         if lease_watch is not None:

@@ -14,6 +14,7 @@ from berth_server.api import explanation, group_results, preemption, results, si
 from berth_server.api.decisions import DecisionsRequest, DecisionsResult
 from berth_server.api.paging import ListQuery
 from berth_server.api.ports import Inspection
+from berth_server.api.runtimes import RuntimeSummary
 from berth_server.api.server_info import ServerInfo
 from berth_server.auth import rights
 from berth_server.auth.access import Authorizer
@@ -84,6 +85,16 @@ class AuthorizingInspection(Inspection):
     async def list_candidates(self, query: ListQuery) -> results.Page[results.CandidateSummary]:
         await self._authorizer.check(rights.CANDIDATES.within(query.namespace))
         return await self._inspection.list_candidates(query)
+
+    @override
+    async def list_runtimes(self, query: ListQuery) -> results.Page[RuntimeSummary]:
+        """The teams need the right to list items. The backlog needs that right, or the one to list the queue."""
+        await self._authorizer.check(rights.CANDIDATES.within(query.namespace))
+        if await self._authorizer.allows(rights.ITEMS.within(query.namespace)):
+            return await self._inspection.list_runtimes(query)
+        may_list_queue = await self._authorizer.allows(rights.PENDING.within(query.namespace))
+        page = await self._inspection.list_runtimes(replace(query, include_backlog=may_list_queue))
+        return replace(page, rows=[replace(row, shares=(), share_count=0) for row in page.rows])
 
     @override
     async def list_reservations(self, query: ListQuery) -> results.Page[results.ReservationInfo]:

@@ -41,6 +41,8 @@ def redact_explanation(answer: ExplainResult) -> ExplainResult:
         remedies_incomplete=False,
         matrix=None,
         nearest=None,
+        notes=[note for note in answer.notes if note not in answer.private_notes],
+        private_notes=(),
     )
 
 

@@ -22,7 +22,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.objects.advice import Cause, Remedy
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.frozen import Frozen
-from berth_server.objects.item import Item
+from berth_server.objects.item import SLOTS, Item
 from berth_server.objects.related import Related
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import Rows
@@ -204,7 +204,7 @@ def _describe_rejection(cycle: Cycle, row: int, code: int, reasons_without_detai
         return _RejectionPhrases(phrase, phrase)
 
     if miss is not None and miss.lacks:
-        resources = " and ".join(lack.resource for lack in miss.lacks)
+        resources = " and ".join("slots" if lack.resource == SLOTS else lack.resource for lack in miss.lacks)
         phrase = f"insufficient {resources}"
         return _RejectionPhrases(phrase, phrase)
 

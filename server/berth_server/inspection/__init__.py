@@ -9,7 +9,7 @@ In reading order:
 - `server_info`: describes the server, and what it has looked at.
 - `standing`: standing reservations in lists and explanations.
 - `watch`: the stream of scheduling decisions.
-- `pool_gauges`: updates the gauges of each pool of Runtime Pods.
+- `pools/`: the use and the backlog of each pool of Runtime Pods, for ListRuntimes and the gauges.
 - `gauges`: updates the gauges among the metrics.
 - `explain/`: why an item waits.
 - `advice/`: puts the cause of a waiting Pod into words, and proposes changes that may help.

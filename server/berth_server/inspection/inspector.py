@@ -16,6 +16,7 @@ from berth_server.api.explanation import ExplainPendingRequest, ExplainPendingRe
 from berth_server.api.paging import ListQuery
 from berth_server.api.ports import Inspection, Lookup
 from berth_server.api.requests import ReadOptions
+from berth_server.api.runtimes import RuntimeSummary
 from berth_server.api.server_info import ClusterInfo, ServerInfo
 from berth_server.config.file import Config
 from berth_server.inspection import server_info
@@ -23,6 +24,7 @@ from berth_server.inspection.explain.explainer import Explainer
 from berth_server.inspection.explain.pending import PendingExplainer
 from berth_server.inspection.explain.queue_view import QueueView
 from berth_server.inspection.explain.reason import QueueSource
+from berth_server.inspection.explain.run_notes import RunNotes
 from berth_server.inspection.lists import StateLister
 from berth_server.inspection.remedies.simulated import simulate_with_remedies
 from berth_server.inspection.replay import dump
@@ -80,10 +82,11 @@ class Inspector(Inspection):
         reader = service.reader
         queue = QueueView(reader, service.queue, queue_source)
         self._simulator = Simulator(reader, self._preemption_planner)
-        self._explainer = Explainer(reader, service.reservations, queue, service.why_paused, self._as_of_micros)
+        notes = RunNotes(reader, queue, config.share_by)
+        self._explainer = Explainer(reader, service.reservations, queue, notes, service.why_paused, self._as_of_micros)
         self._reports = ReportStep(reader, lookup, self._as_of_micros)
         self._pending_explainer = PendingExplainer(service, self._explainer, self._reports)
-        self._lister = StateLister(service, self._pending_explainer)
+        self._lister = StateLister(service, self._pending_explainer, self._explainer.now)
 
     @override
     async def explain(self, request: ExplainRequest) -> ExplainResult:
@@ -134,6 +137,10 @@ class Inspector(Inspection):
     @override
     async def list_candidates(self, query: ListQuery) -> results.Page[results.CandidateSummary]:
         return await self._lister.list_candidates(query)
+
+    @override
+    async def list_runtimes(self, query: ListQuery) -> results.Page[RuntimeSummary]:
+        return await self._lister.list_runtimes(query)
 
     @override
     async def list_reservations(self, query: ListQuery) -> results.Page[results.ReservationInfo]:

@@ -6,13 +6,14 @@ moment apart.
 A *row* here is one entry of a page. A *standing reservation* keeps freed capacity for an item that has waited long.
 """
 
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple, TypeVar
 
 from berth_server.api import group_results, paging, results
 from berth_server.api.group_results import GroupState, GroupSummary
 from berth_server.api.paging import ListQuery
+from berth_server.api.runtimes import RuntimeSummary
 from berth_server.groups.model.assembly import (
     IncompleteTree,
     InvalidTree,
@@ -26,9 +27,11 @@ from berth_server.groups.status.conditions import INITIALLY_SCHEDULED, MIN_COUNT
 from berth_server.inspection.explain.ahead import Ahead
 from berth_server.inspection.explain.pending import PendingExplainer
 from berth_server.inspection.explain.reserved import find_awaited_member
+from berth_server.inspection.pools.pod_state import state_of
+from berth_server.inspection.pools.survey import PoolSurvey
 from berth_server.inspection.standing import standing_rows
 from berth_server.kinds.pod.model.node import NODES, facts_of
-from berth_server.objects.candidate import Candidate, CandidateRef
+from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.clock import SECOND
 from berth_server.objects.conditions import FALSE, TRUE, OwnCondition, read_conditions, transition_time
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP, Group
@@ -41,6 +44,7 @@ from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.queueing.pending_rows import pending_item_of_row
 from berth_server.placement.service import PlacementService
+from berth_server.state.overcommits import is_overcommitted
 from berth_server.state.reservation_records import Reservation
 
 T = TypeVar("T")
@@ -53,7 +57,8 @@ _NO_CONDITION: Final = OwnCondition("", "", "")
 class StateLister:
     """Serves the List calls of one server."""
 
-    def __init__(self, service: PlacementService, pending_explainer: PendingExplainer) -> None:
+    def __init__(self, service: PlacementService, pending_explainer: PendingExplainer, now: Callable[[], int]) -> None:
+        self._now = now
         self._service = service
         self._pending_explainer = pending_explainer
 
@@ -68,6 +73,8 @@ class StateLister:
 
         def is_wanted(item: Item) -> bool:
             if query.candidate and not (item.uses_capacity and item.assigned_name == query.candidate):
+                return False
+            if query.pool and item.pool.name != query.pool:
                 return False
             if phases and (item.phase or "Pending") not in phases:
                 return False
@@ -124,8 +131,22 @@ class StateLister:
         async for listed in self._scan(page):
             current = candidates.get(listed.uid)  # None if it was deleted during the scan
             if current is not None:
-                rows.append(_summarize_candidate(self._service, current, include_labels=query.include_labels))
+                rows.append(
+                    _summarize_candidate(self._service, current, self._now(), include_labels=query.include_labels)
+                )
         return results.Page(rows, next_token)
+
+    async def list_runtimes(self, query: ListQuery) -> results.Page[RuntimeSummary]:
+        """Return a page of the pools that have a Runtime Pod or a Pending Run, by namespace and name."""
+        self._service.reader.check_kind("Run", "kind")
+        survey = PoolSurvey(self._service, self._now(), include_backlog=query.include_backlog)
+
+        def is_wanted(pool: PoolKey) -> bool:
+            return query.selects(pool.namespace, pool.name, None)
+
+        pools = self._scan(await survey.find_pools())
+        page, next_token = await paging.page_of_unsorted(pools, _by_name, is_wanted, query, "runtimes")
+        return results.Page(await survey.summarize(page), next_token)
 
     async def list_reservations(self, query: ListQuery) -> results.Page[results.ReservationInfo]:
         """Return a page of reservations, oldest first, and after them the standing reservations."""
@@ -198,7 +219,7 @@ class StateLister:
         return rows, seen_count
 
 
-def _by_name(thing: Item | Candidate) -> str:
+def _by_name(thing: Item | Candidate | PoolKey) -> str:
     return f"{thing.namespace}/{thing.name}"
 
 
@@ -232,11 +253,12 @@ def _summarize_item(item: Item) -> results.ItemSummary:
         message=item.message,
         fault="" if fault is None else fault.reason,
         priority=item.priority,
+        share=item.share or "",
     )
 
 
 def _summarize_candidate(
-    service: PlacementService, candidate: Candidate, *, include_labels: bool
+    service: PlacementService, candidate: Candidate, now: int, *, include_labels: bool
 ) -> results.CandidateSummary:
     state = service.state
     kind = service.kinds[candidate.pool.kind]
@@ -244,12 +266,9 @@ def _summarize_candidate(
     capacity = candidate.capacity or {}
 
     capacity_and_use = {}
-    is_overcommitted = False
     for resource, amount in sorted(capacity.items()):
         used = use.get(resource, 0)
         capacity_and_use[resource] = (amount, min(used, MAX_UNITS))  # the ledger's exact sum may exceed an int64
-        if used > amount:
-            is_overcommitted = True
 
     restriction = ""
     taints: Sequence[str] = ()
@@ -258,16 +277,20 @@ def _summarize_candidate(
         restriction = node_facts.restriction
         taints = [str(taint) for taint in node_facts.taints]
 
+    reason = kind.messages.unavailable[state.availability(candidate)]
+    pod_state = state_of(service.reader, candidate, now)
     return results.CandidateSummary(
         candidate=candidate.ref,
         pool=candidate.pool,
-        reason=kind.messages.unavailable[state.availability(candidate)],
+        reason=reason,
         restriction=restriction,
         taints=taints,
         resources=capacity_and_use,
         node=candidate.node,
         labels=candidate.labels if include_labels else None,
-        overcommitted=is_overcommitted,
+        overcommitted=is_overcommitted(candidate, use),
+        state="" if reason else pod_state.name,
+        next_step=pod_state.next_step,
     )
 
 

@@ -122,6 +122,8 @@ class Item:
     """
     priority_class: NamedPriority | None = None
     """The class that a Run names in its label. `placement.context.priorities` looks it up, and sets `priority`."""
+    has_priority_annotation: bool = False
+    """Whether a Run names its class in an annotation, where that has no effect."""
     share: str | None = field(default=None, metadata=PSEUDONYM)
     """A Run's value of the label `kinds.run.shareBy`, or "" if it has none. None if the pool is not shared out."""
     workflow: str = ""

@@ -358,6 +358,16 @@ class Metrics:
             "berth_pool_used_slots", "Slots of a runtime's available Runtime Pods that are used or reserved."
         )
         self.pool_waiting = gauge("berth_pool_waiting_runs", "Runs that wait for a Runtime Pod, by runtime.")
+        self.pool_lacking = gauge(
+            "berth_pool_lacking_pods", "How many more Runtime Pods would start all waiting Runs of a runtime."
+        )
+        self.pool_estimated = gauge(
+            "berth_pool_lacking_pods_estimated",
+            "1 if berth_pool_lacking_pods is an estimate, and 0 if it is simulated.",
+        )
+        self.pool_blocked = gauge(
+            "berth_pool_blocked_runs", "Pending Runs of a runtime that no further Runtime Pod would help."
+        )
         self.pool_oldest_wait = gauge(
             "berth_pool_oldest_wait_seconds", "Seconds since the oldest waiting Run of a runtime was created, or 0."
         )

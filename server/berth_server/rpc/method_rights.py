@@ -35,6 +35,7 @@ RIGHTS: Final[Mapping[str, tuple[Right, ...]]] = {
     "/berth.v1.InspectionService/ListPods": (rights.ITEMS,),
     "/berth.v1.InspectionService/ListGroups": (rights.ITEMS,),
     "/berth.v1.InspectionService/ListCandidates": (rights.CANDIDATES,),
+    "/berth.v1.InspectionService/ListRuntimes": (rights.CANDIDATES, rights.ITEMS, rights.PENDING),
     "/berth.v1.InspectionService/ListReservations": (rights.RESERVATIONS,),
     "/berth.v1.InspectionService/ListPending": (rights.PENDING, rights.ITEMS),
     "/berth.v1.InspectionService/Explain": (rights.READ,),

@@ -286,6 +286,13 @@ class InspectionServicer(InspectionServiceServicer):
         return encoded(inspection_pb.ListCandidatesResponse, await self._inspection.list_candidates(query))
 
     @override
+    async def ListRuntimes(
+        self, request: inspection_pb.ListRuntimesRequest, context: Context
+    ) -> inspection_pb.ListRuntimesResponse:
+        query = decode_inspection.list_query(request, default_kind=RUN)
+        return encoded(inspection_pb.ListRuntimesResponse, await self._inspection.list_runtimes(query))
+
+    @override
     async def ListReservations(
         self, request: inspection_pb.ListReservationsRequest, context: Context
     ) -> inspection_pb.ListReservationsResponse:

@@ -8,6 +8,7 @@ work, or a former leader's write lands late. An overcommit may last under a seco
 from collections.abc import Iterator, Mapping
 
 from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import SLOTS
 
 
 class Overcommits:
@@ -27,14 +28,12 @@ class Overcommits:
         self._counted = 0
 
     def check(self, candidate: Candidate, use: Mapping[str, int]) -> None:
-        """Check a candidate whose usage or capacity may have changed. Only advertised resources are checked."""
-        for resource, amount in (candidate.capacity or {}).items():
-            if use.get(resource, 0) > amount:
-                if candidate.uid not in self._current:
-                    self._current[candidate.uid] = None
-                    self._new.add(candidate.uid)
-                return
-        self.forget(candidate.uid)  # every resource is within the capacity
+        """Check a candidate whose usage or capacity may have changed."""
+        if not is_overcommitted(candidate, use):
+            self.forget(candidate.uid)
+        elif candidate.uid not in self._current:
+            self._current[candidate.uid] = None
+            self._new.add(candidate.uid)
 
     def forget(self, uid: str) -> None:
         """Record that a candidate was removed or is no longer overcommitted."""
@@ -59,3 +58,11 @@ class Overcommits:
 
     def __len__(self) -> int:
         return len(self._current)
+
+
+def is_overcommitted(candidate: Candidate, use: Mapping[str, int]) -> bool:
+    """Whether the use of an advertised resource exceeds its capacity. A draining Runtime Pod has 0 slots on purpose."""
+    for resource, amount in (candidate.capacity or {}).items():
+        if use.get(resource, 0) > amount and (amount or resource != SLOTS):
+            return True
+    return False

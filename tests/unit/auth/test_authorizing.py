@@ -60,6 +60,7 @@ CALLS: tuple[tuple[str, str, dict[str, Any], Right | None], ...] = (
     ("ListRuns", "", {"namespace": "a"}, Right("list", "items", "a")),
     ("ListRuns", "everywhere", {}, Right("list", "items")),
     ("ListPods", "", {"namespace": "a"}, Right("list", "items", "a")),
+    ("ListRuntimes", "", {"namespace": "a"}, Right("list", "candidates", "a")),
     ("ListCandidates", "", {"namespace": "a"}, Right("list", "candidates", "a")),
     ("ListCandidates", "nodes", {"kind": "Pod"}, Right("list", "candidates")),
     ("ListReservations", "", {"namespace": "a"}, Right("list", "reservations", "a")),

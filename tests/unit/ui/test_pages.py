@@ -15,6 +15,8 @@ from berth import listing
 from berth.errors import BerthError
 from berth.items import pod, pod_group
 from berth.ui.pages.what_if import link
+from testkit.builders import run, runtime_pod
+from testkit.cli import Cluster
 from testkit.objects.manifests import node_manifest
 from testkit.paths import ROOT
 from testkit.ui import racks
@@ -69,6 +71,29 @@ async def test_a_cause_lists_all_its_items(serve):
     site = await serve()
     (path,) = re.findall(r'href="([^"]*)">36 more', await site.html("/waiting"))
     assert (await site.html(path)).count('href="/runs/') == 41
+
+
+@pytest.mark.costly
+async def test_the_pages_of_a_busy_pool(serve, tmp_path):
+    draining = runtime_pod(capacity={"runs": 0})
+    waiting = [run(f"r{number:02}", runtime="go") for number in range(60)]
+    site = await serve(Cluster(tmp_path, draining, run("z", on=draining), *waiting).path)
+
+    cards = await site.text("/?kind=Run")
+    assert "Closed to new Runs Use runs 1/0 Pods 1 (1 Draining)" in cards
+    assert "No Runtime Pods Waiting 60 Runs , up to 59s Lacks 30 Pods" in cards
+    assert "Wait for the end of 1 Run" in await site.text("/?kind=Run&name=p1&in=ns")
+    for query, want in {"": ("z", 50), "page=2": ("r49", 11), "phase=Running": ("z", 1)}.items():
+        names = re.findall(r'href="/runs/ns/(\w+)"', await site.html(f"/runs?{query}"))
+        assert (names[0], len(names)) == want
+
+
+@pytest.mark.costly
+async def test_the_example_is_a_run_if_pods_are_off(serve, tmp_path):
+    site = await serve(Cluster(tmp_path, runtime_pod(runtime="1e3")).path)
+    del (await site.source.info()).counts["pods"]
+    (path,) = re.findall(r'href="([^"]*)">Try an example', await site.html("/what-if"))
+    assert "(1 of 1 Run" in await site.text(path)
 
 
 async def test_errors_have_a_page(serve):

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from berth.amounts import listed, rounded
 from berth.cli.output.table import Table
+from berth.cli.wording import runtime_text
 from berth.durations import span
 
 if TYPE_CHECKING:
@@ -97,23 +98,29 @@ def group_state(row: "inspection_pb.GroupSummary") -> str:
     return enum_name(messages.GroupState, row.state).title().replace("_", "")
 
 
-def use(row: "inspection_pb.CandidateSummary") -> str:
+def use(row: "inspection_pb.CandidateSummary | inspection_pb.RuntimeSummary") -> str:
     """Format the use and capacity of every resource: `gpu 3/4, memory 24Gi/64Gi`."""
+    kind = getattr(row, "kind", "Run")
     parts = []
     for resource, amounts in sorted(row.resources.items()):
-        used = rounded(row.kind, resource, amounts.used)
-        capacity = rounded(row.kind, resource, amounts.capacity)
+        used = rounded(kind, resource, amounts.used)
+        capacity = rounded(kind, resource, amounts.capacity)
         parts.append(f"{resource} {used}/{capacity}")
     return ", ".join(parts)
 
 
+def status(row: "inspection_pb.CandidateSummary") -> str:
+    """Format why the candidate takes no item, or else a state such as Cordoned or Draining."""
+    return row.reason or row.restriction or row.state or ("Overcommitted" if row.overcommitted else "Available")
+
+
 def _availability_cell(row: "inspection_pb.CandidateSummary", _now: datetime) -> str:
-    """Format why the candidate takes no item, or else a state that Pods must tolerate, such as Cordoned."""
-    if row.reason:
-        return row.reason
-    if row.restriction:
-        return row.restriction
-    return "Overcommitted" if row.overcommitted else "Available"
+    return status(row)
+
+
+def _backlog_cell(text_of: Callable[["inspection_pb.RuntimeBacklog"], object]) -> Cell:
+    """A caller who may not see the backlog must not read that nothing waits."""
+    return lambda row, _: str(text_of(row.backlog)) if row.HasField("backlog") else "?"
 
 
 def _message_cell(row: Any, _now: datetime) -> str:
@@ -213,6 +220,17 @@ CANDIDATES: Final = (
     Column.of("UID", "candidate.uid", wide=True),
     Column("USE", lambda row, _: use(row)),
 )
+RUNTIMES: Final = (
+    Column.of("NAMESPACE", "namespace"),
+    Column.of("NAME", "name"),
+    Column("PODS", lambda row, _: runtime_text.pods(row)),
+    Column("WAITING", _backlog_cell(attrgetter("waiting"))),
+    Column("OLDEST", _backlog_cell(runtime_text.oldest_wait), ticks=True),
+    Column("LACKS", _backlog_cell(runtime_text.lacking_count)),
+    Column("BLOCKED", _backlog_cell(lambda backlog: sum(backlog.blocked.values()))),
+    Column("USE", lambda row, _: use(row)),
+    Column("STATES", lambda row, _: runtime_text.counts(row.pod_states)),
+)
 NODES: Final = (
     Column.of("NAME", "candidate.name"),
     Column("STATUS", _availability_cell),
@@ -266,6 +284,7 @@ NAMES: Final[Mapping[str, Callable[[Any], str]]] = {
     "pods": _name_formatter("pod", "key.name"),
     "groups": lambda row: f"{row.kind.lower()}/{row.key.name}",
     "candidates": _name_formatter("candidate", "candidate.name"),
+    "runtimes": _name_formatter("runtime", "name"),
     "nodes": _name_formatter("node", "candidate.name"),
     "reservations": _name_formatter("reservation", "id"),
     "pending": _item_name,

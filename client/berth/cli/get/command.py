@@ -29,6 +29,7 @@ _EXAMPLES = """\b
 Examples:
   berth get runs -n team-a -l app=web -w
   berth get runs train-7 -o json
+  berth get runtimes -A
   berth get candidates -A -o wide
   berth get pending -A --no-headers
 """
@@ -67,6 +68,7 @@ _LISTABLES: Final = {
     "runs": _Listable(columns.RUNS, field="runs", listing="runs"),
     "pods": _Listable(columns.PODS, field="pods", listing="pods"),
     "groups": _Listable(columns.GROUPS, field="groups", listing="groups"),
+    "runtimes": _Listable(columns.RUNTIMES, field="runtimes", listing="runtimes", selectable_by=("namespace", "names")),
     "candidates": _Listable(columns.CANDIDATES, field="candidates", listing="candidates"),
     # To the API, Nodes are the candidates for items of the kind Pod.
     "nodes": _Listable(
@@ -96,6 +98,7 @@ _SCOPE_SUBJECTS: Final = {
     "runs": ["runs"],
     "pods": ["pods"],
     "groups": ["groups"],
+    "runtimes": ["Run"],
     "candidates": ["Run"],
     "nodes": ["Pod"],
 }
@@ -106,6 +109,7 @@ _ALIASES: Final = {
     "pod": "pods",
     "po": "pods",
     "group": "groups",
+    "runtime": "runtimes",
     "candidate": "candidates",
     "runtimepods": "candidates",
     "runtimepod": "candidates",
@@ -136,7 +140,10 @@ def get(
     watch: bool,
     no_headers: bool,
 ) -> None:
-    """List Runs, Pods, groups, candidates (or runtimepods), Nodes, reservations, or what is pending.
+    """List Runs, Pods, groups, runtimes, candidates (or runtimepods), Nodes, reservations, or what is pending.
+
+    `runtimes` has a row for each pool of Runtime Pods. LACKS is how many more Pods would start the WAITING Runs, with ~
+    if estimated. No further Pod would help the BLOCKED Runs.
 
     `pending` lists the queue, and then the unassigned Pods and Runs that are not in it, such as those of other
     schedulers.
@@ -161,6 +168,8 @@ def get(
 
 
 def _check_selection(selection: _RowSelection) -> None:
+    if selection.label_selector and "label_selector" not in _LISTABLES[selection.resource].selectable_by:
+        raise click.UsageError(f"{selection.resource} cannot be selected by labels; leave out -l")
     if not selection.names:
         return
     if "names" not in _LISTABLES[selection.resource].selectable_by:

@@ -60,15 +60,15 @@ def cut(text: str, width: int) -> str:
     return text if len(text) <= width else text[: width - 1] + "…"
 
 
-def abridged_list(names: Sequence[str], width: int) -> str:
-    """List the names that fit in `width`, at least one, and count the others: `a, b, +3 more`."""
+def abridged_list(names: Sequence[str], width: int, *, unnamed: int = 0) -> str:
+    """List the names that fit in `width`, at least one, and count the others and the `unnamed`: `a, b, +3 more`."""
     for shown_count in range(len(names), 0, -1):
-        line = ", ".join(names[:shown_count]) + _more_suffix(len(names) - shown_count)
+        line = ", ".join(names[:shown_count]) + _more_suffix(len(names) + unnamed - shown_count)
         if len(line) <= width:
             return line
 
     # Even one name is too long, so it is cut.
-    suffix = _more_suffix(len(names) - 1)
+    suffix = _more_suffix(len(names) + unnamed - 1)
     width_for_name = max(width - len(suffix), 1)
     return cut(names[0], width_for_name) + suffix
 

@@ -280,6 +280,8 @@ class SimulationReport:
             return format_fitting_copies(self.answer.copies, results)
         if self.is_update and not results:
             return "The upgrade changes no workload that Berth knows"
+        if not results:
+            return "Nothing would move"
         workloads = format_fitting_workloads(results)
         if self.is_count_max:
             return workloads

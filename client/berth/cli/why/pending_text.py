@@ -273,11 +273,16 @@ def workloads_with_cause(cause: "pb.PendingCause", *, all_namespaces: bool) -> I
         names_by_namespace[workload.namespace].append(name)
 
     namespaces = list(names_by_namespace)
+    # The server names only so many workloads. The other items can join a list only if that is one of single items.
+    unnamed = cause.count - sum(workload.count for workload in cause.workloads)
+    is_one_list = len(namespaces) == 1 and all(workload.kind == cause.kind for workload in cause.workloads)
     for namespace in namespaces[:_MAX_NAMESPACES]:
-        names = abridged_list(names_by_namespace[namespace], _NAMES_WIDTH)
+        names = abridged_list(names_by_namespace[namespace], _NAMES_WIDTH, unnamed=unnamed if is_one_list else 0)
         yield f"{namespace}: {names}" if all_namespaces else names
     if len(namespaces) > _MAX_NAMESPACES:
         yield f"and in {counted(len(namespaces) - _MAX_NAMESPACES, 'more namespace')}"
+    if namespaces and unnamed and not is_one_list:
+        yield f"and {counted(unnamed, f'further {cause.kind}')}"
 
 
 def advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> list[str]:
@@ -307,7 +312,7 @@ def example_advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> Itera
         shows_caveats = False
 
     yield from preemption
-    if cause.kind == "Run" and example.phase == "Pending":
+    if cause.kind == "Run" and example.phase in ("Pending", "Scheduled"):
         yield from example.notes  # such as its priority, and what it waits behind
     if shows_caveats:
         yield from map(caveat, example.plan.diagnosis.caveats)

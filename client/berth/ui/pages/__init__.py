@@ -4,7 +4,7 @@
 - `cluster`: the map of Nodes or Runtime Pods.
 - `waiting`: what is Pending or not ready, by cause.
 - `item`: the explanation of one Pod or Run.
-- `runs`: all Runs of a pool.
+- `runs`: the Runs, by runtime, phase and team.
 - `reservations`: what is reserved, and until when.
 - `groups`: the list of groups, and one tree of groups.
 - `what_if`: a simulation of pasted manifests.

@@ -3,12 +3,15 @@
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+import grpc
+
 from berth import listing
 from berth.cli.failures import skip_if_unavailable
 from berth.cli.get import columns
-from berth.ui.cluster_map import Inventory, Map, map_of
+from berth.errors import BerthError
+from berth.ui.cluster_map import POOL, Domain, Inventory, Map, map_of
 from berth.ui.labels import node_labels
-from berth.ui.pages.page import Page, Query, first
+from berth.ui.pages.page import Page, Query, first, page_index
 from berth.ui.source import Reading, Source
 from berth.v1.inspection_service_pb2 import (
     CandidateSummary,
@@ -17,6 +20,7 @@ from berth.v1.inspection_service_pb2 import (
     ListRunsResponse,
     PodSummary,
     RunSummary,
+    RuntimeSummary,
 )
 from berth.v1.resources_pb2 import Reservation, ReservationState
 
@@ -37,14 +41,19 @@ async def show(source: Source, query: Query) -> Page:
     inventory = reading.value
 
     layout = _build_map(inventory, query)
+    pools = Pools()
+    if kind == "Run" and layout.by == POOL:
+        pools = await _pools_of(source, query["namespace"])
+        _add_pools_without_pods(layout, pools, query)
     pages = layout.pages()
     chosen = _find_candidate(inventory, query.get("in", ""), query.get("name"))
     values: dict[str, Any] = {
         "inventory": inventory,
         "map": layout,
+        "pools": pools,
         "kinds": kinds,
         "pages": pages,
-        "number": _page_index(query.get("page"), len(pages)),
+        "number": page_index(query.get("page"), len(pages)),
         "chosen": chosen,
         "reservations": [],
     }
@@ -87,12 +96,33 @@ def _build_map(inventory: Inventory, query: Query) -> Map:
     return layout
 
 
-def _page_index(asked_page: str | None, page_count: int) -> int:
-    """Return the index of the page to show. The URL counts from 1, and a value that is no page shows the first."""
-    for index in range(page_count):
-        if str(index + 1) == asked_page:
-            return index
-    return 0
+@dataclass(slots=True)
+class Pools:
+    """The summary of each pool by `namespace/runtime`, or why there are none."""
+
+    by_name: dict[str, RuntimeSummary] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
+
+
+async def _pools_of(source: Source, namespace: str) -> Pools:
+    reading = await source.read(("runtimes", namespace), lambda: _read_pools(source, namespace))
+    return reading.value
+
+
+async def _read_pools(source: Source, namespace: str) -> Pools:
+    rows = listing.runtimes(source.client, namespace=namespace)
+    try:
+        return Pools({f"{row.namespace}/{row.name}": row async for row in rows})
+    except BerthError as error:
+        if error.code is not grpc.StatusCode.UNIMPLEMENTED:
+            raise
+        return Pools(notes=["Not shown: the backlog of each runtime, because the server is older."])
+
+
+def _add_pools_without_pods(layout: Map, pools: Pools, query: Query) -> None:
+    if not query.get("search"):
+        names = [name for name, pool in pools.by_name.items() if not pool.pods]
+        layout.domains += [Domain(name) for name in names if query.get("domain", name) == name]
 
 
 def _find_candidate(inventory: Inventory, namespace: str, name: str | None) -> CandidateSummary | None:

@@ -1,4 +1,4 @@
-"""The `Page` that each page module returns to `berth.ui.server`, and a helper for long lists."""
+"""The `Page` that each page module returns to `berth.ui.server`, and helpers for long lists."""
 
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
@@ -32,3 +32,11 @@ async def first(rows: AsyncIterator[T], most: int) -> list[T]:
         if len(collected) == most:
             break
     return collected
+
+
+def page_index(asked_page: str | None, page_count: int) -> int:
+    """Return the index of the page to show. The URL counts from 1, and a value that is no page shows the first."""
+    for index in range(page_count):
+        if str(index + 1) == asked_page:
+            return index
+    return 0

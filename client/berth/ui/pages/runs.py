@@ -1,30 +1,52 @@
-"""The page of Runs: all Runs of a pool, whatever their phase."""
+"""The page of Runs: the placed ones, then the Pending ones by priority and age, and then those that have ended."""
 
+from collections import Counter
+from math import ceil
 from typing import Final
 
-from berth.cli.get import columns
-from berth.ui.pages.page import Page, Query
+from berth import listing
+from berth.ui.pages.page import Page, Query, first, page_index
 from berth.ui.source import Source
 from berth.v1.inspection_service_pb2 import RunSummary
 
-_PAGE_SIZE: Final = 500
+_PAGE_SIZE: Final = 50
+_MAX_RUNS: Final = 20_000
+_LIVE_PHASES: Final = ("Scheduled", "Running", "Ready", "Finalizing", "Pending")
+_PHASES: Final = (*_LIVE_PHASES, "Succeeded", "Failed", "Timeout", "Cancelled")
 
 
 async def show(source: Source, query: Query) -> Page:
-    """Show the Runs of a `namespace` and a `runtime`, by name. `after` is the token of a later page."""
-    selection = query["namespace"], query.get("runtime", ""), query.get("after", "")
+    """Show one `page` of the Runs of a `namespace`, a `runtime`, a `phase` and a `team`."""
+    selection = query["namespace"], query.get("runtime", ""), query.get("phase", "")
     reading = await source.read(("runs", *selection), lambda: _read_runs(source, *selection))
-    runs, next_token = reading.value
-    values = {"runs": runs, "next_token": next_token, "columns": columns, "now": await source.now()}
+    # An older server ignores `runtime`.
+    of_runtime = [run for run in reading.value if query.get("runtime", "") in ("", run.runtime)]
+    runs = [run for run in of_runtime if query.get("team", "") in ("", run.share)]
+
+    page_count = ceil(len(runs) / _PAGE_SIZE)
+    number = page_index(query.get("page"), page_count)
+    is_cut = len(reading.value) == _MAX_RUNS
+    values = {
+        "runs": runs[number * _PAGE_SIZE : (number + 1) * _PAGE_SIZE],
+        "counts": Counter(run.phase for run in runs),
+        "phases": _PHASES,
+        "has_teams": any(run.share for run in of_runtime) or bool(query.get("team")),
+        "number": number,
+        "page_count": page_count,
+        "notes": [f"Only the first {_MAX_RUNS:,} Runs by name were read. Choose a runtime or a phase."]
+        if is_cut
+        else [],
+        "now": await source.now(),
+    }
     return Page("runs.html", "Runs", values, reading)
 
 
-async def _read_runs(source: Source, namespace: str, runtime: str, token: str) -> tuple[list[RunSummary], str]:
-    """Read on until there is a page of the runtime's Runs. The API cannot select by runtime."""
-    runs: list[RunSummary] = []
-    while True:
-        page = await source.client.list_runs(namespace=namespace, page_size=_PAGE_SIZE, page_token=token)
-        runs += [run for run in page.runs if runtime in ("", run.runtime)]
-        token = page.next_page_token
-        if not token or len(runs) >= _PAGE_SIZE:
-            return runs, token
+async def _read_runs(source: Source, namespace: str, runtime: str, phase: str) -> list[RunSummary]:
+    rows = listing.runs(source.client, namespace=namespace, runtime=runtime, phases=[phase] if phase else [])
+    return sorted(await first(rows, _MAX_RUNS), key=_order)
+
+
+def _order(run: RunSummary) -> tuple[int, int, int]:
+    if run.phase in _LIVE_PHASES:
+        return _LIVE_PHASES.index(run.phase), -run.priority, run.created_at.seconds
+    return len(_LIVE_PHASES), 0, -run.created_at.seconds

@@ -5,6 +5,7 @@ compressed in the parameter `m`, so that the result can be shared.
 """
 
 import asyncio
+import json
 import os
 import re
 import zlib
@@ -17,6 +18,7 @@ import click
 
 from berth import application
 from berth.cli.arguments.inputs import default_kinds
+from berth.cli.arguments.lookup import watched_kinds
 from berth.cli.failures import CliError, skip_if_unavailable
 from berth.cli.simulate import cluster_changes
 from berth.cli.simulate.cluster_changes import CandidateSpec
@@ -55,13 +57,24 @@ spec:
           resources:
             requests: {cpu: "2", memory: 4Gi}
 """
+_EXAMPLE_RUN: Final = """\
+apiVersion: kruntimes.io/v1alpha1
+kind: Run
+metadata:
+  name: example
+  namespace: {namespace}
+spec:
+  runtime: {runtime}
+  mode:
+    task: {{}}
+"""
 
 
 async def show(source: Source, query: Query) -> Page:
     """Show the form, and its result if it was filled in. The manifest is `manifest`, or compressed in `m`."""
     form = {name: query.get(name, "").strip() for name in _FIELDS}
     form["manifest"] = query.get("manifest", "")
-    values: dict[str, Any] = {"form": form, "problem": "", "report": None, "example": link({"manifest": _EXAMPLE})}
+    values: dict[str, Any] = {"form": form, "problem": "", "report": None}
 
     try:
         if "m" in query:
@@ -69,9 +82,25 @@ async def show(source: Source, query: Query) -> Page:
         is_filled_in = "m" in query or "manifest" in query or form["drain"] != ""
         if is_filled_in:
             values |= await _run_simulation(source, form)
+        else:
+            values["example"] = link({"manifest": await _example(source, form["namespace"])})
     except (CliError, click.BadParameter, InvalidArgumentError, NotFoundError, PermissionDeniedError) as error:
         values["problem"] = error.message
     return Page("what_if.html", "What if", values)
+
+
+async def _example(source: Source, namespace: str) -> str:
+    """Return a Deployment or, if the server places only Runs, a Run for one of the cluster's runtimes."""
+    if "Pod" in watched_kinds(await source.info()):
+        return _EXAMPLE
+    runtime = "python"
+    with skip_if_unavailable([], "the runtimes"):
+        page = await source.client.list_candidates(namespace=namespace, page_size=1)
+        if page.candidates:
+            namespace = page.candidates[0].namespace
+            runtime = page.candidates[0].runtime
+    namespace = namespace or source.session.settings.namespace
+    return _EXAMPLE_RUN.format(namespace=json.dumps(namespace), runtime=json.dumps(runtime))
 
 
 def link(form: Query) -> str:

@@ -8,6 +8,7 @@ from berth_server.api.paging import ListQuery
 if TYPE_CHECKING:
     from berth_server.api import explanation, group_results, preemption, results, simulation
     from berth_server.api.decisions import DecisionsRequest, DecisionsResult
+    from berth_server.api.runtimes import RuntimeSummary
     from berth_server.api.server_info import ServerInfo
 
 
@@ -40,6 +41,10 @@ class Inspection(Protocol):
 
     async def list_candidates(self, query: ListQuery) -> "results.Page[results.CandidateSummary]":
         """List the candidates for a kind of item, sorted by namespace and name."""
+        ...
+
+    async def list_runtimes(self, query: ListQuery) -> "results.Page[RuntimeSummary]":
+        """List the pools of Runtime Pods, sorted by namespace and name."""
         ...
 
     async def list_reservations(self, query: ListQuery) -> "results.Page[results.ReservationInfo]":

@@ -21,6 +21,7 @@ from berth_server.inspection.controllers.kubelet import VolumeUse
 from berth_server.inspection.explain.causes import CauseFinder
 from berth_server.inspection.explain.explainer import ExplainedItem
 from berth_server.inspection.explain.reason import FitReason
+from berth_server.inspection.explain.run_notes import ASSUMED_ORDER
 from berth_server.inspection.explain.wait_cause import WaitCause
 from berth_server.inspection.remedies.pending import RemedyFinder
 from berth_server.inspection.remedies.pending_set import Goal
@@ -50,7 +51,8 @@ class _VolumeConflict(NamedTuple):
 class Advisor:
     """Serves one call. A Run gets remedies too, but its rejections serve as its cause."""
 
-    def __init__(self, reader: Reader, causes: CauseFinder, remedies: RemedyFinder) -> None:
+    def __init__(self, reader: Reader, causes: CauseFinder, remedies: RemedyFinder, *, knows_settings: bool) -> None:
+        self._knows_settings = knows_settings
         self.causes = causes
         self._reader = reader
         self._remedies = remedies
@@ -82,6 +84,9 @@ class Advisor:
             return replace(answer, cause=wait.cause)
         if wait.unschedulable and wait.verdict.code is VerdictCode.UNSCHEDULABLE:
             remedies = await self._remedies.runs.find(Goal(item, ref, domain=wait.domain))
+            has_rivals = any(remedy.steps for remedy in remedies.proven)
+            if has_rivals and item.share is None and not self._knows_settings:
+                answer = replace(answer, notes=[ASSUMED_ORDER, *answer.notes])
             return _with_remedies(answer, replace(wait, cause=None), remedies)
         return answer
 

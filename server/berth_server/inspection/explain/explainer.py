@@ -8,7 +8,7 @@ deeper, with a clause such as "it needs 3 cpu, more than is free". It is returne
 `Advisor` may find a root cause behind it. The `Advisor` then adds the cause and the remedies to the answer.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime
 from typing import NamedTuple
@@ -26,11 +26,12 @@ from berth_server.framework.eligibility import IneligibleReason, Member
 from berth_server.framework.kind import Kind
 from berth_server.framework.steering import ranking
 from berth_server.groups.model.assembly import refusal_of
-from berth_server.inspection.explain.causes import CauseFinder, trouble_with_runtime_pod
+from berth_server.inspection.explain.causes import CauseFinder
 from berth_server.inspection.explain.expected_start import expected_start
 from berth_server.inspection.explain.queue_view import QueueView
 from berth_server.inspection.explain.reason import ItemStatus, ReasonText, reason_of, reason_of_fitting
 from berth_server.inspection.explain.reserved import RESERVED_FOR_ANOTHER
+from berth_server.inspection.explain.run_notes import RunNotes
 from berth_server.inspection.explain.wait_cause import WaitCause
 from berth_server.inspection.standing import standing_notes, steering_notes
 from berth_server.objects.advice import Cause
@@ -38,9 +39,6 @@ from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
-from berth_server.placement.context.priorities import (
-    priority_warning,
-)
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS, with_nearest_miss
 from berth_server.placement.cycle.dry_run import build_plan_result, dry_run
@@ -66,12 +64,14 @@ class Explainer:
         reader: Reader,
         reservations: Reservations,
         queue: QueueView,
+        run_notes: RunNotes,
         why_paused: Callable[[Item], str],
         as_of: int | None,
     ) -> None:
         """`as_of` is the frozen time, in wall microseconds, of a cluster that was loaded from files."""
         self.queue = queue
         self._reader = reader
+        self._run_notes = run_notes
         self._reservations = reservations
         self._why_paused = why_paused
         self._as_of = as_of
@@ -112,7 +112,8 @@ class Explainer:
 
         if isinstance(plan.result, Unschedulable):
             nearest = _describe_nearest(evaluation.kind, cycle, wait_cause.nearest_row, now)
-            answer = replace(answer, nearest=nearest)
+            on_pool = list(self._run_notes.on_pool(evaluation))
+            answer = replace(answer, nearest=nearest, notes=[*on_pool, *answer.notes], private_notes=on_pool)
         if _waits_only_for_a_candidate(plan, status):
             start = await expected_start(self._reader, cycle, now, queued=is_stored)
             answer = replace(answer, expected_start=start)
@@ -153,9 +154,8 @@ class Explainer:
     def _notes(self, evaluation: Evaluation, plan: PlanResult, cause: Cause | None, now: int) -> list[str]:
         """Return sentences about standing reservations, a Runtime Pod, callers, others' reservations and steering."""
         item = evaluation.item
-        notes = [*self._notes_on_order(item), *standing_notes(self._reader.state, item, now)]
-        if trouble := trouble_with_runtime_pod(evaluation):
-            notes.append(f"It has not started, and {trouble}.")
+        notes = [*self._run_notes.on_order(item), *standing_notes(self._reader.state, item, now)]
+        notes += self._run_notes.on_claim(evaluation, now)
 
         if isinstance(plan.result, Unschedulable):
             wait_in_queue = self.queue.wait_of(item)
@@ -170,18 +170,6 @@ class Explainer:
         if isinstance(plan.result, Fits):
             notes += steering_notes(evaluation)
         return notes
-
-    def _notes_on_order(self, item: Item) -> Iterator[str]:
-        """Yield sentences about a Run's priority, and about what goes before the Run."""
-        state = self._reader.state
-        if warning := priority_warning(state, item):
-            yield warning
-        elif item.priority_class is not None:
-            priority = state.groups.priority_of(item)
-            origin = f"the PriorityClass {item.priority_class.name}" if priority == item.priority else "its group"
-            yield f"It has priority {priority}, from {origin}."
-        if behind := self.queue.what_is_ahead_of(item):
-            yield f"It waits behind {behind}."
 
     def explain_plugin_failure(self, item: Item, error: CustomPluginError) -> ExplainResult:
         """Return the answer for a stored item on which `explain` raised `error`."""

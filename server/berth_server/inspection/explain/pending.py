@@ -40,6 +40,7 @@ from berth_server.inspection.explain.explainer import ExplainedItem, Explainer
 from berth_server.inspection.explain.reason import FitReason
 from berth_server.inspection.explain.stalled import find_stalled
 from berth_server.inspection.explain.wait_cause import WaitCause
+from berth_server.inspection.pools.pod_state import is_long_unclaimed
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.pending import RemedyFinder
 from berth_server.inspection.reports.kueue import ADMISSION_GATE
@@ -52,7 +53,7 @@ from berth_server.objects.item import Item, Stage
 from berth_server.objects.selectors import EVERYTHING, Selector
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.workload import controller_name, revision_name
-from berth_server.placement.recovery.rescue import PATIENCE_SECONDS, fate_of
+from berth_server.placement.recovery.rescue import fate_of
 from berth_server.placement.service import PlacementService
 
 _RECENT_RESTART: Final = 3600 * SECOND
@@ -126,8 +127,7 @@ class PendingExplainer:
         """Whether the item is Pending, or is a Run that its Runtime Pod cannot claim or has long left unclaimed."""
         if item.phase != "Scheduled":
             return _is_pending(item)
-        assigned_at = self._reader.kind(item).eligibility.assigned_at(item)
-        is_overdue = assigned_at is not None and self._explainer.now() - assigned_at >= PATIENCE_SECONDS * SECOND
+        is_overdue = is_long_unclaimed(self._reader, item, self._explainer.now())
         return is_overdue or fate_of(self._reader, item) is not None
 
     def _work_for_remedies(self, request: ExplainPendingRequest) -> int:
@@ -144,7 +144,8 @@ class PendingExplainer:
     def _new_advisor(self, request: ExplainRequest | ExplainPendingRequest, work: int) -> Advisor:
         begin_reading = partial(self._reports.reading, request)
         remedies = RemedyFinder(self._reader, self._service.queue, self._simulator, request.read, work, begin_reading)
-        return Advisor(self._reader, self._new_cause_finder(request.read), remedies)
+        causes = self._new_cause_finder(request.read)
+        return Advisor(self._reader, causes, remedies, knows_settings=self._explainer.queue.knows_settings)
 
     def _new_cause_finder(self, read: ReadOptions) -> CauseFinder:
         return CauseFinder(self._reader, self._service, read, self._explainer.queue)

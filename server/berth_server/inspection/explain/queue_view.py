@@ -45,6 +45,11 @@ class QueueView:
         """What this process's queue says about the cluster. A standby or a reader does not see the leader's queue."""
         return self._source_if_leader if self._reader.replica.leader else QueueSource.NONE
 
+    @property
+    def knows_settings(self) -> bool:
+        """Whether this process has the scheduler's configuration. A command without a server may not."""
+        return self._source_if_leader is QueueSource.OWN
+
     def entry_uid_of(self, item: Item) -> str:
         """Return the UID under which the item is queued: its own, or that of its tree's root."""
         state = self._reader.state

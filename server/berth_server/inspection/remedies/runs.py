@@ -9,19 +9,29 @@ from collections.abc import AsyncIterator, Container, Sequence
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass, replace
 from math import ceil
+from typing import NamedTuple
 
-from berth_server.api.requests import ReadOptions
+from berth_server.api.requests import ExistingItem, ReadOptions
 from berth_server.framework.advice import Ladder, Proposal, Shortage
 from berth_server.framework.contracts import CustomPluginError
 from berth_server.groups.model.outcome import Placed
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.backlog import Backlogs, WaitingWork
 from berth_server.inspection.remedies.pending_set import Goal
+from berth_server.kinds.run.advice import copies_of
 from berth_server.objects.advice import Remedy, RemedyKind
+from berth_server.objects.candidate import Candidate
 from berth_server.objects.plural import counted
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.state.fork import Fork
+
+
+class PoolSize(NamedTuple):
+    """The fewest new Pods that start all Runs which such Pods can help, and the UIDs of the other Runs."""
+
+    more_pods: int
+    left_over: set[str]
 
 
 class RunRemedyFinder:
@@ -44,19 +54,40 @@ class RunRemedyFinder:
         backlog = await self._backlogs.of_pool(goal.item.pool)
         others = [work for work in backlog if work.entry.uid != own_work.entry.uid]
 
+        try:
+            async with self._prover(goal, own_work, others, self._effort_for_remedies) as prover:
+                return await self._search(prover)
+        except search.OutOfEffortError:
+            return search.Remedies(incomplete=True)
+        except CustomPluginError:  # an item on which a plugin fails is not placed
+            return search.Remedies()
+
+    async def size_of_pool(self, model: Candidate) -> PoolSize | None:
+        """Return how many copies of `model` its pool lacks, or None if that cannot be simulated."""
+        backlog = await self._backlogs.of_pool(model.pool)
+        runs = [run for work in backlog for run in work.members if run.pool == model.pool]
+        if not runs:
+            return None
+        goal = Goal(runs[0], ExistingItem(runs[0].kind, runs[0].namespace, runs[0].name))
+        without_heartbeats = replace(model, silent=None)
+        try:
+            async with self._prover(goal, backlog[0], backlog[1:], self._effort_for_sizes) as prover:
+                count, started = await prover.find_size(copies_of(without_heartbeats, len(runs)), at_least=0)
+        except (search.OutOfEffortError, CustomPluginError):
+            return None
+        return PoolSize(count, {run.uid for run in runs} - {member.item.uid for member in started})
+
+    @asynccontextmanager
+    async def _prover(
+        self, goal: Goal, own_work: WaitingWork, others: Sequence[WaitingWork], effort: search.Effort
+    ) -> AsyncIterator["_RunProver"]:
+        """Yield a prover on a new fork of the Run's namespace. Raises OutOfEffortError."""
         state = self._reader.state
+        effort.spend(len(state.items))
         with closing(Fork()) as fork:
-            try:
-                self._effort_for_remedies.spend(len(state.items))
-                async for _ in self._pause.each(fork.copy_from(state, {goal.item.namespace})):
-                    pass
-                reader = self._reader.on(fork)
-                effort = self._effort_for_remedies
-                return await self._search(_RunProver(reader, fork, self._backlogs, goal, own_work, others, effort))
-            except search.OutOfEffortError:
-                return search.Remedies(incomplete=True)
-            except CustomPluginError:  # an item on which a plugin fails is not placed
-                return search.Remedies()
+            async for _ in self._pause.each(fork.copy_from(state, {goal.item.namespace})):
+                pass
+            yield _RunProver(self._reader.on(fork), fork, self._backlogs, goal, own_work, others, effort)
 
     async def _search(self, prover: "_RunProver") -> search.Remedies:
         goal = prover.goal
@@ -108,18 +139,20 @@ class _RunProver:
     async def describe_size(self, more_pods: Ladder, for_own_run: int) -> list[str]:
         """Return a sentence with the fewest new Pods that start all waiting Runs which such Pods can help."""
         try:
-            count, started = await self._find_size(more_pods, for_own_run)
+            count, placed = await self.find_size(more_pods, for_own_run)
         except search.OutOfEffortError:
             return [f"The {self.waiting_count} waiting Runs are too many to simulate."]
+        started = len(placed)
         if started <= len(self.own_work.members):
             return []
         which = f"all {started}" if started == self.waiting_count else f"{started} of the {self.waiting_count}"
         return [f"{counted(count, 'more Runtime Pod')} would start {which} waiting Runs."]
 
-    async def _find_size(self, more_pods: Ladder, at_least: int) -> tuple[int, int]:
-        """Return the number of new Pods, and of the Runs that they start. Raises OutOfEffortError."""
+    async def find_size(self, more_pods: Ladder, at_least: int) -> tuple[int, list[Placed]]:
+        """Return the number of new Pods, and the Runs that they start. Raises OutOfEffortError."""
         largest = more_pods.propose(more_pods.parts)
         startable = await self._play(largest)
+        needs_goal = self._includes_goal(startable)
         enough = largest.remedy.count
         too_few = max(at_least, self._lower_bound(startable, largest.remedy)) - 1
 
@@ -128,13 +161,13 @@ class _RunProver:
         while enough - too_few > 1:
             count = min(too_few + step, (too_few + enough) // 2)
             placed = await self._play(more_pods.propose([count]))
-            if len(placed) >= len(startable) and self._includes_goal(placed):
+            if len(placed) >= len(startable) and (self._includes_goal(placed) or not needs_goal):
                 enough = count
                 startable = placed
             else:
                 too_few = count
                 step *= 2
-        return enough, len(startable)
+        return enough, startable
 
     def _lower_bound(self, runs: Sequence[Placed], more_pods: Remedy) -> int:
         """Return the number of new Pods that the Runs would need if no free capacity were wasted."""

@@ -12,9 +12,9 @@ from typing_extensions import override
 
 from berth.amounts import amount
 from berth_server.framework.advice import MAX_ADDED, Ladder, PlainAdvice, Proposal, Shortage
-from berth_server.kinds.run.candidate import DEFAULT_RUNS
+from berth_server.kinds.run.candidate import DEFAULT_RUNS, is_draining
 from berth_server.kinds.run.messages import Availability
-from berth_server.kinds.run.objects import RUN, RUNS, TOPOLOGY_KEY, PersistentWorkspace
+from berth_server.kinds.run.objects import CAPACITY_PREFIX, RUN, RUNS, TOPOLOGY_KEY, PersistentWorkspace
 from berth_server.kinds.run.spec import parsed
 from berth_server.kinds.run.workspace import Workspace
 from berth_server.objects.advice import Awaited, Remedy, RemedyKind
@@ -47,18 +47,20 @@ def _propose_changes(shortage: Shortage) -> Iterator[Ladder]:
     run = shortage.cycle.item
     rejection_counts = np.count_nonzero(shortage.verdicts, axis=0)
     nearest_first = [pods[row] for row in np.argsort(rejection_counts, kind="stable").tolist()]
-    large_enough = [pod for pod in nearest_first if _could_hold(pod, run)]
+    large_enough = [pod for pod in nearest_first if could_hold(pod, run)]
     available = [pod for pod in large_enough if not pod.unavailable]
 
     yield from _propose_workspace(shortage, available)
     yield from _propose_repairs(large_enough)
+    yield from _propose_end_of_drain(shortage, nearest_first)
     if not large_enough and not run.group:
         yield from _propose_other_requests(run, nearest_first)
     yield from _propose_more_pods(shortage)
     yield from _propose_waiting(shortage, available)
 
 
-def _could_hold(pod: Candidate, run: Item) -> bool:
+def could_hold(pod: Candidate, run: Item) -> bool:
+    """Whether the Run would fit the Pod if that were empty."""
     capacity = pod.capacity or {}
     return all(capacity.get(resource, -1) >= units for resource, units in run.requests)
 
@@ -68,10 +70,11 @@ def _only(proposal: Proposal) -> Ladder:
 
 
 def _listed(amounts: Mapping[str, int]) -> str:
-    return _joined([f"{resource}={amount(units)}" for resource, units in sorted(amounts.items())])
+    return joined([f"{resource}={amount(units)}" for resource, units in sorted(amounts.items())])
 
 
-def _joined(words: Sequence[str]) -> str:
+def joined(words: Sequence[str]) -> str:
+    """List the first few words, and count the others."""
     shown = ", ".join(words[:_MAX_LISTED])
     return shown if len(words) <= _MAX_LISTED else f"{shown} and {len(words) - _MAX_LISTED} more"
 
@@ -104,14 +107,33 @@ def _propose_repairs(pods: Sequence[Candidate]) -> Iterator[Ladder]:
 
 def _repair(wording: str, pods: Sequence[Candidate]) -> Proposal:
     names = [pod.name for pod in pods]
-    remedy = Remedy(RemedyKind.REPAIR, wording.format(pods=_joined(names)), nodes=names)
+    remedy = Remedy(RemedyKind.REPAIR, wording.format(pods=joined(names)), nodes=names)
     return Proposal(remedy, candidates=[replace(pod, unavailable=Availability.AVAILABLE) for pod in pods])
+
+
+def _propose_end_of_drain(shortage: Shortage, pods: Sequence[Candidate]) -> Iterator[Ladder]:
+    """Propose slots for a draining Pod, but only if the Run is tied to a Pod. Any other Run can use a new one."""
+    run = shortage.cycle.item
+    if not (parsed(run).workspace_name or parsed(run).required_affinity):
+        return
+    draining = [pod for pod in pods if is_draining(pod)]
+    for pod in draining[:_MAX_TRIED_PODS]:
+        used = shortage.state.occupancy.ledger.use(pod.uid).get(RUNS, 0)
+        slots = used + dict(run.requests)[RUNS]
+        yield Ladder(range(slots, slots + shortage.missing), partial(_reopen, pod))
+
+
+def _reopen(pod: Candidate, slot_counts: Sequence[int]) -> Proposal:
+    slots = slot_counts[-1]
+    message = f"the annotation {CAPACITY_PREFIX}{RUNS}={slots} on {pod.name}, which ends its drain"
+    reopened = replace(pod, capacity={**(pod.capacity or {}), RUNS: slots})
+    return Proposal(Remedy(RemedyKind.REPAIR, message, nodes=[pod.name]), candidates=[reopened])
 
 
 def _propose_other_requests(run: Item, pods: Sequence[Candidate]) -> Iterator[Ladder]:
     """For a Run that no Pod could hold: correct a misspelled resource, and ask for no more than a Pod has."""
     old = dict(run.requests)
-    for pod in _models([pod for pod in pods if not pod.unavailable]):
+    for pod in models_of([pod for pod in pods if not pod.unavailable]):
         capacity = pod.capacity or {}
         new: dict[str, int] = {}
         for resource, units in old.items():
@@ -144,15 +166,15 @@ def _propose_more_pods(shortage: Shortage) -> Iterator[Ladder]:
             where = f", on Nodes with {key}={value}"
 
     # Berth does not read the Runtime. The most common capacity is taken to be the one in its spec.
-    usual = next(iter(_models(pods)), None)
-    suitable = _models([pod for pod in pods if _could_hold(pod, run)])
+    usual = next(iter(models_of(pods)), None)
+    suitable = models_of([pod for pod in pods if could_hold(pod, run)])
     for model in suitable:
         fields = "spec.replicas" if model is usual else "spec.replicas and spec.capacity.resources"
         yield Ladder(counts, partial(_add, model, f"like {model.name}{where} ({fields} of {runtime})"))
     if suitable:
         return
 
-    model = usual or Candidate("", "Pod", run.pool, "", 0, {RUNS: DEFAULT_RUNS})
+    model = usual or default_model(run.pool)
     capacity = dict(model.capacity or {})
     raised = {resource: units for resource, units in run.requests if capacity.get(resource, -1) < units}
     capacity |= raised
@@ -161,7 +183,17 @@ def _propose_more_pods(shortage: Shortage) -> Iterator[Ladder]:
     yield Ladder(counts, partial(_add, replace(model, capacity=capacity), description))
 
 
-def _models(pods: Sequence[Candidate]) -> list[Candidate]:
+def copies_of(model: Candidate, at_most: int) -> Ladder:
+    """Return the proposals of 1 to `at_most` more Pods like `model`."""
+    return Ladder(range(1, min(at_most, MAX_ADDED) + 1), partial(_add, model, f"like {model.name}"))
+
+
+def default_model(pool: PoolKey) -> Candidate:
+    """Return what a new Pod is taken to be if the pool has none to copy."""
+    return Candidate("", "Pod", pool, "", 0, {RUNS: DEFAULT_RUNS})
+
+
+def models_of(pods: Sequence[Candidate], limit: int | None = _MAX_TRIED_PODS) -> list[Candidate]:
     """Return a Pod of each of the most common capacities. A Pod that is drained says nothing about new ones."""
     first_by_capacity: dict[frozenset[tuple[str, int]], Candidate] = {}
     counts = Counter[frozenset[tuple[str, int]]]()
@@ -170,7 +202,7 @@ def _models(pods: Sequence[Candidate]) -> list[Candidate]:
             capacity = frozenset(pod.capacity.items())
             first_by_capacity.setdefault(capacity, pod)
             counts[capacity] += 1
-    return [first_by_capacity[capacity] for capacity, _count in counts.most_common(_MAX_TRIED_PODS)]
+    return [first_by_capacity[capacity] for capacity, _count in counts.most_common(limit)]
 
 
 def _add(model: Candidate, description: str, counts: Sequence[int]) -> Proposal:

@@ -117,6 +117,7 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None, share_by:
         max_run_time=spec.timeout_seconds,
         started=_start_of(status, spec),
         priority_class=priority_class,
+        has_priority_annotation=PRIORITY_LABEL in annotations,
         share=labels.get(share_by, "") if share_by else None,
     )
 

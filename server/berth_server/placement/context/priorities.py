@@ -34,12 +34,16 @@ def with_priority(state: ClusterState, item: Item) -> Item:
 
 
 def priority_warning(state: ClusterState, item: Item) -> str:
-    """Return a sentence if the item's class is unknown, or else ""."""
+    """Return a sentence if the item's class is unknown or misplaced, or else ""."""
+    if item.has_priority_annotation and item.priority_class is None:
+        return "The annotation berth.dev/priority-class has no effect: write it as a label."
     if item.priority_class is None or item.priority_class.value is not None:
         return ""
     outcome = f"The PriorityClass {item.priority_class.name} counts as priority 0"
     if (item.kind, FORBIDDEN, "", PRIORITY_CLASS) in state.related:
         return f"{outcome}, because Berth cannot list priorityclasses: check its rights to list and watch them."
+    if (item.kind, PRIORITY_CLASS, "", item.priority_class.name) in state.related:
+        return f"{outcome}, because its value is invalid: write a 32-bit integer, without quotes."
     return f"{outcome}, because it does not exist: create it, or correct the label berth.dev/priority-class."
 
 

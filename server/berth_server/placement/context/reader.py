@@ -18,7 +18,7 @@ from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
 from berth_server.objects.admission import Admitted
-from berth_server.objects.clock import Clock
+from berth_server.objects.clock import SECOND, Clock
 from berth_server.objects.followed import Role
 from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.objects.group import Group
@@ -62,6 +62,8 @@ class Reader:
         self.arrivals = Arrivals(ingest.state)
         ingest.subscribe(self.arrivals.updated)
         self._ingest = ingest
+        self._copied_at: int | None = None
+        self._loaded_at = 0
 
         # Other modules set the rest. It is kept here because the code that needs it has only the reader.
         self.newcomers: dict[str, dict[str, End]] = {}
@@ -77,6 +79,24 @@ class Reader:
         """
         self.manifest_caveats: tuple[str, ...] = ()
         """Caveats for every manifest. A redacted dump sets them: only its own items can be evaluated exactly."""
+
+    # --- the cluster's time, in wall microseconds -----------------------------------------------------------------
+
+    def stop_clock(self, copied_at: int) -> None:
+        """Note that the cluster is a copy from that time, which has just been loaded."""
+        self._copied_at = copied_at
+        self._loaded_at = self.clock.wall()
+
+    def now(self) -> int:
+        """Return the time from which ages are shown."""
+        return self._copied_at or self.clock.wall()
+
+    def time_before(self, seconds: float) -> int:
+        """Return when something began that has lasted this long. The time that a copy lay in a file does not count."""
+        moment = self.clock.wall() - round(seconds * SECOND)
+        if self._copied_at is None or moment >= self._loaded_at:
+            return moment
+        return moment - max(self._loaded_at - self._copied_at, 0)
 
     # --- lookups --------------------------------------------------------------------------------------------------
 

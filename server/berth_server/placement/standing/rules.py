@@ -109,7 +109,7 @@ class StandingRules:
 
     def latest_due_arrival(self) -> int:
         """Return when, in wall microseconds, an entry must have arrived to have waited for `reserveAfter`."""
-        return self._clock.wall() - round(self.config.reserve_after * SECOND)
+        return self._reader.time_before(self.config.reserve_after)
 
     def seconds_until_due(self, recipient: Recipient) -> float:
         """Return the seconds until the recipient's oldest pending member has waited for `reserveAfter`, or 0 if it has.

@@ -19,6 +19,7 @@ ListRequest = (
     | pb.ListPodsRequest
     | pb.ListGroupsRequest
     | pb.ListCandidatesRequest
+    | pb.ListRuntimesRequest
     | pb.ListReservationsRequest
     | pb.ListPendingRequest
 )
@@ -82,7 +83,7 @@ def list_query(request: ListRequest, default_kind: str = "") -> ListQuery:
         names=frozenset(parts.names(getattr(request, "names", ()), "names", check)),
         page_size=fields.row_count(request.page_size, "page_size", check, default=DEFAULT_ROWS),
         page_token=parts.page_token(request.page_token, check),
-        selector=parse_label_selector(request.label_selector, check),
+        selector=parse_label_selector(getattr(request, "label_selector", ""), check),
         include_labels=getattr(request, "include_labels", False),
         include_unqueued=getattr(request, "include_unqueued", False),
     )

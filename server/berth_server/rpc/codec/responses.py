@@ -100,6 +100,7 @@ _LIST_SOURCES: Final[dict[str, dict[str, Source]]] = {
         "available": lambda candidate: not candidate.reason,  # `reason` says why it is unavailable
         **_fields_from("pool", "namespace", "kind"),
     },
+    "ListRuntimesResponse": {"runtimes": "rows"},
     "ResourceUse": {"capacity": _capacity, "used": _used},
     "ListReservationsResponse": {"reservations": "rows"},
     "ListPendingResponse": {"items": "rows"},

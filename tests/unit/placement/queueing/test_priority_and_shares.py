@@ -8,8 +8,8 @@ import pytest
 
 from berth_server.api.requests import WaitRequest
 from berth_server.config.file import PreemptionConfig, QueueConfig
-from berth_server.inspection import pool_gauges
 from berth_server.inspection.explain.ahead import Ahead
+from berth_server.inspection.pools import gauges as pool_gauges
 from berth_server.kinds.run.objects import GROUP_ANNOTATION, PRIORITY_LABEL
 from berth_server.objects.followed import Absence
 from berth_server.objects.item import PLACED_BY
@@ -349,21 +349,21 @@ async def test_the_gauges_show_the_pools_that_wait_longest():
         names = "slots", "used_slots", "waiting_runs", "oldest_wait_seconds"
         return [harness.metric(f"berth_pool_{name}", runtime_namespace="ns", runtime=runtime) for name in names]
 
-    pool_gauges.refresh(harness.service, 0)
+    await pool_gauges.refresh(harness.service, 0)
     assert gauges("py") == [0, 0, 0, 0]
-    pool_gauges.refresh(harness.service, 2)
+    await pool_gauges.refresh(harness.service, 2)
     assert (gauges("py"), gauges("go"), gauges("idle")) == ([4, 4, 1, 90], [0, 0, 1, 60], [0, 0, 0, 0])
     assert harness.metric("berth_pools_omitted") == 1
 
     await harness.delete("Run", "b")
     harness.pump()
-    pool_gauges.refresh(harness.service, 2)
+    await pool_gauges.refresh(harness.service, 2)
     assert (gauges("go"), gauges("idle")) == ([0, 0, 0, 0], [2, 0, 0, 0])
 
 
 async def test_the_gauges_count_all_slots_of_a_pod_with_a_session():
     harness = await driven(POD, team_run("session", on=POD, mode=SESSION))
-    pool_gauges.refresh(harness.service, 1)
+    await pool_gauges.refresh(harness.service, 1)
     assert harness.metric("berth_pool_used_slots", runtime_namespace="ns", runtime="py") == 4
 
 

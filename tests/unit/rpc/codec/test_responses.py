@@ -8,6 +8,7 @@ import pytest
 
 from berth.v1 import group_service_pb2, inspection_service_pb2, preemption_pb2, queue_service_pb2, simulation_pb2
 from berth_server.api import explanation, group_results, preemption, results, simulation
+from berth_server.api.runtimes import RuntimeSummary
 from berth_server.api.server_info import ServerInfo
 from berth_server.rpc.codec.by_name import enum_numbers
 from berth_server.rpc.codec.responses import encoded
@@ -19,6 +20,7 @@ RESULTS = {
     inspection_service_pb2.ListRunsResponse: results.Page[results.ItemSummary],
     inspection_service_pb2.ListPodsResponse: results.Page[results.ItemSummary],
     inspection_service_pb2.ListGroupsResponse: results.Page[group_results.GroupSummary],
+    inspection_service_pb2.ListRuntimesResponse: results.Page[RuntimeSummary],
     inspection_service_pb2.ListCandidatesResponse: results.Page[results.CandidateSummary],
     inspection_service_pb2.ListReservationsResponse: results.Page[results.ReservationInfo],
     inspection_service_pb2.ListPendingResponse: results.Page[results.PendingItem],

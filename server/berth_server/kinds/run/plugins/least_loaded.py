@@ -91,7 +91,7 @@ class LeastLoaded(Comparable, RowArgmaxScore, WordedScore):
         for name in sorted(names, key=lambda name: (-Fraction(*use_by_name[name]), name)):
             units, capacity = use_by_name[name]
             phrases.append(f"{amount(units)} of {amount(capacity)} {'slots' if name == RUNS else name}")
-        return ", ".join(phrases)
+        return ", ".join(phrases) + " with this Run"
 
     @override
     def measure(self, prepared: LoadOrder, view: View, rows: Rows | slice, feasible: NDArray[np.bool_]) -> Measures:

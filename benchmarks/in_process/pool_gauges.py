@@ -1,0 +1,62 @@
+"""The share of a core that the gauges of 200 full pools take, while 10,000 unequal Runs wait."""
+
+import asyncio
+import gc
+import time
+from collections.abc import Iterator
+from statistics import median
+
+from benchmarks.support.measure import Figure
+from berth_server.inspection.gauges import PERIOD_SECONDS
+from berth_server.inspection.pools import gauges
+from testkit.builders import Json, run, runtime_pod, workspace
+from testkit.harness import Harness
+from testkit.queueing.backlogs import RUNS
+from testkit.queueing.shares import BY_TEAM
+
+POOLS = 200
+PODS = 4
+WAITING = 50
+SHAPES = [shape for name, shape in RUNS.items() if name != "equal Runs"]
+
+
+def pool_gauges() -> Iterator[Figure]:
+    """Yield the share at the shortest period, without the rest that follows a slow update."""
+    seconds = asyncio.run(_measure())
+    share = seconds / PERIOD_SECONDS
+    yield Figure("gauges of 200 pools, 10,000 Runs wait", share, f"{share:.1%} of a core, {seconds * 1e3:.0f} ms each")
+
+
+async def _measure() -> float:
+    harness = await Harness(*(thing for pool in range(POOLS) for thing in _pool(pool)), kinds=BY_TEAM).start()
+    gc.collect()
+    gc.freeze()
+    costs = []
+    for _ in range(7):
+        began = time.process_time()
+        await gauges.refresh(harness.service, POOLS)
+        costs.append(time.process_time() - began)
+    gc.unfreeze()
+
+    sample = range(len(SHAPES))
+
+    def total(name: str) -> float:
+        return sum(harness.metric(f"berth_pool_{name}", runtime_namespace="ns", runtime=f"r{pool}") for pool in sample)
+
+    assert total("waiting_runs") + total("blocked_runs") == len(sample) * WAITING
+    assert total("lacking_pods") > len(sample)
+    return median(costs)
+
+
+def _pool(pool: int) -> Iterator[Json]:
+    runtime = f"r{pool}"
+    for number in range(PODS):
+        pod = runtime_pod(f"{runtime}-{number}", runtime=runtime, capacity={"runs": 4, "gpu": 1, "memory": 1_000_000})
+        yield pod
+        yield from (run(f"{runtime}-{number}-{slot}", runtime=runtime, on=pod) for slot in range(4))
+    for number in range(pool * WAITING, (pool + 1) * WAITING):
+        fields = SHAPES[pool % len(SHAPES)](number)
+        labels = {"team": f"t{number % 3}", **fields.pop("labels", {})}
+        yield run(f"w{number}", runtime=runtime, labels=labels, **fields)
+        if "workspace" in fields:
+            yield workspace(fields["workspace"], runtime=runtime, bound=f"{runtime}-0")

@@ -1,0 +1,41 @@
+"""The rows of ListRuntimes. `proto/berth/v1/inspection_service.proto` describes the fields."""
+
+from collections.abc import Mapping, Sequence
+
+from berth_server.objects.frozen import Frozen
+
+
+class RuntimeBacklog(Frozen):
+    """The Pending Runs of a pool. `oldest_wait` is in seconds."""
+
+    waiting: int
+    oldest_wait: float
+    lacking_pods: int
+    estimated: bool
+    pod_capacity: Mapping[str, int]
+    blocked: Mapping[str, int]
+
+
+class RuntimeShare(Frozen):
+    """What one team has and awaits in a pool."""
+
+    name: str
+    placed: int
+    used: Mapping[str, int]
+    waiting: int
+    oldest_wait: float
+    blocked: int
+
+
+class RuntimeSummary(Frozen):
+    """One pool of Runtime Pods."""
+
+    namespace: str
+    name: str
+    pods: int
+    pod_states: Mapping[str, int]
+    resources: Mapping[str, tuple[int, int]]
+    """(capacity, used) by resource name."""
+    backlog: RuntimeBacklog | None = None
+    shares: Sequence[RuntimeShare] = ()
+    share_count: int = 0

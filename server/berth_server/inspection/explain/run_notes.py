@@ -1,0 +1,80 @@
+"""The notes of Explain about a Run: what decides its turn, why it has not started, and its user's likely slips."""
+
+from collections.abc import Iterator
+from difflib import get_close_matches
+from typing import Final
+
+from berth.durations import span
+from berth_server.inspection.explain.causes import trouble_with_runtime_pod
+from berth_server.inspection.explain.queue_view import QueueView
+from berth_server.inspection.pools.pod_state import is_long_unclaimed, step_for_unclaimed
+from berth_server.kinds.run.advice import joined
+from berth_server.kinds.run.candidate import is_draining
+from berth_server.objects.clock import SECOND
+from berth_server.objects.item import Item, is_waiting
+from berth_server.placement.context.priorities import priority_warning
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.evaluation import Evaluation
+
+ASSUMED_ORDER: Final = "This assumes no fair shares. If Berth has kinds.run.shareBy, ask its server, or add --config."
+
+
+class RunNotes:
+    """Each method yields whole sentences, and none for a Pod."""
+
+    def __init__(self, reader: Reader, queue: QueueView, share_by: str) -> None:
+        self._reader = reader
+        self._queue = queue
+        self._share_by = share_by
+
+    def on_order(self, item: Item) -> Iterator[str]:
+        """Describe the Run's priority and share, and what goes before it."""
+        state = self._reader.state
+        if warning := priority_warning(state, item):
+            yield warning
+        elif item.priority_class is not None:
+            priority = state.groups.priority_of(item)
+            origin = f"the PriorityClass {item.priority_class.name}" if priority == item.priority else "its group"
+            yield f"It has priority {priority}, from {origin}."
+        if self._share_by and item.share == "" and is_waiting(item):
+            yield self._describe_missing_share(item)
+        if behind := self._queue.what_is_ahead_of(item):
+            yield f"It waits behind {behind}."
+
+    def _describe_missing_share(self, run: Item) -> str:
+        note = f"It lacks the label {self._share_by} of kinds.run.shareBy, so it is in one share with all such Runs."
+        keys = {key.lower().rpartition("/")[2]: key for key in run.labels if key != self._share_by}
+        similar = get_close_matches(self._share_by.lower().rpartition("/")[2], keys, 1)
+        return f"{note} It has the label {keys[similar[0]]}: correct one of the two." if similar else note
+
+    def on_claim(self, evaluation: Evaluation, now: int) -> Iterator[str]:
+        """Say why an assigned Run has not started."""
+        run = evaluation.item
+        if trouble := trouble_with_runtime_pod(evaluation):
+            yield f"It has not started, and {trouble}."
+        elif is_long_unclaimed(self._reader, run, now):
+            assigned_at = evaluation.kind.eligibility.assigned_at(run) or now
+            yield f"Its runtimed has not claimed it for {span((now - assigned_at) / SECOND)}."
+            yield step_for_unclaimed(run)
+        elif run.phase == "Scheduled":
+            yield "Its runtimed has not claimed it yet."
+
+    def on_pool(self, evaluation: Evaluation) -> Iterator[str]:
+        """For a Run that fits nowhere, name the draining Pods or the other runtimes. These reveal Runtime Pods."""
+        run = evaluation.item
+        if not run.pool.is_of_runs:
+            return
+        pods = evaluation.cycle.view.pool.candidates()
+        if draining := [pod.name for pod in pods if is_draining(pod)]:
+            yield f"Draining, and closed to new Runs by kruntimes.io/capacity.runs=0: {joined(draining)}."
+        if pods:
+            return
+
+        pools = self._reader.state.pools
+        runtimes = sorted(key.name for key, pool in pools.items() if key.namespace == run.namespace and len(pool))
+        if not runtimes:
+            yield f"No runtime has a Pod in namespace {run.namespace}: check the Run's namespace."
+            return
+        similar = get_close_matches(run.pool.name.lower(), runtimes, 1)
+        advice = f"Did you mean {similar[0]} in spec.runtime?" if similar else "Check spec.runtime."
+        yield f"{advice} The runtimes with Pods in namespace {run.namespace} are: {joined(runtimes)}."

@@ -1,0 +1,48 @@
+"""Updates the gauges that show which pool of Runtime Pods is short, and by how much."""
+
+import asyncio
+from typing import Final
+
+from berth_server.inspection.gauges import PERIOD_SECONDS
+from berth_server.inspection.pools.survey import PoolSurvey
+from berth_server.objects.item import SLOTS
+from berth_server.observability.logging import Log
+from berth_server.placement.service import PlacementService
+
+_REST_FACTOR: Final = 20
+"""An update is followed by a rest this many times as long, so that a huge backlog does not slow the scheduler."""
+_MAX_REST_SECONDS: Final = 60.0
+
+
+async def keep_current(service: PlacementService, max_pools: int, log: Log) -> None:
+    """Run until cancelled. This is a task of its own, so that a slow update delays no other periodic work."""
+    while True:
+        began = service.clock.monotonic()
+        try:
+            await refresh(service, max_pools)
+        except Exception:  # a bug in a gauge must not stop the scheduler
+            log.exception("the gauges of the pools were not updated")
+        rest = min(_REST_FACTOR * (service.clock.monotonic() - began), _MAX_REST_SECONDS)
+        await asyncio.sleep(max(rest, PERIOD_SECONDS))
+
+
+async def refresh(service: PlacementService, max_pools: int) -> None:
+    """Report at most `max_pools` pools, the longest wait first. Only the leader does, which has the reservations."""
+    pools = []
+    if service.reader.replica.leader:
+        survey = PoolSurvey(service, service.reader.now())
+        pools = await survey.summarize(sorted(await survey.find_pools()))
+    pools.sort(key=lambda pool: -pool.backlog.oldest_wait if pool.backlog else 0)
+    shown = {(pool.namespace, pool.name): pool for pool in pools[:max_pools]}
+    slots = {labels: pool.resources.get(SLOTS, (0, 0)) for labels, pool in shown.items()}
+    backlogs = {labels: pool.backlog for labels, pool in shown.items() if pool.backlog}
+
+    metrics = service.metrics
+    metrics.pool_slots.set_all({labels: capacity for labels, (capacity, _used) in slots.items()})
+    metrics.pool_used_slots.set_all({labels: used for labels, (_capacity, used) in slots.items()})
+    metrics.pool_waiting.set_all({labels: each.waiting for labels, each in backlogs.items()})
+    metrics.pool_oldest_wait.set_all({labels: each.oldest_wait for labels, each in backlogs.items()})
+    metrics.pool_lacking.set_all({labels: each.lacking_pods for labels, each in backlogs.items()})
+    metrics.pool_estimated.set_all({labels: each.estimated for labels, each in backlogs.items()})
+    metrics.pool_blocked.set_all({labels: sum(each.blocked.values()) for labels, each in backlogs.items()})
+    metrics.pools_omitted.set(len(pools) - len(shown))

@@ -1,0 +1,90 @@
+"""Estimates how many more Runtime Pods a backlog needs, in time that grows only linearly with the backlog.
+
+Each Run goes to one of the last few Pods that have got a Run, else to one of the emptiest real Pods, else to a new Pod.
+This respects requests, sessions and required anti-affinity, and ignores all other rules.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from berth_server.inspection.pools.pod_state import runs_on
+from berth_server.kinds.run.spec import parsed
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.item import SLOTS, Item
+from berth_server.objects.steps import ShortSteps
+from berth_server.placement.context.reader import Reader
+
+_TRIED_PODS: Final = 8
+
+
+async def estimate_lacking_pods(
+    reader: Reader, pods: Sequence[Candidate], new_pod: Candidate, runs: Sequence[Item], pause: ShortSteps
+) -> int:
+    """Return how many copies of `new_pod` the Runs need besides `pods`."""
+    unused_pods = []
+    async for listed in pause.each(pods):
+        pod = reader.state.candidates.get(listed.uid)
+        if pod is not None and not reader.state.availability(pod):
+            packed = _PackedPod(pod)
+            for run in runs_on(reader, pod):
+                packed.add(run)
+            if packed.free[SLOTS] > 0:
+                unused_pods.append(packed)
+    unused_pods.sort(key=lambda pod: pod.free[SLOTS])
+
+    added = 0
+    open_pods: list[_PackedPod] = []
+    async for run in pause.each(runs):
+        index = _find_place(open_pods, run)
+        if index is None:
+            unused_index = _find_place(unused_pods, run)
+            added += unused_index is None
+            open_pods.append(_PackedPod(new_pod) if unused_index is None else unused_pods.pop(unused_index))
+            index = -1
+        open_pods[index].add(run)
+        if open_pods[index].free[SLOTS] <= 0:
+            del open_pods[index]
+    return added
+
+
+def _find_place(pods: Sequence["_PackedPod"], run: Item) -> int | None:
+    for index in range(-min(len(pods), _TRIED_PODS), 0):
+        if pods[index].takes(run):
+            return index
+    return None
+
+
+class _PackedPod:
+    __slots__ = ("_has_effects", "_runs", "free")
+
+    def __init__(self, pod: Candidate) -> None:
+        self.free = dict(pod.capacity or {SLOTS: 0})
+        self._runs: list[Item] = []
+        self._has_effects = False
+
+    def takes(self, run: Item) -> bool:
+        for resource, units in run.requests:
+            if self.free.get(resource, 0) < units:
+                return False
+        if run.effects or self._has_effects:
+            for other in self._runs:
+                if _repels(run, other) or _repels(other, run):
+                    return False
+        return True
+
+    def add(self, run: Item) -> None:
+        self._runs.append(run)
+        for resource, units in run.requests:
+            self.free[resource] = self.free.get(resource, 0) - units
+        if run.effects:
+            self._has_effects = True
+            if run.is_exclusive:
+                self.free[SLOTS] = 0
+
+
+def _repels(run: Item, other: Item) -> bool:
+    spec = parsed(run)
+    for selector in spec.required_anti:
+        if selector.matches(other.labels):
+            return True
+    return spec.is_exclusive

@@ -1,0 +1,70 @@
+"""Names the state of a Runtime Pod, and the operator's next step. Every view takes both from `state_of`."""
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from berth_server.kinds.run.candidate import is_draining
+from berth_server.kinds.run.messages import MESSAGES, Availability
+from berth_server.objects.candidate import Candidate
+from berth_server.objects.clock import SECOND
+from berth_server.objects.item import Item
+from berth_server.objects.plural import counted
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.recovery.rescue import PATIENCE_SECONDS
+
+_READ_LOG: Final = "Read `kubectl logs {name} -n {namespace} -c runtimed`"
+_CHECK_DRAIN: Final = "`berth simulate --drain candidate/{name} -n {namespace} --strict`"
+_STEP_IF_UNAVAILABLE: Final[Mapping[int, str]] = {
+    Availability.TERMINATING: "Wait until it is gone.",
+    Availability.NOT_READY: "See `kubectl describe pod {name} -n {namespace}`.",
+    Availability.STALE_HEARTBEAT: f"{_READ_LOG}.",
+    Availability.SKEWED_CLOCK: "Correct the clock of its Node.",
+    Availability.INVALID_CAPACITY: "Correct its annotations kruntimes.io/capacity.*.",
+}
+
+
+class PodState(NamedTuple):
+    """Both fields are empty for a Pod that is in order, and for a Node."""
+
+    name: str = ""
+    next_step: str = ""
+
+
+def state_of(reader: Reader, pod: Candidate, now: int) -> PodState:
+    """Return the first state that applies."""
+    if not pod.pool.is_of_runs:
+        return PodState()
+    names = {"name": pod.name, "namespace": pod.namespace}
+    if availability := reader.state.availability(pod):
+        return PodState(MESSAGES.unavailable[availability], _STEP_IF_UNAVAILABLE[availability].format_map(names))
+
+    runs = runs_on(reader, pod)
+    if unclaimed := [run for run in runs if is_long_unclaimed(reader, run, now)]:
+        fact = f"It has left {counted(len(unclaimed), 'Run')} unclaimed for over a minute."
+        return PodState("Unclaimed", f"{fact} {step_for_unclaimed(unclaimed[0])}")
+    if not is_draining(pod):
+        return PodState()
+    check = _CHECK_DRAIN.format_map(names)
+    if runs:
+        return PodState("Draining", f"Wait for the end of {counted(len(runs), 'Run')}, and then check {check}.")
+    return PodState("Drained", f"Remove it if {check} finds no loss, or restore kruntimes.io/capacity.runs.")
+
+
+def runs_on(reader: Reader, pod: Candidate) -> list[Item]:
+    """Return the Runs that are assigned to the Pod, or reserved there."""
+    items = reader.state.items
+    return [items[uid] for uid in reader.state.occupancy.ledger.items_on(pod.uid) if uid in items]
+
+
+def is_long_unclaimed(reader: Reader, run: Item, now: int) -> bool:
+    """Whether the Run has been Scheduled for much longer than a healthy runtimed takes to claim it."""
+    if run.phase != "Scheduled":
+        return False
+    assigned_at = reader.kind(run).eligibility.assigned_at(run)
+    return assigned_at is not None and now - assigned_at >= PATIENCE_SECONDS * SECOND
+
+
+def step_for_unclaimed(run: Item) -> str:
+    """Return what to do about a Run that a ready Pod does not claim."""
+    read_log = _READ_LOG.format(name=run.assigned_name, namespace=run.namespace)
+    return f"{read_log}. If you delete the Pod, Berth places its unclaimed Runs again."

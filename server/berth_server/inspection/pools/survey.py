@@ -1,0 +1,166 @@
+"""Builds the summary of each pool. `berth get runtimes`, the web page and the gauges all show these summaries.
+
+The survey works in short steps, so its numbers may be a moment apart.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from berth_server.api.requests import ReadOptions
+from berth_server.api.runtimes import RuntimeBacklog, RuntimeShare, RuntimeSummary
+from berth_server.framework.eligibility import Fate
+from berth_server.inspection.pools.demand import Demand
+from berth_server.inspection.pools.packing import estimate_lacking_pods
+from berth_server.inspection.pools.pod_state import runs_on, state_of
+from berth_server.inspection.remedies.backlog import Backlogs
+from berth_server.inspection.remedies.runs import RunRemedyFinder
+from berth_server.kinds.run.candidate import is_draining
+from berth_server.objects.candidate import Candidate, PoolKey
+from berth_server.objects.clock import SECOND
+from berth_server.objects.item import Item, is_waiting
+from berth_server.objects.quantity import MAX_UNITS
+from berth_server.objects.steps import ShortSteps
+from berth_server.placement.service import PlacementService
+
+_MAX_SIMULATED_RUNS: Final = 500
+"""A larger backlog is estimated. So are the smaller ones, if they have more Runs than this together."""
+_MAX_SHARES: Final = 100
+
+
+class PoolSurvey:
+    """Serves one call, or one update of the gauges. Call `find_pools` first."""
+
+    def __init__(self, service: PlacementService, now: int, *, include_backlog: bool = True) -> None:
+        self._reader = service.reader
+        self._state = service.state
+        self._now = now
+        self._include_backlog = include_backlog
+        self._pause = ShortSteps(service.clock)
+        self._backlogs = Backlogs(service.reader, service.queue, "", self._pause)
+        self._sizer = RunRemedyFinder(service.reader, self._backlogs, ReadOptions(), work=0)
+        self._pending: dict[PoolKey, list[Item]] = defaultdict(list)
+
+    async def find_pools(self) -> set[PoolKey]:
+        """Return the pools that have a Runtime Pod or a Pending Run."""
+        if self._include_backlog:
+            for run in await self._pause.filtered(list(self._state.items.values()), self._is_pending):
+                self._pending[run.pool].append(run)
+        with_pods = {key for key, pool in self._state.pools.items() if key.is_of_runs and len(pool)}
+        return with_pods | self._pending.keys()
+
+    def _is_pending(self, item: Item) -> bool:
+        names_runtime = item.pool.name
+        if not names_runtime or not is_waiting(item) or item.uid in self._state.reserved:
+            return False
+        if item.status is None:  # it is no retry
+            return True
+        clock = self._reader.clock
+        return self._reader.kind(item).eligibility.delayed(item, wall=clock.wall(), monotonic=clock.monotonic()) is None
+
+    async def summarize(self, pools: Sequence[PoolKey]) -> list[RuntimeSummary]:
+        """Return the summary of each of these pools."""
+        simulated = {pool for pool in pools if len(self._pending[pool]) <= _MAX_SIMULATED_RUNS}
+        if sum(len(self._pending[pool]) for pool in simulated) > _MAX_SIMULATED_RUNS:
+            simulated.clear()
+        return [await self._summarize(pool, simulate=pool in simulated) for pool in pools]
+
+    async def _summarize(self, pool: PoolKey, *, simulate: bool) -> RuntimeSummary:
+        demand = Demand(self._reader, pool, self._pending[pool])
+        use = _PoolUse()
+        async for listed in self._pause.each(demand.pods):
+            if pod := self._state.candidates.get(listed.uid):
+                self._count_pod(use, pod)
+
+        await demand.sort(self._backlogs, self._pause)
+        backlog = await self._backlog_of(demand, simulate=simulate) if self._include_backlog else None
+        shares = await self._shares_of(use, demand)
+        return RuntimeSummary(
+            namespace=pool.namespace,
+            name=pool.name,
+            pods=use.pod_states.total(),
+            pod_states={name: count for name, count in use.pod_states.items() if name},
+            resources={name: (use.capacity[name], use.used[name]) for name in sorted(use.used)},
+            backlog=backlog,
+            shares=shares[:_MAX_SHARES],
+            share_count=len(shares),
+        )
+
+    def _count_pod(self, use: "_PoolUse", pod: Candidate) -> None:
+        use.pod_states[state_of(self._reader, pod, self._now).name] += 1
+        offered = {} if is_draining(pod) else pod.capacity or {}
+        runs = runs_on(self._reader, pod)
+        for run in runs:
+            if run.share is not None:
+                use.placed_by_share[run.share] += 1
+                for resource, units in offered.items() if run.is_exclusive and offered else run.requests:
+                    use.used_by_share[run.share][resource] += units
+        if self._state.availability(pod):
+            return
+
+        has_session = self._reader.kinds[pod.pool.kind].eligibility.fate_on(pod, self._state) is Fate.SESSION
+        used = offered if has_session and offered else self._state.occupancy.ledger.use(pod.uid)
+        for resource in pod.capacity or ():
+            use.capacity[resource] += offered.get(resource, 0)
+            use.used[resource] += used.get(resource, 0)
+
+    async def _backlog_of(self, demand: Demand, *, simulate: bool) -> RuntimeBacklog:
+        new_pod = demand.new_pod()
+        lacking = None if demand.waiting else 0
+        if demand.waiting and simulate:
+            lacking = await self._simulate(demand, new_pod)
+        is_estimated = lacking is None
+        if lacking is None:
+            lacking = await estimate_lacking_pods(self._reader, demand.pods, new_pod, demand.waiting, self._pause)
+        return RuntimeBacklog(
+            waiting=len(demand.waiting),
+            oldest_wait=self._oldest_wait(demand.waiting),
+            lacking_pods=lacking,
+            estimated=is_estimated,
+            pod_capacity=(new_pod.capacity or {}) if lacking else {},
+            blocked=Counter(reason for _run, reason in demand.blocked),
+        )
+
+    async def _simulate(self, demand: Demand, new_pod: Candidate) -> int | None:
+        """Return the number of lacking Pods as `berth why` finds it, or None if it must be estimated."""
+        size = await self._sizer.size_of_pool(new_pod)
+        if size is None:
+            return None
+        left_over = [run for run in demand.waiting if run.uid in size.left_over]
+        if not demand.has_available_pod and any(run.spec.workspace_name for run in left_over):
+            return None  # a simulation binds no workspace to the first Pod
+        demand.block(size.left_over)
+        return size.more_pods
+
+    async def _shares_of(self, use: "_PoolUse", demand: Demand) -> list[RuntimeShare]:
+        waiting: dict[str, list[Item]] = defaultdict(list)
+        for run in demand.waiting:
+            if run.share is not None:
+                waiting[run.share].append(run)
+        blocked = Counter(run.share for run, _reason in demand.blocked if run.share is not None)
+
+        shares = []
+        async for name in self._pause.each({*use.placed_by_share, *waiting, *blocked}):
+            used = {resource: min(units, MAX_UNITS) for resource, units in use.used_by_share[name].items()}
+            runs = waiting[name]
+            placed = use.placed_by_share[name]
+            shares.append(RuntimeShare(name, placed, used, len(runs), self._oldest_wait(runs), blocked[name]))
+        return sorted(shares, key=lambda share: (-use.largest_fraction(share.used), -share.waiting, share.name))
+
+    def _oldest_wait(self, runs: Sequence[Item]) -> float:
+        first_arrival = min((run.arrival for run in runs if run.arrival), default=self._now)
+        return max(self._now - first_arrival, 0) / SECOND
+
+
+class _PoolUse:
+    """Sums over the Pods of a pool."""
+
+    def __init__(self) -> None:
+        self.pod_states: Counter[str] = Counter()
+        self.capacity: dict[str, int] = defaultdict(int)
+        self.used: dict[str, int] = defaultdict(int)
+        self.placed_by_share: dict[str, int] = defaultdict(int)
+        self.used_by_share: dict[str, dict[str, int]] = defaultdict(lambda: defaultdict(int))
+
+    def largest_fraction(self, used: Mapping[str, int]) -> float:
+        return max((used.get(name, 0) / total for name, total in self.capacity.items() if total), default=0.0)

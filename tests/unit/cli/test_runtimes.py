@@ -1,0 +1,88 @@
+"""What the command line says about pools of Runtime Pods, and about the slips of their users."""
+
+import json
+
+import pytest
+
+from testkit.builders import ago, run, runtime_pod, workspace
+from testkit.cli import Cluster, ask_about
+from testkit.queueing.shares import priority_class, team_run
+
+pytestmark = pytest.mark.costly
+
+POD = runtime_pod(capacity={"runs": 1})
+FULL = [POD, team_run("busy", "red", on=POD)]
+DRAINING = runtime_pod("p2", capacity={"runs": 0})
+BUSY = [*FULL, DRAINING, team_run("a", "blue"), team_run("b", "blue"), run("c", requests={"gpu": 1})]
+SCHEDULED = {"conditions": [{"type": "Scheduled", "status": "True", "lastTransitionTime": ago(301)}]}
+UNCLAIMED = [POD, run(on=POD, phase="Scheduled", status=SCHEDULED)]
+ANNOTATED = run(annotations={"berth.dev/priority-class": "urgent"})
+
+
+@pytest.mark.parametrize(
+    ("objects", "command", "want"),
+    [
+        pytest.param(BUSY, "get runtimes", "py 1/2 2 59s 2 1 runs 1/1 1 Drained", id="a pool's row"),
+        pytest.param(BUSY, "get runtime py -o name", "runtime/py", id="its name"),
+        pytest.param(BUSY, "get runtimes -l a=b", "cannot be selected by labels", id="it has no labels"),
+        pytest.param(BUSY, "describe runtime/py", "Lacks: 2 Pods of capacity runs=1", id="what it lacks"),
+        pytest.param(BUSY, "describe runtime py", "blue 0 2 59s 0", id="its teams"),
+        pytest.param(BUSY, "describe runtime/pi", "runtime pi has no Pod in namespace ns", id="no such pool"),
+        pytest.param(BUSY, "describe runtimepod/p2", "State: Drained Next step: Remove it", id="a Pod's state"),
+        pytest.param(BUSY, "why", "insufficient slots", id="no slot"),
+        pytest.param([POD], "simulate --drain candidate/p1", "Nothing would move", id="an empty drain"),
+        pytest.param(UNCLAIMED, "why a", "has not claimed it for 5m", id="unclaimed"),
+        pytest.param(UNCLAIMED, "why", "kubectl logs p1", id="unclaimed, in the overview"),
+        pytest.param(
+            [POD, DRAINING, workspace(bound="p2"), run(workspace="w")],
+            "why a",
+            "kruntimes.io/capacity.runs=1 on p2, which ends its drain",
+            id="a workspace on a drained Pod",
+        ),
+        pytest.param([POD, run(runtime="Pyy")], "why a", "Did you mean py in spec.runtime?", id="a runtime's name"),
+        pytest.param([POD, run(runtime="go")], "why", "in namespace ns are: py.", id="another runtime"),
+        pytest.param([runtime_pod(namespace="x"), run()], "why a", "check the Run's namespace", id="the namespace"),
+        pytest.param([*FULL, run(labels={"x.io/Team": "a"})], "why a", "has the label x.io/Team", id="a team's label"),
+        pytest.param([POD, ANNOTATED], "why a", "write it as a label", id="an annotated priority"),
+        *(
+            pytest.param(
+                [POD, priority_class("u", value), team_run("a", "a", "u")],
+                "why a",
+                "is invalid",
+                id=f"priority {value}",
+            )
+            for value in ("1000", 1.5, 2**31, None)
+        ),
+    ],
+)
+def test_the_answer(tmp_path, objects, command, want):
+    config = tmp_path / "config.yaml"
+    config.write_text(json.dumps({"kinds": {"run": {"shareBy": "team"}}}))
+    output = Cluster(tmp_path, *objects).ask(*command.split(), "--config", str(config)).output
+    assert want in " ".join(output.split())
+    assert "assumes no fair shares" not in output
+
+
+@pytest.mark.parametrize(("others", "want"), [([], False), ([run("b")], True)], ids=["alone", "with a rival"])
+def test_a_remedy_without_the_configuration_states_its_order(tmp_path, others, want):
+    assert ("assumes no fair shares" in Cluster(tmp_path, *FULL, run(), *others).ask("why", "a").output) == want
+
+
+def test_the_names_and_the_rest_add_up(tmp_path, monkeypatch):
+    monkeypatch.setattr("berth.cli.why.explanation._MAX_NAMES_PER_CAUSE", 2)
+    assert "run/a, run/b, +3 more" in Cluster(tmp_path, *FULL, *map(run, "abcde")).ask("why").output
+
+
+@pytest.mark.parametrize(
+    ("manifest", "want_code"),
+    [
+        pytest.param(run(), 0, id="none"),
+        pytest.param(run(resources={"limits": {"gpu": 1}}), 4, id="limits"),
+        pytest.param(run(priorityClassName="urgent"), 4, id="priorityClassName"),
+        pytest.param(ANNOTATED, 4, id="an annotated priority"),
+        pytest.param(run(labels={"berth.dev/pod-group-name": "g"}), 4, id="a labelled group"),
+    ],
+)
+def test_an_ignored_field_fails_strict(tmp_path, manifest, want_code):
+    result = ask_about(Cluster(tmp_path, POD), "why --strict", {"apiVersion": "kruntimes.io/v1alpha1", **manifest})
+    assert (result.exit_code, "has no effect on a Run" in result.output) == (want_code, bool(want_code))
