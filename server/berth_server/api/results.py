@@ -357,7 +357,7 @@ class ItemSummary(Frozen):
     fault: str
     """A reason such as InvalidResources if the item's spec is invalid or unsupported; otherwise empty."""
     priority: int = 0
-    share: str = ""
+    share: str | None = None
 
 
 class CandidateSummary(Frozen):

@@ -253,7 +253,7 @@ def _summarize_item(item: Item) -> results.ItemSummary:
         message=item.message,
         fault="" if fault is None else fault.reason,
         priority=item.priority,
-        share=item.share or "",
+        share=item.share,
     )
 
 

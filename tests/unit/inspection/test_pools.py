@@ -112,6 +112,14 @@ async def test_a_pod_has_a_state_and_a_next_step(objects, want_state, want_step)
     assert (pod.overcommitted, len(harness.service.state.overcommits)) == (False, 0)
 
 
+async def test_the_pools_beyond_the_limit_of_work_are_estimated(monkeypatch):
+    monkeypatch.setattr(survey, "_WORK_FOR_SIMULATIONS", 10_000)
+    unequal = [run(f"r{number}", requests={"memory": 1 + number}) for number in range(8)]
+    harness = await started(*FULL, *unequal, run(runtime="sh"))
+    rows = (await harness.inspector.list_runtimes(ListQuery())).rows
+    assert [(row.backlog.lacking_pods, row.backlog.estimated) for row in rows] == [(2, True), (1, False)]
+
+
 async def test_the_team_with_the_largest_fraction_comes_first():
     placed = team_run("a", "a", on=POD, requests={"runs": 3}), team_run("b", "b", on=POD, requests={"gpu": 1})
     row = await only_pool(await started(POD, *placed, team_run("c", "a", age=90), team_run("d", requests={"x": 1})))

@@ -391,7 +391,8 @@ def test_availability_and_capacity_that_change_at_once_are_both_told() -> None:
     [
         pytest.param({}, {"runs": 2}, [], id="full is not too full"),
         pytest.param({}, {"runs": 3}, ["p1"], id="too many runs"),
-        pytest.param({"runs": 0}, {}, ["p1"], id="drained under its Runs"),
+        pytest.param({"runs": 0}, {}, [], id="drained under its Runs"),
+        pytest.param({"runs": 0, "gpu": 0}, {"gpu": 1}, ["p1"], id="drained, and its GPU is gone"),
         pytest.param({"gpu": 1}, {"gpu": 2}, ["p1"], id="too much of another resource"),
         pytest.param({}, {"gpu": 2}, [], id="of what it does not advertise"),
     ],

@@ -64,7 +64,7 @@ async def test_waiting_shows_workloads(serve, cluster):
 
 async def test_empty_tabs_are_hidden(serve, cluster):
     assert "Berth Cluster Waiting What if cluster.json" in await (await serve(cluster(node_json()))).text("/")
-    assert "Cluster Waiting Groups What if" in await (await serve()).text("/")
+    assert "Cluster Runs Waiting Groups What if" in await (await serve()).text("/")
 
 
 async def test_a_labelled_gang_gets_the_tab_of_groups(serve, cluster):

@@ -123,6 +123,10 @@ def _backlog_cell(text_of: Callable[["inspection_pb.RuntimeBacklog"], object]) -
     return lambda row, _: str(text_of(row.backlog)) if row.HasField("backlog") else "?"
 
 
+def _blocked_count(backlog: "inspection_pb.RuntimeBacklog") -> int:
+    return sum(backlog.blocked.values())
+
+
 def _message_cell(row: Any, _now: datetime) -> str:
     """Return the item's message, or else the reason why its spec is invalid or unsupported."""
     return row.message or str(row.fault)
@@ -227,7 +231,7 @@ RUNTIMES: Final = (
     Column("WAITING", _backlog_cell(attrgetter("waiting"))),
     Column("OLDEST", _backlog_cell(runtime_text.oldest_wait), ticks=True),
     Column("LACKS", _backlog_cell(runtime_text.lacking_count)),
-    Column("BLOCKED", _backlog_cell(lambda backlog: sum(backlog.blocked.values()))),
+    Column("BLOCKED", _backlog_cell(_blocked_count)),
     Column("USE", lambda row, _: use(row)),
     Column("STATES", lambda row, _: runtime_text.counts(row.pod_states)),
 )

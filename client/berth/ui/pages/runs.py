@@ -25,7 +25,9 @@ async def show(source: Source, query: Query) -> Page:
 
     page_count = ceil(len(runs) / _PAGE_SIZE)
     number = page_index(query.get("page"), page_count)
-    is_cut = len(reading.value) == _MAX_RUNS
+    notes = []
+    if len(reading.value) == _MAX_RUNS:
+        notes.append(f"Only the first {_MAX_RUNS:,} Runs by name were read. Choose a runtime or a phase.")
     values = {
         "runs": runs[number * _PAGE_SIZE : (number + 1) * _PAGE_SIZE],
         "counts": Counter(run.phase for run in runs),
@@ -33,9 +35,7 @@ async def show(source: Source, query: Query) -> Page:
         "has_teams": any(run.share for run in of_runtime) or bool(query.get("team")),
         "number": number,
         "page_count": page_count,
-        "notes": [f"Only the first {_MAX_RUNS:,} Runs by name were read. Choose a runtime or a phase."]
-        if is_cut
-        else [],
+        "notes": notes,
         "now": await source.now(),
     }
     return Page("runs.html", "Runs", values, reading)

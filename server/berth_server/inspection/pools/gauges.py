@@ -9,7 +9,7 @@ from berth_server.objects.item import SLOTS
 from berth_server.observability.logging import Log
 from berth_server.placement.service import PlacementService
 
-_REST_FACTOR: Final = 20
+_REST_FACTOR: Final = 25
 """An update is followed by a rest this many times as long, so that a huge backlog does not slow the scheduler."""
 _MAX_REST_SECONDS: Final = 60.0
 

@@ -25,6 +25,8 @@ from berth_server.placement.service import PlacementService
 
 _MAX_SIMULATED_RUNS: Final = 500
 """A larger backlog is estimated. So are the smaller ones, if they have more Runs than this together."""
+_WORK_FOR_SIMULATIONS: Final = 1_000_000
+"""For all pools together: about 500 cycles, or under a second. Equal Runs share a cycle."""
 _MAX_SHARES: Final = 100
 
 
@@ -38,7 +40,7 @@ class PoolSurvey:
         self._include_backlog = include_backlog
         self._pause = ShortSteps(service.clock)
         self._backlogs = Backlogs(service.reader, service.queue, "", self._pause)
-        self._sizer = RunRemedyFinder(service.reader, self._backlogs, ReadOptions(), work=0)
+        self._sizer = RunRemedyFinder(service.reader, self._backlogs, ReadOptions(), _WORK_FOR_SIMULATIONS)
         self._pending: dict[PoolKey, list[Item]] = defaultdict(list)
 
     async def find_pools(self) -> set[PoolKey]:
@@ -63,7 +65,10 @@ class PoolSurvey:
         simulated = {pool for pool in pools if len(self._pending[pool]) <= _MAX_SIMULATED_RUNS}
         if sum(len(self._pending[pool]) for pool in simulated) > _MAX_SIMULATED_RUNS:
             simulated.clear()
-        return [await self._summarize(pool, simulate=pool in simulated) for pool in pools]
+        # The small backlogs go first, so that a large one does not use up their work.
+        by_size = sorted(pools, key=lambda pool: len(self._pending[pool]))
+        summaries = {pool: await self._summarize(pool, simulate=pool in simulated) for pool in by_size}
+        return [summaries[pool] for pool in pools]
 
     async def _summarize(self, pool: PoolKey, *, simulate: bool) -> RuntimeSummary:
         demand = Demand(self._reader, pool, self._pending[pool])

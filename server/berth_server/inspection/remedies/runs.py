@@ -55,7 +55,7 @@ class RunRemedyFinder:
         others = [work for work in backlog if work.entry.uid != own_work.entry.uid]
 
         try:
-            async with self._prover(goal, own_work, others, self._effort_for_remedies) as prover:
+            async with self._prover(goal, own_work, others) as prover:
                 return await self._search(prover)
         except search.OutOfEffortError:
             return search.Remedies(incomplete=True)
@@ -63,26 +63,33 @@ class RunRemedyFinder:
             return search.Remedies()
 
     async def size_of_pool(self, model: Candidate) -> PoolSize | None:
-        """Return how many copies of `model` its pool lacks, or None if that cannot be simulated."""
+        """Return how many copies of `model` its pool lacks, or None if that cannot be simulated within `work`."""
+        try:
+            return await self._size_of_pool(model)
+        except (search.OutOfEffortError, CustomPluginError):
+            return None
+
+    async def _size_of_pool(self, model: Candidate) -> PoolSize | None:
+        # One call may ask about hundreds of pools, and each costs a scan of all items and a fork.
+        self._effort_for_remedies.spend(search.WORK_PER_ENTRY * len(self._reader.state.items))
         backlog = await self._backlogs.of_pool(model.pool)
-        runs = [run for work in backlog for run in work.members if run.pool == model.pool]
+        members = (run for work in backlog for run in work.members)
+        runs = [run for run in members if run.pool == model.pool]
         if not runs:
             return None
         goal = Goal(runs[0], ExistingItem(runs[0].kind, runs[0].namespace, runs[0].name))
         without_heartbeats = replace(model, silent=None)
-        try:
-            async with self._prover(goal, backlog[0], backlog[1:], self._effort_for_sizes) as prover:
-                count, started = await prover.find_size(copies_of(without_heartbeats, len(runs)), at_least=0)
-        except (search.OutOfEffortError, CustomPluginError):
-            return None
+        async with self._prover(goal, backlog[0], backlog[1:]) as prover:
+            count, started = await prover.find_size(copies_of(without_heartbeats, len(runs)), at_least=0)
         return PoolSize(count, {run.uid for run in runs} - {member.item.uid for member in started})
 
     @asynccontextmanager
     async def _prover(
-        self, goal: Goal, own_work: WaitingWork, others: Sequence[WaitingWork], effort: search.Effort
+        self, goal: Goal, own_work: WaitingWork, others: Sequence[WaitingWork]
     ) -> AsyncIterator["_RunProver"]:
         """Yield a prover on a new fork of the Run's namespace. Raises OutOfEffortError."""
         state = self._reader.state
+        effort = self._effort_for_remedies
         effort.spend(len(state.items))
         with closing(Fork()) as fork:
             async for _ in self._pause.each(fork.copy_from(state, {goal.item.namespace})):
