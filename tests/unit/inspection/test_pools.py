@@ -11,8 +11,10 @@ from berth_server.auth import rights
 from berth_server.auth.authorizing_inspection import AuthorizingInspection
 from berth_server.inspection.pools import gauges, survey
 from berth_server.objects.clock import SECOND
+from berth_server.objects.related import Related
 from berth_server.objects.steps import ShortSteps
-from testkit.builders import NOW, ago, joins, run, runtime_pod, term, workspace
+from berth_server.state.pauses import PAUSE, PodPause
+from testkit.builders import NOW, RUN_POOL, ago, joins, run, runtime_pod, term, workspace
 from testkit.fakes.rights import Granting
 from testkit.groups.group_objects import member_run, pod_group
 from testkit.harness import Harness
@@ -118,6 +120,14 @@ async def test_the_pools_beyond_the_limit_of_work_are_estimated(monkeypatch):
     harness = await started(*FULL, *unequal, run(runtime="sh"))
     rows = (await harness.inspector.list_runtimes(ListQuery())).rows
     assert [(row.backlog.lacking_pods, row.backlog.estimated) for row in rows] == [(2, True), (1, False)]
+
+
+@pytest.mark.usefixtures("is_estimated")
+async def test_a_paused_pod_does_not_hide_a_shortage():
+    harness = await started(*FULL, runtime_pod("p2"), run())
+    harness.service.state.put_related(Related(RUN_POOL, PAUSE, "ns", "ns/p2", "pause", 0, PodPause("it fails")))
+    row = await only_pool(harness)
+    assert (row.pod_states, row.backlog.lacking_pods) == ({"Paused": 1}, 1)
 
 
 async def test_the_team_with_the_largest_fraction_comes_first():

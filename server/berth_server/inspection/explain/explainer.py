@@ -154,7 +154,9 @@ class Explainer:
     def _notes(self, evaluation: Evaluation, plan: PlanResult, cause: Cause | None, now: int) -> list[str]:
         """Return sentences about standing reservations, a Runtime Pod, callers, others' reservations and steering."""
         item = evaluation.item
-        notes = [*self._run_notes.on_order(item), *standing_notes(self._reader.state, item, now)]
+        # Reservations are timed by the running clock, also in a copy of a cluster.
+        age_of_copy = max(self._reader.clock.wall() - self._reader.now(), 0)
+        notes = [*self._run_notes.on_order(item), *standing_notes(self._reader.state, item, now + age_of_copy)]
         notes += self._run_notes.on_claim(evaluation, now)
 
         if isinstance(plan.result, Unschedulable):

@@ -13,6 +13,7 @@ from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import SLOTS, Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
+from berth_server.state.pauses import Pauses
 
 _TRIED_PODS: Final = 8
 
@@ -21,10 +22,11 @@ async def estimate_lacking_pods(
     reader: Reader, pods: Sequence[Candidate], new_pod: Candidate, runs: Sequence[Item], pause: ShortSteps
 ) -> int:
     """Return how many copies of `new_pod` the Runs need besides `pods`."""
+    paused = reader.state.indexes.get(Pauses).of(new_pod.pool)
     unused_pods = []
     async for listed in pause.each(pods):
         pod = reader.state.candidates.get(listed.uid)
-        if pod is not None and not reader.state.availability(pod):
+        if pod is not None and pod.uid not in paused and not reader.state.availability(pod):
             packed = _PackedPod(pod)
             for run in runs_on(reader, pod):
                 packed.add(run)

@@ -11,6 +11,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.plural import counted
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.recovery.rescue import PATIENCE_SECONDS
+from berth_server.state.pauses import Pauses
 
 _READ_LOG: Final = "Read `kubectl logs {name} -n {namespace} -c runtimed`"
 _CHECK_DRAIN: Final = "`berth simulate --drain candidate/{name} -n {namespace} --strict`"
@@ -42,11 +43,17 @@ def state_of(reader: Reader, pod: Candidate, now: int) -> PodState:
     if unclaimed := [run for run in runs if is_long_unclaimed(reader, run, now)]:
         fact = f"It has left {counted(len(unclaimed), 'Run')} unclaimed for over a minute."
         return PodState("Unclaimed", f"{fact} {step_for_unclaimed(unclaimed[0])}")
-    if not is_draining(pod):
-        return PodState()
-    check = _CHECK_DRAIN.format_map(names)
-    if runs:
-        return PodState("Draining", f"Wait for the end of {counted(len(runs), 'Run')}, and then check {check}.")
+    if is_draining(pod):
+        return _state_of_drain(len(runs), _CHECK_DRAIN.format_map(names))
+    if pause := reader.state.indexes.get(Pauses).of(pod.pool).get(pod.uid):
+        fact = f"It takes one Run at a time until one succeeds, because {pause.cause}."
+        return PodState("Paused", f"{fact} {_READ_LOG.format_map(names)}, and repair or replace the Pod.")
+    return PodState()
+
+
+def _state_of_drain(run_count: int, check: str) -> PodState:
+    if run_count:
+        return PodState("Draining", f"Wait for the end of {counted(run_count, 'Run')}, and then check {check}.")
     return PodState("Drained", f"Remove it if {check} finds no loss, or restore kruntimes.io/capacity.runs.")
 
 

@@ -88,7 +88,7 @@ class Reader:
         self._loaded_at = self.clock.wall()
 
     def now(self) -> int:
-        """Return the time from which ages are shown."""
+        """Return the time from which ages and remaining run times count."""
         return self._copied_at or self.clock.wall()
 
     def time_before(self, seconds: float) -> int:

@@ -130,7 +130,7 @@ class StandingPlanner:
         pools = {item.pool for item in recipient.members}
         if not any(self._has_open_candidate(pool, closed) for pool in pools):
             return None  # this is usual under an autoscaler, where a forecast would read every item for nothing
-        await self._forecast.add(pools, self._reader.clock.wall(), self.pause)
+        await self._forecast.add(pools, self._reader.now(), self.pause)
         forecast = self._forecast_for(is_soft=is_soft)
         if by_use:
             forecast = forecast.by_use()
@@ -213,7 +213,7 @@ class StandingPlanner:
         """Return how near the start of a plan is. Raises OutdatedError."""
         if not plan.placed:
             return NO_OUTLOOK
-        return await estimate_outlook(self._state, plan.kept, self._reader.clock.wall(), plan.is_blocker, self.pause)
+        return await estimate_outlook(self._state, plan.kept, self._reader.now(), plan.is_blocker, self.pause)
 
     async def is_better(self, new_plan: StandingPlan, old_plan: StandingPlan) -> bool:
         """Whether the new plan starts earlier or, if the old one has no expected start, has less capacity in use."""
