@@ -19,14 +19,16 @@ from typing_extensions import override
 
 from berth_server.framework.contracts import FEASIBLE, NO_ROW, Codes, Nearest
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.profile import Profile
 from berth_server.objects.advice import Cause, Remedy
-from berth_server.objects.candidate import Candidate
+from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import SLOTS, Item
 from berth_server.objects.related import Related
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import Rows
 
+_MAX_LISTED: Final = 8
 MAX_ADDED: Final = 5000
 """The most new candidates that a proposal asks for."""
 
@@ -97,6 +99,30 @@ class KindAdvice(Protocol):
         """Return the changes that may help, the more promising of each sort first. They stay valid after an await."""
         return ()
 
+    def growth(self, state: ClusterState, pool: PoolKey, pending: Sequence[Item]) -> "PoolGrowth | None":
+        """Return what more candidates would do for the pool's pending items, or None if the kind sizes no pools."""
+        return None
+
+
+class PoolGrowth(Protocol):
+    """Says cheaply which pending items of a pool new candidates would help. It stays valid after an await."""
+
+    def why_no_help(self, item: Item, profile: Profile) -> str:
+        """Return a reason if no new candidate would take the item, or else ""."""
+        ...
+
+    def model(self, largest_requests: Mapping[str, int]) -> Candidate:
+        """Return what a new candidate is taken to be, if it must have at least these amounts."""
+        ...
+
+    def copies(self, model: Candidate, at_most: int) -> Ladder:
+        """Return the proposals of 1 to `at_most` more candidates like `model`."""
+        ...
+
+    def follows(self, item: Item, others: Sequence[Item]) -> bool:
+        """Whether the item has a required affinity that `others` meet."""
+        ...
+
 
 # --- the default advice -------------------------------------------------------------------------------------------
 
@@ -124,6 +150,12 @@ class PlainAdvice(KindAdvice):
         detail = "; ".join(phrase.specific for phrase in phrases)
         _plugin, first_reason = cycle.profile.reasons[codes[0] - 1]  # codes start at 1
         return Cause(first_reason, detail, summary=summary, detail=detail), row
+
+
+def joined(words: Sequence[str]) -> str:
+    """List the first few words, and count the others."""
+    shown = ", ".join(words[:_MAX_LISTED])
+    return shown if len(words) <= _MAX_LISTED else f"{shown} and {len(words) - _MAX_LISTED} more"
 
 
 def in_words(reason: str) -> str:

@@ -85,6 +85,11 @@ class Candidate:
         return self.pool.namespace
 
     @property
+    def is_draining(self) -> bool:
+        """Whether it is a Runtime Pod that is closed to new Runs, with `kruntimes.io/capacity.runs: "0"`."""
+        return self.capacity is not None and self.capacity.get("runs") == 0
+
+    @property
     def traits(self) -> object:
         """The fields that decisions read besides capacity, availability and images, as one value to compare.
 

@@ -106,6 +106,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
                 "Nearest runtime pod: p1, which fails 2 filters:",
                 "  - RuntimePodNotReady",
                 "  - target app=loader is on none of the runtime pods",
+                "Draining, and closed to new Runs by kruntimes.io/capacity.runs=0: p1.",
                 waiting(),
             ],
             id="no-remedy-is-enough",
@@ -130,6 +131,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
                     "Expected start: in 10m to 1h10m, if every Run runs once, for its declared maximum time,"
                     " and nothing else changes."
                 ),
+                "This assumes no fair shares. If Berth has kinds.run.shareBy, ask its server, or add --config.",
                 waiting("position 2 of 2 in the queue"),
             ],
             id="expected-start",
@@ -154,6 +156,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
                 "NoRuntimePods: Run ns/train needs a Runtime Pod of runtime rust, and there is none.",
                 "It would fit with:",
                 "  - 1 more Runtime Pod of capacity runs=2 (spec.replicas of Runtime rust)",
+                "Check spec.runtime. The runtimes with Pods in namespace ns are: py.",
                 waiting(),
             ],
             id="no-runtime-pod",

@@ -102,6 +102,8 @@ async def test_runs_that_no_pod_would_help_are_counted_apart(objects, want_waiti
         pytest.param([POD, scheduled_run(POD, 59)], "", "", id="just assigned"),
         pytest.param([POD, scheduled_run(POD, 60)], "Unclaimed", "kubectl logs p1 -n ns", id="unclaimed"),
         pytest.param([DRAINING, run(on=DRAINING)], "Draining", "the end of 1 Run", id="draining"),
+        pytest.param([runtime_pod(terminating=True)], "RuntimePodTerminating", "Wait", id="terminating"),
+        pytest.param([runtime_pod(stamp=ago(100))], "StaleHeartbeat", "kubectl logs", id="silent"),
         pytest.param([DRAINING], "Drained", "--drain candidate/p1", id="drained"),
         pytest.param([runtime_pod(ready="False")], "RuntimePodNotReady", "kubectl describe", id="unready"),
     ],

@@ -5,11 +5,10 @@ from difflib import get_close_matches
 from typing import Final
 
 from berth.durations import span
+from berth_server.framework.advice import joined
 from berth_server.inspection.explain.causes import trouble_with_runtime_pod
 from berth_server.inspection.explain.queue_view import QueueView
 from berth_server.inspection.pools.pod_state import is_long_unclaimed, step_for_unclaimed
-from berth_server.kinds.run.advice import joined
-from berth_server.kinds.run.candidate import is_draining
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.context.priorities import priority_warning
@@ -65,7 +64,7 @@ class RunNotes:
         if not run.pool.is_of_runs:
             return
         pods = evaluation.cycle.view.pool.candidates()
-        if draining := [pod.name for pod in pods if is_draining(pod)]:
+        if draining := [pod.name for pod in pods if pod.is_draining]:
             yield f"Draining, and closed to new Runs by kruntimes.io/capacity.runs=0: {joined(draining)}."
         if pods:
             return

@@ -4,17 +4,11 @@ An autoscaler must not add Pods for a Run whose workspace is lost, or whose requ
 at every Pending Run each few seconds, so it starts no cycle.
 """
 
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
-from functools import cached_property
+from collections.abc import Sequence
 
 from berth_server.inspection.remedies.backlog import Backlogs
-from berth_server.kinds.run.advice import could_hold, default_model, models_of
-from berth_server.kinds.run.plugins.workspace_placement import WorkspacePlacement
-from berth_server.kinds.run.spec import parsed
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.item import PLACED_BY, Item
-from berth_server.objects.selectors import Operator, Selector
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, why_left_to_caller
@@ -24,7 +18,9 @@ class Demand:
     """The Pending Runs of one pool. `sort` fills `waiting` and `blocked`."""
 
     def __init__(self, reader: Reader, pool: PoolKey, pending: Sequence[Item]) -> None:
-        self.pool = pool
+        growth = reader.kinds[pool.kind].advice.growth(reader.state, pool, pending)
+        assert growth is not None
+        self.growth = growth
         self.pods = list(reader.state.pools[pool].candidates()) if pool in reader.state.pools else []
         self.has_available_pod = any(not reader.state.availability(pod) for pod in self.pods)
         self.waiting: list[Item] = []
@@ -32,17 +28,15 @@ class Demand:
         """Each Run with its reason."""
         self._reader = reader
         self._pending = pending
-        self._models = models_of(self.pods, limit=None)
         self._largest_requests: dict[str, int] = {}
         self._is_group_ready: dict[str, bool] = {}
-        self._has_placed_target: dict[Selector, bool] = {}
 
     async def sort(self, backlogs: Backlogs, pause: ShortSteps) -> None:
         """Decide for each Run whether it waits or is blocked."""
         async for run in pause.each(self._pending):
             if run.group and run.group not in self._is_group_ready:
                 self._is_group_ready[run.group] = await backlogs.work_of(run) is not None
-            if reason := self._why_not_tried(run) or self._why_no_new_pod_fits(run):
+            if reason := self._why_not_tried(run) or self.growth.why_no_help(run, self._reader.profile_of(run)):
                 self.blocked.append((run, reason))
                 continue
             self.waiting.append(run)
@@ -57,23 +51,14 @@ class Demand:
         self.waiting = started.copy()
         for run in left_over:
             # A simulation tries each Run once, and may have tried this one before its target.
-            terms = parsed(run).required_affinity
-            if terms and all(any(term.matches(other.labels) for other in started) for term in terms):
+            if self.growth.follows(run, started):
                 self.waiting.append(run)
             else:
                 self.blocked.append((run, "RejectedByNewPods"))
 
     def new_pod(self) -> Candidate:
-        """Return the most common Pod that could hold each waiting Run. If there is none, enlarge one, as `why` does."""
-        for model in self._models:
-            if not self._excess_over(model):
-                return model
-        model = self._models[0] if self._models else default_model(self.pool)
-        return replace(model, capacity={**(model.capacity or {}), **self._excess_over(model)})
-
-    def _excess_over(self, model: Candidate) -> Mapping[str, int]:
-        capacity = model.capacity or {}
-        return {name: units for name, units in self._largest_requests.items() if capacity.get(name, 0) < units}
+        """Return the model of the new Pods, which can hold each waiting Run."""
+        return self.growth.model(self._largest_requests)
 
     def _why_not_tried(self, run: Item) -> str:
         if run.fault is not None:
@@ -81,37 +66,3 @@ class Demand:
         if PLACED_BY in run.labels and not run.group and why_left_to_caller(self._reader, [run]):
             return WAITING_FOR_CALLER
         return "GroupIncomplete" if run.group and not self._is_group_ready[run.group] else ""
-
-    def _why_no_new_pod_fits(self, run: Item) -> str:
-        spec = parsed(run)
-        if spec.workspace_name and (reason := self._reason_of_workspace(run)):
-            return reason
-        for selector in spec.required_affinity:
-            if not self._may_meet_on_new_pod(run, selector):
-                return "UnsatisfiedRunAffinity"
-        for model in self._models:
-            if could_hold(model, run):
-                return ""
-        return "LargerThanAnyPod" if self._models else ""
-
-    def _reason_of_workspace(self, run: Item) -> str:
-        """Ask the filter, because its arguments decide whether a Run waits for an unbound workspace."""
-        for plugin in self._reader.profile_of(run).filters:
-            if plugin.NAME == WorkspacePlacement.NAME and (found := plugin.prepare(run, self._reader.state.view(run))):
-                reason: str = plugin.REASONS[found.code - 1]
-                # kruntimes binds a workspace as soon as the pool has a Pod for it.
-                return "" if reason == "WorkspacePending" and not self.has_available_pod else reason
-        return ""
-
-    def _may_meet_on_new_pod(self, run: Item, selector: Selector) -> bool:
-        """Whether the Run seeds the affinity term, or a target may be among the Runs that go to the new Pods."""
-        if selector.matches(run.labels):
-            if selector not in self._has_placed_target:
-                self._has_placed_target[selector] = bool(self._reader.state.view(run).targets(selector).anywhere)
-            return not self._has_placed_target[selector]
-        required = (each for each in selector.requirements or () if each.operator is Operator.IN)
-        return all(any((each.key, value) in self._pending_labels for value in each.values) for each in required)
-
-    @cached_property
-    def _pending_labels(self) -> set[tuple[str, str]]:
-        return {label for run in self._pending for label in run.labels.items()}

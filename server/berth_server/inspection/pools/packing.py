@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from berth_server.inspection.pools.pod_state import runs_on
-from berth_server.kinds.run.spec import parsed
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import SLOTS, Item
+from berth_server.objects.selectors import Selector
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.state.pauses import Pauses
@@ -85,8 +85,5 @@ class _PackedPod:
 
 
 def _repels(run: Item, other: Item) -> bool:
-    spec = parsed(run)
-    for selector in spec.required_anti:
-        if selector.matches(other.labels):
-            return True
-    return spec.is_exclusive
+    """An effect of a Run is a term of its anti-affinity, or else the mark of a session."""
+    return any(not isinstance(effect, Selector) or effect.matches(other.labels) for effect in run.effects)

@@ -3,8 +3,6 @@
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from berth_server.kinds.run.candidate import is_draining
-from berth_server.kinds.run.messages import MESSAGES, Availability
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
@@ -15,12 +13,12 @@ from berth_server.state.pauses import Pauses
 
 _READ_LOG: Final = "Read `kubectl logs {name} -n {namespace} -c runtimed`"
 _CHECK_DRAIN: Final = "`berth simulate --drain candidate/{name} -n {namespace} --strict`"
-_STEP_IF_UNAVAILABLE: Final[Mapping[int, str]] = {
-    Availability.TERMINATING: "Wait until it is gone.",
-    Availability.NOT_READY: "See `kubectl describe pod {name} -n {namespace}`.",
-    Availability.STALE_HEARTBEAT: f"{_READ_LOG}.",
-    Availability.SKEWED_CLOCK: "Correct the clock of its Node.",
-    Availability.INVALID_CAPACITY: "Correct its annotations kruntimes.io/capacity.*.",
+_STEP_IF_UNAVAILABLE: Final[Mapping[str, str]] = {
+    "RuntimePodTerminating": "Wait until it is gone.",
+    "RuntimePodNotReady": "See `kubectl describe pod {name} -n {namespace}`.",
+    "StaleHeartbeat": f"{_READ_LOG}.",
+    "SkewedClock": "Correct the clock of its Node.",
+    "InvalidCapacity": "Correct its annotations kruntimes.io/capacity.*.",
 }
 
 
@@ -36,14 +34,14 @@ def state_of(reader: Reader, pod: Candidate, now: int) -> PodState:
     if not pod.pool.is_of_runs:
         return PodState()
     names = {"name": pod.name, "namespace": pod.namespace}
-    if availability := reader.state.availability(pod):
-        return PodState(MESSAGES.unavailable[availability], _STEP_IF_UNAVAILABLE[availability].format_map(names))
+    if reason := reader.kinds[pod.pool.kind].messages.unavailable[reader.state.availability(pod)]:
+        return PodState(reason, _STEP_IF_UNAVAILABLE[reason].format_map(names))
 
     runs = runs_on(reader, pod)
     if unclaimed := [run for run in runs if is_long_unclaimed(reader, run, now)]:
         fact = f"It has left {counted(len(unclaimed), 'Run')} unclaimed for over a minute."
         return PodState("Unclaimed", f"{fact} {step_for_unclaimed(unclaimed[0])}")
-    if is_draining(pod):
+    if pod.is_draining:
         return _state_of_drain(len(runs), _CHECK_DRAIN.format_map(names))
     if pause := reader.state.indexes.get(Pauses).of(pod.pool).get(pod.uid):
         fact = f"It takes one Run at a time until one succeeds, because {pause.cause}."

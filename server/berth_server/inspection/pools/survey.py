@@ -15,7 +15,6 @@ from berth_server.inspection.pools.packing import estimate_lacking_pods
 from berth_server.inspection.pools.pod_state import runs_on, state_of
 from berth_server.inspection.remedies.backlog import Backlogs
 from berth_server.inspection.remedies.runs import RunRemedyFinder
-from berth_server.kinds.run.candidate import is_draining
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item, is_waiting
@@ -93,7 +92,7 @@ class PoolSurvey:
 
     def _count_pod(self, use: "_PoolUse", pod: Candidate) -> None:
         use.pod_states[state_of(self._reader, pod, self._now).name] += 1
-        offered = {} if is_draining(pod) else pod.capacity or {}
+        offered = {} if pod.is_draining else pod.capacity or {}
         runs = runs_on(self._reader, pod)
         for run in runs:
             if run.share is not None:
@@ -128,11 +127,10 @@ class PoolSurvey:
 
     async def _simulate(self, demand: Demand, new_pod: Candidate) -> int | None:
         """Return the number of lacking Pods as `berth why` finds it, or None if it must be estimated."""
-        size = await self._sizer.size_of_pool(new_pod)
+        size = await self._sizer.size_of_pool(new_pod.pool, demand.growth.copies(new_pod, len(demand.waiting)))
         if size is None:
             return None
-        left_over = [run for run in demand.waiting if run.uid in size.left_over]
-        if not demand.has_available_pod and any(run.spec.workspace_name for run in left_over):
+        if not demand.has_available_pod and any(run.uid in size.left_over for run in demand.waiting):
             return None  # a simulation binds no workspace to the first Pod
         demand.block(size.left_over)
         return size.more_pods

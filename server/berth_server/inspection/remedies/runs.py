@@ -18,9 +18,8 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.backlog import Backlogs, WaitingWork
 from berth_server.inspection.remedies.pending_set import Goal
-from berth_server.kinds.run.advice import copies_of
 from berth_server.objects.advice import Remedy, RemedyKind
-from berth_server.objects.candidate import Candidate
+from berth_server.objects.candidate import PoolKey
 from berth_server.objects.plural import counted
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
@@ -62,25 +61,24 @@ class RunRemedyFinder:
         except CustomPluginError:  # an item on which a plugin fails is not placed
             return search.Remedies()
 
-    async def size_of_pool(self, model: Candidate) -> PoolSize | None:
-        """Return how many copies of `model` its pool lacks, or None if that cannot be simulated within `work`."""
+    async def size_of_pool(self, pool: PoolKey, more_pods: Ladder) -> PoolSize | None:
+        """Return how many of `more_pods` the pool lacks, or None if that cannot be simulated within `work`."""
         try:
-            return await self._size_of_pool(model)
+            return await self._size_of_pool(pool, more_pods)
         except (search.OutOfEffortError, CustomPluginError):
             return None
 
-    async def _size_of_pool(self, model: Candidate) -> PoolSize | None:
+    async def _size_of_pool(self, pool: PoolKey, more_pods: Ladder) -> PoolSize | None:
         # One call may ask about hundreds of pools, and each costs a scan of all items and a fork.
         self._effort_for_remedies.spend(search.WORK_PER_ENTRY * len(self._reader.state.items))
-        backlog = await self._backlogs.of_pool(model.pool)
+        backlog = await self._backlogs.of_pool(pool)
         members = (run for work in backlog for run in work.members)
-        runs = [run for run in members if run.pool == model.pool]
+        runs = [run for run in members if run.pool == pool]
         if not runs:
             return None
         goal = Goal(runs[0], ExistingItem(runs[0].kind, runs[0].namespace, runs[0].name))
-        without_heartbeats = replace(model, silent=None)
         async with self._prover(goal, backlog[0], backlog[1:]) as prover:
-            count, started = await prover.find_size(copies_of(without_heartbeats, len(runs)), at_least=0)
+            count, started = await prover.find_size(more_pods, at_least=0)
         return PoolSize(count, {run.uid for run in runs} - {member.item.uid for member in started})
 
     @asynccontextmanager

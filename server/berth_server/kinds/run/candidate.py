@@ -55,11 +55,6 @@ def candidate_of(pod: BasePod) -> Candidate | None:
     )
 
 
-def is_draining(pod: Candidate) -> bool:
-    """Whether an operator has closed the Pod to new Runs, with `kruntimes.io/capacity.runs: "0"`."""
-    return pod.capacity is not None and pod.capacity.get(RUNS) == 0
-
-
 def _read_conditions(status: BasePodStatus) -> tuple[bool, int | None]:
     """Return whether both the Pod and its runtimed are ready, and the last heartbeat in wall microseconds, if any."""
     pod_ready = _NO_CONDITION

@@ -86,7 +86,7 @@ async def test_waiting_messages_follow_the_runtime_pod(spec, change, want):
 @pytest.mark.parametrize(
     ("pod", "want"),
     [
-        pytest.param(runtime_pod(), None, id="healthy"),
+        pytest.param(runtime_pod(), "has not claimed it yet", id="healthy"),
         pytest.param(runtime_pod(phase="Failed"), "has ended with the phase Failed", id="evicted"),
         pytest.param(runtime_pod("other"), "is gone", id="deleted"),
         pytest.param(runtime_pod(ready="False"), "RuntimePodNotReady", id="unready"),
@@ -97,4 +97,4 @@ async def test_why_names_the_state_of_the_assigned_pod(pod, want):
     harness = await Harness(pod, run(on=runtime_pod(), phase="Scheduled")).start()
     answer = await harness.inspector.explain(ExplainRequest(harness.run("a")))
     assert answer.reason == "Assigned"
-    assert want in answer.notes[0] if want else not answer.notes
+    assert want in answer.notes[0]
