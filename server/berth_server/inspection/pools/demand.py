@@ -33,10 +33,15 @@ class Demand:
 
     async def sort(self, backlogs: Backlogs, pause: ShortSteps) -> None:
         """Decide for each Run whether it waits or is blocked."""
-        async for run in pause.each(self._pending):
+        if not self._pending:
+            return
+        profile = self._reader.profile_of(self._pending[0])  # a Run cannot choose one
+        for run in self._pending:
+            if pause.is_used_up():
+                await pause()
             if run.group and run.group not in self._is_group_ready:
                 self._is_group_ready[run.group] = await backlogs.work_of(run) is not None
-            if reason := self._why_not_tried(run) or self.growth.why_no_help(run, self._reader.profile_of(run)):
+            if reason := self._why_not_tried(run) or self.growth.why_no_help(run, profile):
                 self.blocked.append((run, reason))
                 continue
             self.waiting.append(run)

@@ -36,10 +36,12 @@ async def estimate_lacking_pods(
 
     added = 0
     open_pods: list[_PackedPod] = []
-    async for run in pause.each(runs):
-        index = _find_place(open_pods, run)
+    for run in runs:
+        if pause.is_used_up():
+            await pause()
+        index = _find_place(open_pods, run) if open_pods else None
         if index is None:
-            unused_index = _find_place(unused_pods, run)
+            unused_index = _find_place(unused_pods, run) if unused_pods else None
             added += unused_index is None
             open_pods.append(_PackedPod(new_pod) if unused_index is None else unused_pods.pop(unused_index))
             index = -1
@@ -86,4 +88,7 @@ class _PackedPod:
 
 def _repels(run: Item, other: Item) -> bool:
     """An effect of a Run is a term of its anti-affinity, or else the mark of a session."""
-    return any(not isinstance(effect, Selector) or effect.matches(other.labels) for effect in run.effects)
+    for effect in run.effects:  # noqa: SIM110 - `any` takes twice as long
+        if not isinstance(effect, Selector) or effect.matches(other.labels):
+            return True
+    return False

@@ -5,6 +5,7 @@ The survey works in short steps, so its numbers may be a moment apart.
 
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
+from operator import attrgetter
 from typing import Final
 
 from berth_server.api.requests import ReadOptions
@@ -151,7 +152,7 @@ class PoolSurvey:
         return sorted(shares, key=lambda share: (-use.largest_fraction(share.used), -share.waiting, share.name))
 
     def _oldest_wait(self, runs: Sequence[Item]) -> float:
-        first_arrival = min((run.arrival for run in runs if run.arrival), default=self._now)
+        first_arrival = min(filter(None, map(attrgetter("arrival"), runs)), default=self._now)
         return max(self._now - first_arrival, 0) / SECOND
 
 

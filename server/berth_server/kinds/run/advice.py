@@ -69,7 +69,10 @@ def _propose_changes(shortage: Shortage) -> Iterator[Ladder]:
 def _could_hold(pod: Candidate, run: Item) -> bool:
     """Whether the Run would fit the Pod if that were empty."""
     capacity = pod.capacity or {}
-    return all(capacity.get(resource, -1) >= units for resource, units in run.requests)
+    for resource, units in run.requests:  # noqa: SIM110 - the gauges call this for every waiting Run
+        if capacity.get(resource, -1) < units:
+            return False
+    return True
 
 
 def _only(proposal: Proposal) -> Ladder:
