@@ -128,6 +128,13 @@ class QueueReads:
         record = self._queues.records.get(uid)
         return record.entry if record else None
 
+    def awaits_plan(self, uid: str) -> bool:
+        """Whether the entry is active, or in an attempt that has not rejected it."""
+        record = self._queues.records[uid]
+        if record.state is EntryState.IN_FLIGHT:
+            return record.attempt not in self._queues.waits_before_done
+        return record.state is EntryState.ACTIVE
+
     def is_backing_off(self, uid: str) -> bool:
         """Whether the entry is woken, and waits only for the backoff after a rejection."""
         record = self._queues.records.get(uid)

@@ -38,7 +38,7 @@ from berth_server.placement.standing.progress import REVIEW_SECONDS
 from berth_server.placement.standing.recipients import Recipients
 from berth_server.placement.standing.records import StandingRecords
 from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
-from berth_server.queue.entry import EntryState, QueueEntry
+from berth_server.queue.entry import QueueEntry
 from berth_server.state.events import AVAILABLE
 from berth_server.state.pauses import Pauses
 
@@ -175,10 +175,12 @@ class LargeRuns:
         unserved: list[QueueEntry] = []
         least_free = self._least_free(pool)
         while entry := self._first_entitled(pool, lowest_priority, later):
+            if self._queue.awaits_plan(entry.uid):
+                break  # it may fit, and so may the entries before it
             if not self._rules.is_within_limit(self._ranked(entry), is_soft=False):
                 break
             self._forget(pool, entry.uid)
-            sort = entry.priority, self._queue.state_of(entry.uid), self._due.what_it_waits_for(entry)
+            sort = entry.priority, self._due.what_it_waits_for(entry)
             if vain_tries[sort] >= TRIES_A_CHECK:
                 self._set_aside(entry)
             elif self._may_be_large(entry, least_free):
@@ -235,8 +237,6 @@ class LargeRuns:
 
     async def _serve(self, entry: QueueEntry, lowest_priority: float, pause: ShortSteps) -> bool:
         """Give an entry the reservation that it may have now. Return False if it still needs one."""
-        if self._queue.state_of(entry.uid) is EntryState.ACTIVE:
-            return False  # it may fit
         if self._rules.is_passed_over(entry):
             return entry.is_group  # a gang may never fit, but a Run has only found all its Pods kept
         with_free_slot = self._pods_with_free_slot(entry)

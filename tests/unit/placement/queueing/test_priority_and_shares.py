@@ -206,6 +206,14 @@ async def test_room_is_gathered_where_tasks_end_and_not_behind_a_session(large):
     assert list(standing.kept) == [POD["metadata"]["uid"]]
 
 
+@pytest.mark.parametrize("popped", [0, 1, 2])
+async def test_a_check_during_a_burst_keeps_no_slot_from_an_older_run(popped):
+    harness = await Harness(POD, *RUNNING[1:], team_run("task", age=900), team_run("s", age=800, mode=SESSION)).start()
+    harness.service.queue.pop(harness.clock.monotonic(), popped)
+    await harness.service.standing.check(STANDING)
+    assert recipients(harness) == []
+
+
 async def test_a_start_knows_all_priorities(monkeypatch):
     monkeypatch.setattr("berth_server.placement.context.priorities.ShortSteps", lambda _: ALWAYS_USED_UP)
     service = Harness(URGENT, *(team_run(name, priority="urgent") for name in "abc"), kinds=BY_TEAM).service
