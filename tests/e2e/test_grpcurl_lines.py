@@ -3,6 +3,7 @@
 import asyncio
 import re
 import shlex
+import sys
 import time
 from contextlib import AsyncExitStack, ExitStack
 from pathlib import Path
@@ -60,17 +61,16 @@ def _configuration(document: Path, path: Path) -> str:
 
 
 @pytest.mark.programs
-@pytest.mark.parametrize(
-    ("page", "block_count"),
-    [pytest.param("README.md", 1, id="readme"), pytest.param("docs/tutorials/first-run.md", None, id="tutorial")],
-)
-def test_make_run_answers_as_printed(page: str, block_count: int | None, tmp_path: Path) -> None:
+def test_one_make_run_answers_the_readme_and_then_the_tutorial_as_printed(tmp_path: Path) -> None:
     """The server is that of `make run`, on which Runs keep ending."""
     grpcurl = needs.tool("grpcurl", "make grpcurl")
-    text = (ROOT / page).read_text(encoding="utf-8").replace("build/", f"{tmp_path}/")
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    tutorial = (ROOT / "docs/tutorials/first-run.md").read_text(encoding="utf-8").replace("build/", f"{tmp_path}/")
+    score, why, _simulate = markdown.blocks(readme, "console")
+    program = f"$ {sys.executable} -c '{markdown.blocks(readme, 'python')[0]}'\n2 Runtime Pods fit\nbound to shell-1"
     with ExitStack() as stack:
         _, address = stack.enter_context(serving("--play"))
-        for block in markdown.blocks(text, "console")[:block_count]:
+        for block in (score, program, why, *markdown.blocks(tutorial, "console")):
             commands, _, variables = "\n".join(_PROMPTED.findall(block)).partition("make run")
             script = f"set +e; export BERTH_SERVER={address}\n{commands}\ntrue"  # an early grep may find nothing
             _await_output(script.replace("127.0.0.1:50051", address), _PROMPTED.sub("", block), grpcurl)
@@ -81,14 +81,9 @@ def test_make_run_answers_as_printed(page: str, block_count: int | None, tmp_pat
 def _await_output(script: str, want: str, grpcurl: str) -> None:
     """Repeat a script until it prints `want`, because a new server answers before it has placed its backlog."""
     deadline = time.monotonic() + DEADLINE
-    while _lasting_words(output := run_in_shell(script, grpcurl)) != _lasting_words(want):
+    while (output := run_in_shell(script, grpcurl)).split() != want.split():
         assert time.monotonic() < deadline, f"{script}\n{output}"
         time.sleep(1)
-
-
-def _lasting_words(output: str) -> list[str]:
-    """Leave out what changes with time: the ranking of the Runtime Pods, and the age of a heartbeat."""
-    return re.sub(r"python-\d(: \d+)?| on \d runtime pods|oldest \d+ s", "", output).split()
 
 
 def test_no_line_is_left_out() -> None:

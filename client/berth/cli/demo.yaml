@@ -3,6 +3,7 @@
 #   namespace  runtime  Runtime Pods            work
 #   data       python   python-1 ... python-8   reports, ETL, notebooks
 #   data       gpu      gpu-1 ... gpu-4         training, inference
+#   data       shell    shell-1, shell-2        yours, in the README and the first tutorial
 #   web        nodejs   nodejs-1 ... nodejs-6   rendering
 #   web        python   python-1, python-2      mail
 #   lab        mpi      mpi-1 ... mpi-3         a gang of four Runs
@@ -835,13 +836,6 @@ spec:
         - labelSelector: {matchExpressions: [{key: app, operator: In, values: []}]}
           topologyKey: kruntimes.io/runtime-pod
 ---
-# The label leaves it to your own program, as in the README.
-apiVersion: kruntimes.io/v1alpha1
-kind: Run
-metadata: {name: my-task, namespace: data, creationTimestamp: "2025-12-31T23:53:40Z",
-  labels: {berth.dev/placed-by: your-program}}
-spec: {runtime: python, mode: {task: {}}}
----
 # This version does not know the operator, so the Run waits for a newer Berth (UnsupportedField).
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
@@ -854,6 +848,58 @@ spec:
       requiredDuringSchedulingIgnoredDuringExecution:
         - labelSelector: {matchExpressions: [{key: shard, operator: Gt, values: ["3"]}]}
           topologyKey: kruntimes.io/runtime-pod
+---
+
+# --- data/shell: nothing starts here by itself, so the answers are the same at any time -------------------------------
+
+apiVersion: v1
+kind: Pod
+metadata:
+  name: shell-1
+  namespace: data
+  uid: data-shell-1
+  labels: {runtime: shell}
+  annotations: {kruntimes.io/capacity.runs: "8", kruntimes.io/capacity.memory: 16Gi}
+spec: {nodeName: worker-1}
+status:
+  phase: Running
+  conditions:
+    - {type: Ready, status: "True"}
+    - {type: kruntimes.io/RuntimedReady, status: "True", lastProbeTime: "2025-12-31T23:59:59Z"}
+---
+apiVersion: v1
+kind: Pod
+metadata:
+  name: shell-2
+  namespace: data
+  uid: data-shell-2
+  labels: {runtime: shell}
+  annotations: {kruntimes.io/capacity.runs: "2", kruntimes.io/capacity.memory: 4Gi}
+spec: {nodeName: worker-3}
+status:
+  phase: Running
+  conditions:
+    - {type: Ready, status: "True"}
+    - {type: kruntimes.io/RuntimedReady, status: "True", lastProbeTime: "2025-12-31T23:59:59Z"}
+---
+# The label leaves these two to your own program.
+apiVersion: kruntimes.io/v1alpha1
+kind: Run
+metadata: {name: my-task, namespace: data, creationTimestamp: "2025-12-31T23:53:40Z",
+  labels: {berth.dev/placed-by: your-program}}
+spec: {runtime: shell, mode: {task: {}}}
+---
+apiVersion: kruntimes.io/v1alpha1
+kind: Run
+metadata: {name: my-script, namespace: data, creationTimestamp: "2025-12-31T23:53:41Z",
+  labels: {berth.dev/placed-by: your-program}}
+spec: {runtime: shell, mode: {task: {}}}
+---
+# Too large for both Pods (InsufficientCapacity).
+apiVersion: kruntimes.io/v1alpha1
+kind: Run
+metadata: {name: big-task, namespace: data, creationTimestamp: "2025-12-31T23:53:42Z"}
+spec: {runtime: shell, mode: {task: {}}, resources: {requests: {memory: 64Gi}}}
 ---
 
 # --- Runs of data/gpu that wait ---------------------------------------------------------------------------------------

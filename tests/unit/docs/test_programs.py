@@ -11,7 +11,7 @@ from testkit.paths import QUICKSTART, ROOT
 
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 TUTORIAL = (ROOT / "docs" / "tutorials" / "controller.md").read_text(encoding="utf-8")
-PLACED = "6 Runtime Pods fit\nbound to python-2\n"
+PLACED = "2 Runtime Pods fit\nbound to shell-1\n"
 RESERVATIONS = (ROOT / "docs" / "concepts" / "reservations.md").read_text(encoding="utf-8")
 
 

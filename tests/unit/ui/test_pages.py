@@ -40,7 +40,7 @@ SAYS = {
     "/podgroups/lab/solver": ("rack-a1 3 of 4", "needs 8 gpu, has 6 free", "Nearest domains"),
     "/what-if": ("Would it fit?",),
     "/what-if?drain=worker-1": ("worker-1 2/4 Drained", "+1"),
-    "/runs?namespace=data&runtime=python": ("my-task python Pending", "python Running python-1"),
+    "/runs?namespace=data&runtime=python": ("new-operator python Pending", "python Running python-1"),
     "/runs?namespace=data&runtime=unknown": ("No Runs",),
     "/reservations": ("No reservations",),
     "/decisions": ("Only a running Berth server makes decisions",),
