@@ -132,8 +132,8 @@ def test_every_metric_that_is_named_is_in_a_scrape(file: str) -> None:
     kinds = Kinds(build_kinds(Settings(), config))
     metrics = build_metrics(registry, kinds, engines_of(config, kinds))
     metrics.create_all_series()
-    for gauge in (metrics.pool_slots, metrics.pool_used_slots, metrics.pool_waiting, metrics.pool_oldest_wait):
-        gauge.set_all({("data", "python"): 1})
+    for name in ("slots", "used_slots", "waiting", "oldest_wait", "lacking", "blocked"):
+        getattr(metrics, f"pool_{name}").set_all({("data", "python"): 1})
     metrics.call_observer("berth.v1.PlacementService", "Score")("INTERNAL", 0.1)
     scrape = generate_latest(registry).decode()
     text = (CHART / "files" / file).read_text().replace('\\"', '"')

@@ -3,6 +3,7 @@
 import json
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trustme
@@ -41,8 +42,8 @@ def test_the_files_of_a_client(saved, monkeypatch):
     contexts = saved("config.yaml", "contexts:\n  zürich: {namespace: shop}")
     assert settings_from({"BERTH_CONFIG": contexts}, {}, "zürich").namespace == "shop"
     assert tokens._Token(Path(saved("token", "abc")), time.monotonic).fresh() == "abc"
-    monkeypatch.setattr("grpc.ssl_channel_credentials", lambda *contents: contents)
-    assert tokens.tls_credentials(saved("ca.crt", "PEM")) == (b"PEM\r\n", None, None)
+    monkeypatch.setattr("grpc.ssl_channel_credentials", lambda *contents: SimpleNamespace(contents=contents))
+    assert tokens.tls_credentials(saved("ca.crt", "PEM")).contents == (b"PEM\r\n", None, None)
 
 
 async def test_a_kubeconfig_and_the_files_that_it_names(saved, tmp_path):

@@ -20,6 +20,7 @@ WANT_PLACED = {
 }
 WANT_WAITING = {
     "data/aggregate-decade": "InsufficientCapacity",
+    "data/big-task": "InsufficientCapacity",
     "data/transcode-intro": "ResourceNotAdvertised",
     "data/cache-warmer": "UnsatisfiedRunAffinity",
     "data/notebook-bob": "WorkspaceLost",
