@@ -53,7 +53,8 @@ async def test_what_is_well(shared_cluster: Cluster) -> None:
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
         await lease_of(api, namespace, "berth", "berth-0_uuid")
-        code, said = await doctor(shared_cluster, "--lease-namespace", namespace, "--auth", "kubernetes")
+        no_rescue = "--rescue-scheduled", "off"  # with it, a well cluster has the policy: see test_rescue_policy.py
+        code, said = await doctor(shared_cluster, "--lease-namespace", namespace, "--auth", "kubernetes", *no_rescue)
     assert code == 0, said
     lines = said.splitlines()
     assert {line.split()[0] for line in lines} == {"ok"}

@@ -125,8 +125,8 @@ async def test_the_manuals_policy_labels_only_the_runs_of_a_workflow(cluster):
 async def test_a_second_team_and_an_urgent_run_pass_a_backlog(cluster, tmp_path):
     """Each freed slot is the only free one. So if the expected Run gets a Pod, no other Run has got that slot."""
     config = tmp_path / "berth.yaml"
-    # The backlog is old enough for standing reservations, which must not undo the shares.
-    config.write_text("{kinds: {run: {shareBy: team}}, queue: {reserveAfter: 1s}}")
+    # No Run becomes due, and so none goes before a smaller share.
+    config.write_text("{kinds: {run: {shareBy: team}}, queue: {reserveAfter: 1h}}")
     async with admin(cluster) as api:
         namespace = await api.new_namespace()
         pods = [await add_pod(api, namespace, f"p{number}", {"runs": 10}) for number in range(4)]

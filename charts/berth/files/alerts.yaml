@@ -135,4 +135,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Runs have been waiting for a Runtime Pod for over ten minutes.
-          description: The labels name the runtime. `berth describe runtime/NAME -n NAMESPACE` says who fills it, and how many more Runtime Pods would start the Runs.
+          description: The labels name the runtime. `berth why -n NAMESPACE` says what the Runs lack, and how many more Runtime Pods would start them.

@@ -70,9 +70,12 @@ class LargeRuns:
         self._creator = creator
         self._due = DueRuns(context, rules)
         self._unchecked: dict[PoolKey, LazyHeap[str, Order]] = {}
-        """The entries that may be large. One that turns out to need no reservation returns with the next `check`."""
-        self._needless: dict[PoolKey, dict[str, QueueEntry]] = {}
-        """Those that have turned out so since the last `check`. A new Pod may change that."""
+        """The entries that may be large."""
+        self._aside: dict[PoolKey, dict[str, QueueEntry]] = {}
+        """Those that needed no reservation, or were behind alike ones.
+
+        One returns for each Run that stops waiting, the first of each class with each `check`, and all with a new Pod.
+        """
         context.ingest.subscribe(self._updated)
 
     # --- who may be large -------------------------------------------------------------------------------------------
@@ -86,12 +89,20 @@ class LargeRuns:
             return
         if not is_waiting(change.after):
             self._forget(item.pool, item.uid)
+            if is_waiting(change.before) and item.pool in self._aside:
+                self._move_up(item)
         elif _may_be_large(item, {}) and (entry := self._queue.entry(item.uid)):
             self.note(entry)
 
+    def _move_up(self, gone: Item) -> None:
+        aside = self._aside[gone.pool]
+        aside.pop(gone.uid, None)
+        if aside:
+            self.note(aside.pop(next(iter(aside))))
+
     def _pod_came(self, pool: PoolKey) -> None:
         self._due.forget_prospects(pool)
-        for entry in self._needless.pop(pool, {}).values():
+        for entry in self._aside.pop(pool, {}).values():
             self.note(entry)
 
     def note(self, entry: QueueEntry) -> None:
@@ -101,7 +112,7 @@ class LargeRuns:
         self._unchecked[entry.pool].push(entry.uid, self._queue.shares.order_of(entry))
 
     def _set_aside(self, entry: QueueEntry) -> None:
-        self._needless.setdefault(entry.pool, {})[entry.uid] = entry
+        self._aside.setdefault(entry.pool, {})[entry.uid] = entry
 
     def _forget(self, pool: PoolKey, uid: str) -> None:
         if pool in self._unchecked:
@@ -127,11 +138,11 @@ class LargeRuns:
     async def check(self, pause: ShortSteps) -> None:
         """Find the due Runs, and make the reservations that need no attempt on a later Run."""
         waiting = [entry for entry in self._queue.heads() if entry.pool.is_of_runs]
-        self._needless.clear()
         await self._due.check(waiting, pause)
         by_pool: dict[PoolKey, list[QueueEntry]] = defaultdict(list, {pool: [] for pool in self._unchecked})
         for entry in waiting:
             by_pool[entry.pool].append(entry)
+        self._aside = {pool: aside for pool, aside in self._aside.items() if pool in by_pool}
         for pool, entries in by_pool.items():
             for entry in await self.first_in_line(entries, pause):
                 await self._reserve(entry, pause, is_early=False)

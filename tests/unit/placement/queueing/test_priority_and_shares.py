@@ -214,6 +214,16 @@ async def test_a_check_during_a_burst_keeps_no_slot_from_an_older_run(popped):
     assert recipients(harness) == []
 
 
+async def test_each_of_many_equal_urgent_runs_keeps_the_slots_from_a_batch():
+    urgent = [team_run(f"u{number:02}", priority="urgent", requests={"runs": 2}) for number in range(20)]
+    harness = await driven(POD, *RUNNING, *urgent, team_run("batch"))
+    await checked_for(harness, 100)
+    for number in range(19):
+        await harness.delete("Run", f"u{number:02}")
+    await free(harness, 1)
+    assert (recipients(harness), scheduled(harness)) == (["u19"], [])
+
+
 async def test_a_start_knows_all_priorities(monkeypatch):
     monkeypatch.setattr("berth_server.placement.context.priorities.ShortSteps", lambda _: ALWAYS_USED_UP)
     service = Harness(URGENT, *(team_run(name, priority="urgent") for name in "abc"), kinds=BY_TEAM).service
