@@ -65,6 +65,8 @@ class FailingPodPause(Alike):
     @override
     def signature(self, item: Item, view: View) -> Hashable:
         """Round each request up to a Pod's capacity. Runs that differ only below that can use the same Pods."""
+        if not view.index(Pauses).of(item.pool):
+            return None  # otherwise each change of capacity would move the whole backlog to new classes
         if "capacities" not in view.pool.derived:
             by_resource = zip(view.columns.resources, view.columns.capacity.tolist(), strict=True)
             view.pool.derived["capacities"] = {resource: sorted(set(amounts)) for resource, amounts in by_resource}
