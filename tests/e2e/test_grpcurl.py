@@ -134,8 +134,8 @@ def test_a_brief_score_has_the_uid_of_each_row(grpcurl: str, address: str) -> No
 
 
 def test_a_brief_score_fits_on_a_screen(grpcurl: str, address: str) -> None:
-    ask = json.dumps({"item": {"run": {"namespace": "data", "name": "my-task"}}, "limit": 3, "brief": True})
+    ask = json.dumps({"item": {"run": {"namespace": "data", "name": "etl-orders"}}, "limit": 3, "brief": True})
     printed = call(grpcurl, "-d", ask, address, "berth.v1.PlacementService/Score")
-    rows = score(grpcurl, address, "my-task")["rows"][:3]
+    rows = score(grpcurl, address, "etl-orders")["rows"][:3]
     assert json.loads(printed)["brief"] == [f"{row['candidate']['name']}: {row['total']}" for row in rows]
     assert len(printed.splitlines()) <= 30
