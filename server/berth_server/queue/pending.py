@@ -320,6 +320,8 @@ class PendingQueue(QueueReads):
             return True
         if self.shares.has_competitor(entry):
             return True
+        if record.wait.reason is WaitReason.POSTPONED and record.was_ever_unschedulable:
+            return True  # places are being freed, and each would postpone a whole batch again
         # Only an entry whose signature was computed has taken noticeable time.
         return record.signature is not None and must_pause()
 

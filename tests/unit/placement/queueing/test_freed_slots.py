@@ -154,3 +154,23 @@ async def test_the_head_waits_for_its_retry_delay() -> None:
 def placed(harness: Harness) -> list[str]:
     """Return the names of the waiting Runs that are now assigned, in queue order."""
     return sorted(uid.removeprefix("ns/") for uid in harness.placements() if uid.startswith("ns/w"))
+
+
+async def test_postponed_runs_are_popped_one_by_one() -> None:
+    """Otherwise each slot that is freed during a burst would postpone the whole batch again."""
+    holders = [run(f"holder{number}", on=FULL) for number in range(SLOTS)]
+    harness = await Harness(FULL, *holders, *(run(name) for name in NAMES[:SLOTS])).start()
+    await quiet(harness)
+    for number in range(20):
+        harness.put(run(f"x{number:02}", requests={"memory": number + 1}))
+    harness.pump()
+    batch = harness.service.queueing.work.take(32)
+    await end(harness, 0)
+    harness.pump()
+    for popped in batch:
+        await harness.driver._place(popped)
+
+    while next_batch := harness.service.queueing.work.take(32):
+        assert len(next_batch) == 1
+        await harness.driver._place(*next_batch)
+    assert (len(batch), placed(harness)) == (20, NAMES[:1])
