@@ -171,7 +171,7 @@ async def test_a_long_list_ends_with_what_was_left_out(monkeypatch: pytest.Monke
     start = next(number for number, line in enumerate(lines) if line.startswith("WAITING RUN"))
     assert lines[start + 1].startswith("data/aggregate-decade ")
     assert lines[start + 3] == "and 16 more"
-    assert "and 21 more" in lines, "Pods"
+    assert "and 23 more" in lines, "Pods"
 
 
 @pytest.mark.one_in(3)
