@@ -40,7 +40,7 @@ class ReadLine:
         self.places = 0
         """The sum of the places of all reads."""
         self._callers: OrderedDict[str, OrderedDict[str, _Reads]] = OrderedDict()
-        """The reads by caller and connection. Whoever has the next turn comes first."""
+        """The reads by caller and connection. Both levels are in round-robin order, the next one first."""
         self._places_by_caller: Counter[str] = Counter()
 
     def add(self, read: WaitingRead) -> None:

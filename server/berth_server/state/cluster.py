@@ -357,6 +357,10 @@ class ClusterState:
         code_if_stale, code_if_skewed = codes_without_heartbeat
         return code_if_stale if pulse is Pulse.STALE else code_if_skewed
 
+    def items_placed_on(self, candidate_uid: str) -> list[Item]:
+        """Return the items that are assigned to a candidate, or reserved there."""
+        return [self.items[uid] for uid in self.occupancy.ledger.items_on(candidate_uid) if uid in self.items]
+
     def capacities_of(self, key: PoolKey) -> Mapping[str, Mapping[str, int]]:
         """Return the capacity of each candidate of a pool, by its UID."""
         candidates = self.pools[key].candidates() if key in self.pools else ()

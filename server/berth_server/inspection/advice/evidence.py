@@ -276,7 +276,7 @@ def _rows_to_search(pod_counts: Iterable[Int64s]) -> list[int]:
 def _pods_on(rejections: NodeRejections, state: ClusterState, row: int) -> list[Item]:
     """Return the Pods on a Node, sorted by title so that the answer is repeatable."""
     node_uid = rejections.view.columns.uids[row]
-    pods = [state.items[uid] for uid in state.occupancy.ledger.items_on(node_uid) if uid in state.items]
+    pods = state.items_placed_on(node_uid)
     return sorted(pods, key=lambda pod: pod.title)
 
 

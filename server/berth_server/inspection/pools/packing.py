@@ -7,7 +7,6 @@ This respects requests, sessions and required anti-affinity, and ignores all oth
 from collections.abc import Sequence
 from typing import Final
 
-from berth_server.inspection.pools.pod_state import runs_on
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import SLOTS, Item
 from berth_server.objects.selectors import Selector
@@ -28,7 +27,7 @@ async def estimate_lacking_pods(
         pod = reader.state.candidates.get(listed.uid)
         if pod is not None and pod.uid not in paused and not reader.state.availability(pod):
             packed = _PackedPod(pod)
-            for run in runs_on(reader, pod):
+            for run in reader.state.items_placed_on(pod.uid):
                 packed.add(run)
             if packed.free[SLOTS] > 0:
                 unused_pods.append(packed)

@@ -37,7 +37,7 @@ def state_of(reader: Reader, pod: Candidate, now: int) -> PodState:
     if reason := reader.kinds[pod.pool.kind].messages.unavailable[reader.state.availability(pod)]:
         return PodState(reason, _STEP_IF_UNAVAILABLE[reason].format_map(names))
 
-    runs = runs_on(reader, pod)
+    runs = reader.state.items_placed_on(pod.uid)
     if unclaimed := [run for run in runs if is_long_unclaimed(reader, run, now)]:
         fact = f"It has left {counted(len(unclaimed), 'Run')} unclaimed for over a minute."
         return PodState("Unclaimed", f"{fact} {step_for_unclaimed(unclaimed[0])}")
@@ -53,12 +53,6 @@ def _state_of_drain(run_count: int, check: str) -> PodState:
     if run_count:
         return PodState("Draining", f"Wait for the end of {counted(run_count, 'Run')}, and then check {check}.")
     return PodState("Drained", f"Remove it if {check} finds no loss, or restore kruntimes.io/capacity.runs.")
-
-
-def runs_on(reader: Reader, pod: Candidate) -> list[Item]:
-    """Return the Runs that are assigned to the Pod, or reserved there."""
-    items = reader.state.items
-    return [items[uid] for uid in reader.state.occupancy.ledger.items_on(pod.uid) if uid in items]
 
 
 def is_long_unclaimed(reader: Reader, run: Item, now: int) -> bool:

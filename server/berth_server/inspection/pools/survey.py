@@ -13,7 +13,7 @@ from berth_server.api.runtimes import RuntimeBacklog, RuntimeShare, RuntimeSumma
 from berth_server.framework.eligibility import Fate
 from berth_server.inspection.pools.demand import Demand
 from berth_server.inspection.pools.packing import estimate_lacking_pods
-from berth_server.inspection.pools.pod_state import runs_on, state_of
+from berth_server.inspection.pools.pod_state import state_of
 from berth_server.inspection.remedies.backlog import Backlogs
 from berth_server.inspection.remedies.runs import RunRemedyFinder
 from berth_server.objects.candidate import Candidate, PoolKey
@@ -94,7 +94,7 @@ class PoolSurvey:
     def _count_pod(self, use: "_PoolUse", pod: Candidate) -> None:
         use.pod_states[state_of(self._reader, pod, self._now).name] += 1
         offered = {} if pod.is_draining else pod.capacity or {}
-        runs = runs_on(self._reader, pod)
+        runs = self._state.items_placed_on(pod.uid)
         for run in runs:
             if run.share is not None:
                 use.placed_by_share[run.share] += 1

@@ -226,7 +226,7 @@ def _propose_waiting(shortage: Shortage, pods: Sequence[Candidate]) -> Iterator[
     workspace = shortage.cycle.view.related(PersistentWorkspace.kind, run.namespace, parsed(run).workspace_name or "")
     pinned = [pod for pod in pods if workspace is not None and pod.name == workspace.bound_pod]
     for pod in pinned or pods[:_MAX_TRIED_PODS]:
-        occupants = [state.items[uid] for uid in state.occupancy.ledger.items_on(pod.uid) if uid in state.items]
+        occupants = state.items_placed_on(pod.uid)
         running = [other for other in occupants if other.uses_capacity and not (run.group and other.group == run.group)]
         if running:
             yield Ladder(sorted(running, key=lambda other: (other.arrival, other.name)), _await, is_set=True)

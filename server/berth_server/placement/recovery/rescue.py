@@ -147,7 +147,7 @@ def fate_of(reader: Reader, item: Item) -> Fate | None:
         return fate
 
     # Another scheduler may have assigned both. The Run that has started keeps the Pod.
-    neighbours = [state.items[uid] for uid in state.occupancy.ledger.items_on(candidate_uid) if uid in state.items]
+    neighbours = state.items_placed_on(candidate_uid)
     started = [other for other in neighbours if other.uses_capacity and not kind.eligibility.is_unstarted(other)]
     return fate if any(item.is_exclusive or other.is_exclusive for other in started) else None
 

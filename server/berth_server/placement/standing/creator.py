@@ -38,7 +38,7 @@ class StandingCreator:
     - The entry qualifies, but the cluster has changed during the planning, which pauses. Nothing is stored, and the
       entry is not passed over, so the next check can try it again.
 
-    A new leader calls `reserve_on_emptiest`, to find the candidates that the last leader has kept.
+    `reserve_on_emptiest` is for large Runs, and for a new leader, which must find what the last leader has kept.
     """
 
     _reader: Reader

@@ -183,7 +183,7 @@ class Forecast:
             await pause()
             # The use may have changed during a pause. Read it again, so that it matches the items of this candidate.
             used[:, row] = columns.used[:, row]
-            for seconds_left, item in _guess_ends(items_placed_on(self._state, candidate_uid), now):
+            for seconds_left, item in _guess_ends(self._state.items_placed_on(candidate_uid), now):
                 ending_items.append(item)
                 rows.append(row)
                 seconds.append(seconds_left)
@@ -234,12 +234,6 @@ class _PredictedTrial(Trial):
             view.used = predicted_use + placed_or_removed_in_trial
             view.is_forecast = True
         return view
-
-
-def items_placed_on(state: ClusterState, candidate_uid: str) -> list[Item]:
-    """Return the items that use capacity of a candidate."""
-    uids = state.occupancy.ledger.items_on(candidate_uid)
-    return [state.items[uid] for uid in uids if uid in state.items]
 
 
 def declared_end(item: Item, now: int) -> float:

@@ -32,7 +32,6 @@ from berth_server.placement.context.updates import Update
 from berth_server.placement.cycle.prospect import RunProspect
 from berth_server.placement.standing.creator import TRIES_A_CHECK, StandingCreator
 from berth_server.placement.standing.due import DueRuns
-from berth_server.placement.standing.forecast import items_placed_on
 from berth_server.placement.standing.planner import StandingPlanner
 from berth_server.placement.standing.progress import REVIEW_SECONDS
 from berth_server.placement.standing.recipients import Recipients
@@ -244,7 +243,7 @@ class LargeRuns:
         return frozenset(uid for uid in uids if not self._has_session(uid))
 
     def _has_session(self, pod_uid: str) -> bool:
-        return any(item.is_exclusive for item in items_placed_on(self._state, pod_uid))
+        return any(item.is_exclusive for item in self._state.items_placed_on(pod_uid))
 
     async def _serve(self, entry: QueueEntry, lowest_priority: float, pause: ShortSteps) -> bool:
         """Give an entry the reservation that it may have now. Return False if it still needs one."""

@@ -46,7 +46,6 @@ from berth_server.placement.standing.forecast import (
     IsBlocker,
     OutdatedError,
     declared_end,
-    items_placed_on,
 )
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.state.cluster import ClusterState
@@ -330,7 +329,7 @@ async def estimate_outlook(
         if uid not in state.candidates:
             raise OutdatedError
 
-        placed = items_placed_on(state, uid)
+        placed = state.items_placed_on(uid)
         has_session = any(item.is_exclusive for item in placed)
         lack = _lack_on(state, uid, requests)
         # Other items may take more of the other resources, which is no step back.
