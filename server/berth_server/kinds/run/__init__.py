@@ -9,5 +9,6 @@
 - `casualties`: what ends with a drained Runtime Pod.
 - `writes`: builds the patches of a Run's status, such as its assignment.
 - `advice`: proposes the changes with which a waiting Run may start.
+- `growth`: what further Runtime Pods would be like, and which Runs they would help.
 - `messages`: the reasons, remedies and nouns that users read.
 """

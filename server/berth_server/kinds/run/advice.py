@@ -1,10 +1,9 @@
 """Proposes the changes with which a waiting Run may start. `inspection.remedies` simulates each of them."""
 
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from difflib import get_close_matches
-from functools import cached_property, partial
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -12,11 +11,16 @@ from typing_extensions import override
 
 from berth.amounts import amount
 from berth_server.framework.advice import MAX_ADDED, Ladder, PlainAdvice, PoolGrowth, Proposal, Shortage, joined
-from berth_server.framework.profile import Profile
-from berth_server.kinds.run.candidate import DEFAULT_RUNS
+from berth_server.kinds.run.growth import (
+    RunPoolGrowth,
+    add_copies,
+    common_models,
+    could_hold,
+    default_model,
+    excess_over,
+)
 from berth_server.kinds.run.messages import Availability
-from berth_server.kinds.run.objects import CAPACITY_PREFIX, RUN, RUNS, TOPOLOGY_KEY, PersistentWorkspace
-from berth_server.kinds.run.plugins.workspace_placement import WorkspacePlacement
+from berth_server.kinds.run.objects import CAPACITY_PREFIX, RUN, RUNS, PersistentWorkspace
 from berth_server.kinds.run.spec import parsed
 from berth_server.kinds.run.workspace import Workspace
 from berth_server.objects.advice import Awaited, Remedy, RemedyKind
@@ -24,7 +28,6 @@ from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.item import Item
 from berth_server.objects.plural import counted
 from berth_server.objects.related import Related
-from berth_server.objects.selectors import Operator, Selector
 from berth_server.state.cluster import ClusterState
 
 _MAX_TRIED_PODS: Final = 3
@@ -45,7 +48,7 @@ class RunAdvice(PlainAdvice):
 
     @override
     def growth(self, state: ClusterState, pool: PoolKey, pending: Sequence[Item]) -> PoolGrowth:
-        return _RunPoolGrowth(state, pool, pending)
+        return RunPoolGrowth(state, pool, pending)
 
 
 def _propose_changes(shortage: Shortage) -> Iterator[Ladder]:
@@ -54,7 +57,7 @@ def _propose_changes(shortage: Shortage) -> Iterator[Ladder]:
     run = shortage.cycle.item
     rejection_counts = np.count_nonzero(shortage.verdicts, axis=0)
     nearest_first = [pods[row] for row in np.argsort(rejection_counts, kind="stable").tolist()]
-    large_enough = [pod for pod in nearest_first if _could_hold(pod, run)]
+    large_enough = [pod for pod in nearest_first if could_hold(pod, run)]
     available = [pod for pod in large_enough if not pod.unavailable]
 
     yield from _propose_workspace(shortage, available)
@@ -64,15 +67,6 @@ def _propose_changes(shortage: Shortage) -> Iterator[Ladder]:
         yield from _propose_other_requests(run, nearest_first)
     yield from _propose_more_pods(shortage)
     yield from _propose_waiting(shortage, available)
-
-
-def _could_hold(pod: Candidate, run: Item) -> bool:
-    """Whether the Run would fit the Pod if that were empty."""
-    capacity = pod.capacity or {}
-    for resource, units in run.requests:  # noqa: SIM110 - the gauges call this for every waiting Run
-        if capacity.get(resource, -1) < units:
-            return False
-    return True
 
 
 def _only(proposal: Proposal) -> Ladder:
@@ -137,7 +131,7 @@ def _reopen(pod: Candidate, slot_counts: Sequence[int]) -> Proposal:
 def _propose_other_requests(run: Item, pods: Sequence[Candidate]) -> Iterator[Ladder]:
     """For a Run that no Pod could hold: correct a misspelled resource, and ask for no more than a Pod has."""
     old = dict(run.requests)
-    for pod in _models([pod for pod in pods if not pod.unavailable]):
+    for pod in common_models([pod for pod in pods if not pod.unavailable], _MAX_TRIED_PODS):
         capacity = pod.capacity or {}
         new: dict[str, int] = {}
         for resource, units in old.items():
@@ -170,50 +164,21 @@ def _propose_more_pods(shortage: Shortage) -> Iterator[Ladder]:
             where = f", on Nodes with {key}={value}"
 
     # Berth does not read the Runtime. The most common capacity is taken to be the one in its spec.
-    usual = next(iter(_models(pods)), None)
-    suitable = _models([pod for pod in pods if _could_hold(pod, run)])
+    usual = next(iter(common_models(pods)), None)
+    suitable = common_models([pod for pod in pods if could_hold(pod, run)], _MAX_TRIED_PODS)
     for model in suitable:
         fields = "spec.replicas" if model is usual else "spec.replicas and spec.capacity.resources"
-        yield Ladder(counts, partial(_add, model, f"like {model.name}{where} ({fields} of {runtime})"))
+        yield Ladder(counts, partial(add_copies, model, f"like {model.name}{where} ({fields} of {runtime})"))
     if suitable:
         return
 
-    model = usual or _default_model(run.pool)
+    model = usual or default_model(run.pool)
     capacity = dict(model.capacity or {})
-    raised = _excess_over(model, dict(run.requests))
+    raised = excess_over(model, dict(run.requests))
     capacity |= raised
     fields = "spec.replicas and spec.capacity.resources" if raised else "spec.replicas"
     description = f"of capacity {_listed(capacity)}{where} ({fields} of {runtime})"
-    yield Ladder(counts, partial(_add, replace(model, capacity=capacity), description))
-
-
-def _default_model(pool: PoolKey) -> Candidate:
-    """Return what a new Pod is taken to be if the pool has none to copy."""
-    return Candidate("", "Pod", pool, "", 0, {RUNS: DEFAULT_RUNS})
-
-
-def _models(pods: Sequence[Candidate], limit: int | None = _MAX_TRIED_PODS) -> list[Candidate]:
-    """Return a Pod of each of the most common capacities. A Pod that is drained says nothing about new ones."""
-    first_by_capacity: dict[frozenset[tuple[str, int]], Candidate] = {}
-    counts = Counter[frozenset[tuple[str, int]]]()
-    for pod in sorted(pods, key=lambda pod: bool(pod.unavailable)):
-        if pod.capacity and pod.capacity[RUNS]:
-            capacity = frozenset(pod.capacity.items())
-            first_by_capacity.setdefault(capacity, pod)
-            counts[capacity] += 1
-    return [first_by_capacity[capacity] for capacity, _count in counts.most_common(limit)]
-
-
-def _add(model: Candidate, description: str, counts: Sequence[int]) -> Proposal:
-    count = counts[-1]
-    healthy = replace(model, unavailable=Availability.AVAILABLE, final_phase="")
-    copies = []
-    for number in range(count):
-        name = f"{model.name}+{number}"  # no real Pod has such a name
-        copies.append(replace(healthy, uid=name, name=name, labels={**(model.labels or {}), TOPOLOGY_KEY: name}))
-    message = f"{counted(count, 'more Runtime Pod')} {description}"
-    remedy = Remedy(RemedyKind.ADD, message, like=model.name, count=count, requests=model.capacity or {})
-    return Proposal(remedy, candidates=copies)
+    yield Ladder(counts, partial(add_copies, replace(model, capacity=capacity), description))
 
 
 # --- waiting for other Runs -------------------------------------------------------------------------------------------
@@ -236,78 +201,3 @@ def _await(runs: Sequence[Item]) -> Proposal:
     message = f"the end of {counted(len(runs), RUN)} on {runs[0].assigned_name}"
     awaited = [Awaited(run.namespace, run.name, run.uid) for run in runs]
     return Proposal(Remedy(RemedyKind.WAIT, message, count=len(runs), awaited=awaited))
-
-
-# --- the growth of a whole pool ---------------------------------------------------------------------------------------
-
-
-class _RunPoolGrowth(PoolGrowth):
-    """New Pods are copies of the pool's own, as when the Runtime gets more replicas."""
-
-    def __init__(self, state: ClusterState, pool: PoolKey, pending: Sequence[Item]) -> None:
-        pods = state.pools[pool].candidates() if pool in state.pools else ()
-        self._state = state
-        self._pool = pool
-        self._pending = pending
-        self._models = _models(pods, limit=None)
-        self._has_available_pod = any(not state.availability(pod) for pod in pods)
-        self._has_placed_target: dict[Selector, bool] = {}
-
-    @override
-    def why_no_help(self, item: Item, profile: Profile) -> str:
-        spec = parsed(item)
-        if spec.workspace_name and (reason := self._reason_of_workspace(item, profile)):
-            return reason
-        for selector in spec.required_affinity:
-            if not self._may_meet_on_new_pod(item, selector):
-                return "UnsatisfiedRunAffinity"
-        for model in self._models:
-            if _could_hold(model, item):
-                return ""
-        return "LargerThanAnyPod" if self._models else ""
-
-    def _reason_of_workspace(self, run: Item, profile: Profile) -> str:
-        """Ask the filter, because its arguments decide whether a Run waits for an unbound workspace."""
-        for plugin in profile.filters:
-            if plugin.NAME == WorkspacePlacement.NAME and (found := plugin.prepare(run, self._state.view(run))):
-                reason: str = plugin.REASONS[found.code - 1]
-                # kruntimes binds a workspace as soon as the pool has a Pod for it.
-                return "" if reason == "WorkspacePending" and not self._has_available_pod else reason
-        return ""
-
-    def _may_meet_on_new_pod(self, run: Item, selector: Selector) -> bool:
-        """Whether the Run seeds the affinity term, or a target may be among the Runs that go to the new Pods."""
-        if selector.matches(run.labels):
-            if selector not in self._has_placed_target:
-                self._has_placed_target[selector] = bool(self._state.view(run).targets(selector).anywhere)
-            return not self._has_placed_target[selector]
-        required = (each for each in selector.requirements or () if each.operator is Operator.IN)
-        return all(any((each.key, value) in self._pending_labels for value in each.values) for each in required)
-
-    @cached_property
-    def _pending_labels(self) -> set[tuple[str, str]]:
-        return {label for run in self._pending for label in run.labels.items()}
-
-    @override
-    def model(self, largest_requests: Mapping[str, int]) -> Candidate:
-        """Return the most common Pod that is large enough. If there is none, enlarge the most common one."""
-        for model in self._models:
-            if not _excess_over(model, largest_requests):
-                return model
-        model = self._models[0] if self._models else _default_model(self._pool)
-        return replace(model, capacity={**(model.capacity or {}), **_excess_over(model, largest_requests)})
-
-    @override
-    def copies(self, model: Candidate, at_most: int) -> Ladder:
-        without_heartbeats = replace(model, silent=None)
-        return Ladder(range(1, min(at_most, MAX_ADDED) + 1), partial(_add, without_heartbeats, f"like {model.name}"))
-
-    @override
-    def follows(self, item: Item, others: Sequence[Item]) -> bool:
-        terms = parsed(item).required_affinity
-        return bool(terms) and all(any(term.matches(other.labels) for other in others) for term in terms)
-
-
-def _excess_over(pod: Candidate, requests: Mapping[str, int]) -> dict[str, int]:
-    capacity = pod.capacity or {}
-    return {resource: units for resource, units in requests.items() if capacity.get(resource, -1) < units}

@@ -75,14 +75,6 @@ class StandingCreator:
         ranked = [self._rules.ranked_entry(entry, is_soft=is_soft) for entry in worth_a_try]
         return sorted(ranked, key=lambda entry: entry.order)
 
-    async def _try_to_reserve(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
-        """Plan a reservation, and make it if the recipient still waits. Return whether the recipient qualifies."""
-        if not await self._rules.is_entitled(recipient, planner, is_soft=is_soft):
-            return False
-        closed = await self._rules.closed_candidates(recipient, planner, is_soft=is_soft)
-        plan = await planner.soonest_plan(recipient, closed, is_soft=is_soft)
-        return await self._try_to_reserve_by_plan(recipient, plan, planner, is_soft=is_soft)
-
     async def reserve_on_emptiest(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
         """Make a reservation, and prefer the candidates that have been drained already.
 
@@ -90,17 +82,20 @@ class StandingCreator:
         """
         for _ in range(_TRIES_TO_PLAN):
             try:
-                return await self._try_emptiest(recipient, planner, is_soft=is_soft)
+                return await self._try_to_reserve(recipient, planner, is_soft=is_soft, prefers_emptiest=True)
             except OutdatedError:
                 planner.forget_forecast()
         return False
 
-    async def _try_emptiest(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
+    async def _try_to_reserve(
+        self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool, prefers_emptiest: bool = False
+    ) -> bool:
+        """Plan a reservation, and make it if the recipient still waits. Return whether the recipient qualifies."""
         if not await self._rules.is_entitled(recipient, planner, is_soft=is_soft):
             return False
         closed = await self._rules.closed_candidates(recipient, planner, is_soft=is_soft)
         plan = await planner.soonest_plan(recipient, closed, is_soft=is_soft)
-        if plan is not None:
+        if plan is not None and prefers_emptiest:
             # The forecast alone may prefer full candidates whose items are younger.
             emptiest = await planner.soonest_plan(recipient, closed, is_soft=is_soft, by_use=True)
             if emptiest is not None and await planner.is_better(emptiest, plan):

@@ -161,7 +161,7 @@ class LargeRuns:
     async def first_in_line(self, entries: Sequence[QueueEntry], pause: ShortSteps) -> list[QueueEntry]:
         """Return the due entries that lack a reservation, and before which only large Runs of their pool wait."""
         firsts = []
-        due_pools = {entry.pool for entry in entries if self._rules.is_due(entry)}
+        due_pools = {entry.pool for entry in entries if self._rules.has_waited_enough(entry)}
         tries_left = dict.fromkeys(due_pools, TRIES_A_CHECK)
         in_order = sorted((entry for entry in entries if entry.pool in due_pools), key=self._queue.shares.order_of)
         async for entry in pause.each(in_order):
@@ -209,7 +209,7 @@ class LargeRuns:
             if entry is None or entry.pool != pool or uid in self._state.reserved:
                 self._forget(pool, uid)
                 continue
-            if entry.priority <= lowest_priority and not self._rules.is_due(entry):
+            if entry.priority <= lowest_priority and not self._rules.has_waited_enough(entry):
                 return None
             order_of = self._queue.shares.order_of
             return entry if later is None or order_of(entry) < order_of(later) else None
@@ -219,7 +219,7 @@ class LargeRuns:
         """Return the UIDs of the Pods that the entry could use, or nothing if it needs no new reservation."""
         existing = self._state.kept_places.standing(entry.uid)
         if existing is not None and not existing.is_soft:
-            return frozenset(existing.kept if existing.is_early and self._rules.is_due(entry) else ())
+            return frozenset(existing.kept if existing.is_early and self._rules.has_waited_enough(entry) else ())
         if entry.pool not in self._state.pools:
             return frozenset()
         uids = self._state.pools[entry.pool].columns().uids
@@ -256,7 +256,9 @@ class LargeRuns:
         if not usable:
             self._set_aside(entry)
             return True
-        if self._rules.is_due(entry) and not self._queue.may_fit_before(entry, self._reader.clock.monotonic()):
+        if self._rules.has_waited_enough(entry) and not self._queue.may_fit_before(
+            entry, self._reader.clock.monotonic()
+        ):
             in_turn = usable & with_free_slot  # no earlier Run has a use for these slots
             if in_turn:
                 closed = _ALL_OPEN if entry.is_group else usable - in_turn

@@ -60,9 +60,9 @@ class StandingRules:
             was_denied_hard_form = (entry.uid, False) in self._passed_over_until
             return existing is None and (entry.is_group or was_denied_hard_form)
         has_hard_form = existing is not None and not existing.is_soft and not existing.is_early
-        return self.is_due(entry) and not has_hard_form
+        return self.has_waited_enough(entry) and not has_hard_form
 
-    def is_due(self, entry: QueueEntry) -> bool:
+    def has_waited_enough(self, entry: QueueEntry) -> bool:
         """Whether the entry has waited long enough for the hard form. With shares, `DueRuns` decides that."""
         if entry.share is None:
             return entry.arrival <= self.latest_due_arrival()
@@ -129,7 +129,7 @@ class StandingRules:
         """
         arrival = self._given_up_at.get((entry.uid, is_soft), self.oldest_since.get(entry.uid))
         ranked = entry if arrival is None else replace(entry, arrival=arrival)
-        return ranked.last_of_level() if entry.share is not None and not self.is_due(entry) else ranked
+        return ranked.last_of_level() if entry.share is not None and not self.has_waited_enough(entry) else ranked
 
     async def closed_candidates(
         self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool
