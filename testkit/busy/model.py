@@ -16,6 +16,8 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from math import inf
 
+from testkit.queueing.turns import Turns
+
 RESERVE_AFTER = 20
 MAX_RESERVATIONS = 2
 LONGEST_RUN = 10
@@ -60,8 +62,7 @@ class Pool:
         self.pods = {}
         self.waiting = {}
         """By name, the oldest first."""
-        self.served = []
-        """The teams that this leader has served, the latest last."""
+        self.turns = Turns()
         self.kept = {}
         """The standing reservations that the service states: the recipient's name -> the Pod's name."""
         self.now = 0
@@ -132,7 +133,7 @@ class Pool:
                 if run.team == team:
                     used.update(pod.capacity if run.is_session else run.requests)
         share = max((Fraction(used[resource], total[resource]) for resource in total), default=0)
-        return share, self.served.index(team) if team in self.served else -1
+        return share, self.turns.of(team)
 
     def is_due(self, run):
         """Whether a Pod that is kept for the Run may be closed to its own priority."""
@@ -171,13 +172,17 @@ class Pool:
 
     # --- changes ----------------------------------------------------------------------------------------------------
 
+    def submit(self, run):
+        self.waiting[run.name] = run
+        self.turns.note_waiting({each.team for each in self.waiting.values()})
+
     def place(self, run, pod):
         del self.waiting[run.name]
         pod.runs.append(run)
-        self.served = [*(team for team in self.served if team != run.team), run.team]
+        self.turns.serve(run.team)
 
     def restart(self):
-        self.served = []
+        self.turns = Turns(run.team for run in self.waiting.values())
         for run in self.waiting.values():
             run.may_be_due_at = run.must_be_due_at = inf
 

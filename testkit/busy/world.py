@@ -224,7 +224,7 @@ class World:
             made["metadata"]["labels"][PLACED_BY] = run.name
             self.calls[run.name] = None
         self.harness.put(made)
-        pool.waiting[run.name] = run
+        pool.submit(run)
 
     # --- callers ----------------------------------------------------------------------------------------------------
 

@@ -13,6 +13,7 @@ from berth_server.kinds.run.objects import PRIORITY_LABEL
 from testkit.builders import KINDS, runtime_pod
 from testkit.harness import Harness
 from testkit.queueing.shares import BY_TEAM, priority_class, team_run
+from testkit.queueing.turns import Turns
 from testkit.sampling import sampled
 from testkit.seeds import base_seed
 
@@ -40,7 +41,7 @@ class World:
 
     def __init__(self, rng, kinds):
         self.rng, self.runs, self.classes, self.placed = rng, [], {}, []
-        self.served = []
+        self.turns = Turns()
         self.harness = Harness(runtime_pod(capacity={"runs": SLOTS}), kinds=kinds)
 
     def those(self, *states):
@@ -54,8 +55,7 @@ class World:
         if self.harness.kinds is not BY_TEAM:
             return -self.classes.get(run.priority_class, 0), run.number
         used = sum(other.slots for other in self.those("placed", "reserved") if other.team == run.team)
-        last_served = max((turn for turn, team in enumerate(self.served) if team == run.team), default=-1)
-        return -self.classes.get(run.priority_class, 0), used, last_served, run.number
+        return -self.classes.get(run.priority_class, 0), used, self.turns.of(run.team), run.number
 
     def check_placements(self):
         """Each placed Run was the first of those that fitted then, and no Run fits now."""
@@ -64,8 +64,11 @@ class World:
             assert run in self.fitting()
             assert self.order(run) == min(map(self.order, self.fitting()))
             run.state = "placed"
-            self.served.append(run.team)
+            self.turns.serve(run.team)
         assert not self.fitting()
+
+    def note_waiting(self):
+        self.turns.note_waiting({run.team for run in self.those("waiting", "reserved")})
 
     def some(self, runs):
         return self.rng.sample(runs, min(len(runs), self.rng.randint(1, 3)))
@@ -83,6 +86,7 @@ class World:
         for _ in range(self.rng.randint(1, 5)):
             run = ModelRun(len(self.runs), choice(TEAMS), choice(CLASSES), choice((1, 1, 1, 2, 3)))
             self.runs.append(run)
+            self.note_waiting()
             more = {"age": 9000 - run.number, "requests": {"runs": run.slots}}
             self.harness.put(team_run(run.name, run.team, run.priority_class, **more))
 
@@ -94,17 +98,19 @@ class World:
     async def delete(self):
         for run in self.some(self.those("waiting", "reserved")):
             run.state = "ended"
+            self.note_waiting()
             await self.harness.delete("Run", run.name)
 
     async def relabel(self):
         for run in self.some(self.those("waiting", "placed", "reserved")):
             run.team, run.priority_class = self.rng.choice(TEAMS), self.rng.choice(CLASSES)
+            self.note_waiting()
             await self.harness.label("Run", run.name, **{"team": run.team, PRIORITY_LABEL: run.priority_class})
 
     async def reserve(self):
         for run in self.some(self.fitting())[:1]:
             run.state = "reserved"
-            self.served.append(run.team)
+            self.turns.serve(run.team)
             run.reservation_id = (await self.harness.reserve(run.name, owner=run.name, hold=9000)).id
 
     async def release(self):
@@ -127,7 +133,7 @@ class World:
         await self.release()
         await self.harness.advance(1)
         self.harness.kill()
-        self.served = []
+        self.turns = Turns(run.team for run in self.those("waiting"))
         self.harness = Harness(kinds=self.harness.kinds, store=self.harness.store, clock=self.harness.clock)
         await self.start()
 

@@ -9,6 +9,9 @@
 Without `shareBy`, only 1 and 5 apply. For example, team a uses 2 of 16 slots and both GPUs, and team b uses 8 slots.
 Team a then has the whole of a resource and team b a half, so the Runs of team b go first.
 
+A *new* share has never been served, so it goes first by key 4. But with a share for each Workflow, new shares may never
+stop coming. So while the pool is serving a line of new shares, a further one joins the end of the round.
+
 Keys 2 to 4 are the *turn* of an entry's *lane*. The entries of a share are one lane, and a due entry has a lane of its
 own. A turn changes with every start and end, but the order within a lane stays.
 """
@@ -68,6 +71,18 @@ class _SharedPool(Mutable):
     totals: Counter[str] = msgspec.field(default_factory=Counter)
     entries: int = 0
     last_served: int = 0
+    new_shares: set[str] = msgspec.field(default_factory=set)
+    """The names of the shares that wait for their first place."""
+    is_serving_new: bool = False
+    """Whether the last place went to a new share, and another one waits."""
+
+    def copy(self) -> "_SharedPool":
+        shares = {name: share.copy() for name, share in self.shares.items()}
+        return replace(self, shares=shares, new_shares=self.new_shares.copy())
+
+    def discard_new(self, name: str) -> None:
+        self.new_shares.discard(name)
+        self.is_serving_new &= bool(self.new_shares)
 
     def largest_use(self, share: _Share) -> tuple[float, str]:
         """Return the share's size, and the resource that decides it."""
@@ -177,13 +192,20 @@ class Shares:
         if entry.share is not None:
             self.add(entry.pool, entry.share, _requests_of(entry), sign, _held_by(entry))
 
-    def serve(self, pool: PoolKey, name: str | None) -> None:
+    def serve(self, key: PoolKey, name: str | None) -> None:
         """Send a share that has just got a place behind the shares of equal size."""
-        if name is not None:
-            self._note_change((pool, name))
-            self._open(pool, name).turn[1] = self._version
-            self._pools[pool].last_served = self._version
-            self._close_if_idle(pool, name)
+        if name is None:
+            return
+        self._send_to_end_of_round(key, name)
+        pool = self._pools[key]
+        pool.last_served = self._version
+        pool.is_serving_new = name in pool.new_shares
+        pool.discard_new(name)
+        self._close_if_idle(key, name)
+
+    def _send_to_end_of_round(self, key: PoolKey, name: str) -> None:
+        self._note_change((key, name))
+        self._open(key, name).turn[1] = self._version
 
     def play(self, entry: QueueEntry) -> float:
         """Count an entry as placed, and return when its share was served before. Views do that on a `copy`."""
@@ -201,9 +223,19 @@ class Shares:
 
     def count_entry(self, entry: QueueEntry, sign: int) -> None:
         """Note that an entry has joined the queue, or has left it if `sign` is -1."""
-        if entry.share is not None:
-            self._open(entry.pool, entry.share).entries += sign
-            self._pools[entry.pool].entries += sign
+        if entry.share is None:
+            return
+        share = self._open(entry.pool, entry.share)
+        pool = self._pools[entry.pool]
+        if not share.entries and not share.turn[1]:
+            pool.new_shares.add(entry.share)
+            if pool.is_serving_new:
+                self._send_to_end_of_round(entry.pool, entry.share)
+
+        share.entries += sign
+        pool.entries += sign
+        if not share.entries:
+            pool.discard_new(entry.share)
             self._close_if_idle(entry.pool, entry.share)
 
     def set_due(self, uid: str, *, is_due: bool) -> None:
@@ -222,8 +254,7 @@ class Shares:
     def copy(self, capacities_of: Callable[[PoolKey], Capacities] | None = None) -> "Shares":
         """Return an independent copy. A simulation passes its own `capacities_of`."""
         copied = Shares(capacities_of or self._capacities_of)
-        for key, pool in self._pools.items():
-            copied._pools[key] = replace(pool, shares={name: share.copy() for name, share in pool.shares.items()})
+        copied._pools = {key: pool.copy() for key, pool in self._pools.items()}
         copied._resized = set(self._pools if capacities_of else self._resized)
         copied._due = self._due.copy()
         copied._version = self._version

@@ -86,6 +86,23 @@ async def test_only_the_oldest_run_of_a_share_becomes_due():
     assert scheduled(harness) == ["new", "old0"]
 
 
+@pytest.mark.parametrize("new_at_first", [2, 6])
+@pytest.mark.parametrize("new_for_each_slot", [1, 2])
+async def test_a_stream_of_new_shares_does_not_pass_a_started_one(new_at_first, new_for_each_slot):
+    """With a share for each Workflow, nearly every arrival has never been served."""
+    new_runs = (team_run(f"new{number}", f"workflow{number}") for number in range(99))
+    harness = await driven(room(1), team_run("step1", "a", age=99), team_run("step2", "a", age=98))
+    started = []
+    for arrivals in (new_at_first, *[new_for_each_slot] * new_at_first):
+        for _ in range(arrivals):
+            harness.put(next(new_runs))
+        await harness.drive()
+        await harness.delete("Run", *scheduled(harness))
+        await harness.drive()
+        started += scheduled(harness)
+    assert started == [*(f"new{number}" for number in range(new_at_first)), "step2"]
+
+
 async def test_a_run_whose_gpu_is_never_freed_does_not_starve_its_share():
     gpu_pod = runtime_pod("gpu", capacity={"runs": 1, "gpu": 1})
     gpu = {"requests": {"gpu": 1}}
