@@ -20,6 +20,11 @@ class PlanOrder:
         """Set exactly while `_overlapping_plans` is 0."""
         self._no_overlapping_plans.set()
 
+    async def wait_for_exclusive_plans(self) -> None:
+        """Return when all exclusive plans that have been requested so far have ended."""
+        async with self._lock:
+            return
+
     @asynccontextmanager
     async def exclusive_lock(self) -> AsyncIterator[None]:
         """Wait until all earlier plans have ended, and keep later plans waiting until this one ends."""

@@ -99,6 +99,20 @@ async def test_pipelined_order() -> None:
     assert [call for call in service.calls if call[0] != "done"] == want
 
 
+@pytest.mark.parametrize("pipelined", [False, True], ids=["in the server", "over gRPC"])
+async def test_slow_plans_do_not_pile_up(pipelined):
+    seeds = [run(f"r{n}", labels={"app": f"a{n}"}, affinity=joins(term(app=f"a{n}"))) for n in range(3 * BATCH)]
+    _, service, _ = await scripted(*seeds, runtime_pod("p1"))
+    service.distance = 3
+    running = asyncio.create_task(Driver(service, NullLog(), pipelined=pipelined).run())
+    unplanned = []
+    while service.queueing.work.ended < len(seeds):
+        await asyncio.sleep(0)
+        unplanned.append(service.queueing.work.popped - sum(what == "plan" for what, _ in service.calls))
+    running.cancel()
+    assert max(unplanned) == BATCH
+
+
 @pytest.mark.parametrize(("seconds", "in_a_row"), [(0, BATCH), (0.004, 4), (1, 1)], ids=["fast", "slow", "very slow"])
 async def test_others_get_their_turn(seconds, in_a_row) -> None:
     """A batch is planned in a row until its turn is over, and then one item at a time, in order."""
