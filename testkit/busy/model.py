@@ -124,6 +124,9 @@ class Pool:
             return -run.priority, run.number
         return -run.priority, (-1, slack) if due_at <= self.now else ranks[run.team], run.number
 
+    def placed(self):
+        return [run for pod in self.pods.values() for run in pod.runs]
+
     def rank_of(self, team):
         total = Counter()
         used = Counter()
@@ -133,7 +136,7 @@ class Pool:
                 if run.team == team:
                     used.update(pod.capacity if run.is_session else run.requests)
         share = max((Fraction(used[resource], total[resource]) for resource in total), default=0)
-        return share, self.turns.of(team)
+        return share, self.turns.get(team, 0)
 
     def is_due(self, run):
         """Whether a Pod that is kept for the Run may be closed to its own priority."""
@@ -173,8 +176,8 @@ class Pool:
     # --- changes ----------------------------------------------------------------------------------------------------
 
     def submit(self, run):
+        self.turns.meet(run.team, self.waiting.values(), self.placed())
         self.waiting[run.name] = run
-        self.turns.note_waiting({each.team for each in self.waiting.values()})
 
     def place(self, run, pod):
         del self.waiting[run.name]
@@ -182,7 +185,7 @@ class Pool:
         self.turns.serve(run.team)
 
     def restart(self):
-        self.turns = Turns(run.team for run in self.waiting.values())
+        self.turns = Turns((run.team, 0) for run in (*self.waiting.values(), *self.placed()))
         for run in self.waiting.values():
             run.may_be_due_at = run.must_be_due_at = inf
 

@@ -55,7 +55,7 @@ class World:
         if self.harness.kinds is not BY_TEAM:
             return -self.classes.get(run.priority_class, 0), run.number
         used = sum(other.slots for other in self.those("placed", "reserved") if other.team == run.team)
-        return -self.classes.get(run.priority_class, 0), used, self.turns.of(run.team), run.number
+        return -self.classes.get(run.priority_class, 0), used, self.turns[run.team], run.number
 
     def check_placements(self):
         """Each placed Run was the first of those that fitted then, and no Run fits now."""
@@ -67,8 +67,10 @@ class World:
             self.turns.serve(run.team)
         assert not self.fitting()
 
-    def note_waiting(self):
-        self.turns.note_waiting({run.team for run in self.those("waiting", "reserved")})
+    def draw_team(self):
+        team = self.rng.choice(TEAMS)
+        self.turns.meet(team, self.those("waiting"), self.those("placed", "reserved"))
+        return team
 
     def some(self, runs):
         return self.rng.sample(runs, min(len(runs), self.rng.randint(1, 3)))
@@ -84,9 +86,8 @@ class World:
     async def arrive(self):
         choice = self.rng.choice
         for _ in range(self.rng.randint(1, 5)):
-            run = ModelRun(len(self.runs), choice(TEAMS), choice(CLASSES), choice((1, 1, 1, 2, 3)))
+            run = ModelRun(len(self.runs), self.draw_team(), choice(CLASSES), choice((1, 1, 1, 2, 3)))
             self.runs.append(run)
-            self.note_waiting()
             more = {"age": 9000 - run.number, "requests": {"runs": run.slots}}
             self.harness.put(team_run(run.name, run.team, run.priority_class, **more))
 
@@ -98,13 +99,11 @@ class World:
     async def delete(self):
         for run in self.some(self.those("waiting", "reserved")):
             run.state = "ended"
-            self.note_waiting()
             await self.harness.delete("Run", run.name)
 
     async def relabel(self):
         for run in self.some(self.those("waiting", "placed", "reserved")):
-            run.team, run.priority_class = self.rng.choice(TEAMS), self.rng.choice(CLASSES)
-            self.note_waiting()
+            run.team, run.priority_class = self.draw_team(), self.rng.choice(CLASSES)
             await self.harness.label("Run", run.name, **{"team": run.team, PRIORITY_LABEL: run.priority_class})
 
     async def reserve(self):
@@ -133,7 +132,7 @@ class World:
         await self.release()
         await self.harness.advance(1)
         self.harness.kill()
-        self.turns = Turns(run.team for run in self.those("waiting"))
+        self.turns = Turns((run.team, 0) for run in self.those("waiting", "placed"))
         self.harness = Harness(kinds=self.harness.kinds, store=self.harness.store, clock=self.harness.clock)
         await self.start()
 

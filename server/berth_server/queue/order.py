@@ -9,8 +9,8 @@
 Without `shareBy`, only 1 and 5 apply. For example, team a uses 2 of 16 slots and both GPUs, and team b uses 8 slots.
 Team a then has the whole of a resource and team b a half, so the Runs of team b go first.
 
-A *new* share has never been served, so it goes first by key 4. But with a share for each Workflow, new shares may never
-stop coming. So while the pool is serving a line of new shares, a further one joins the end of the round.
+A new share has never been served, so it would always win key 4. But with a share for each Workflow, new shares never
+stop coming. So a new share lines up behind the *empty-handed* shares, which wait and use nothing.
 
 Keys 2 to 4 are the *turn* of an entry's *lane*. The entries of a share are one lane, and a due entry has a lane of its
 own. A turn changes with every start and end, but the order within a lane stays.
@@ -26,6 +26,7 @@ import msgspec
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.frozen import Mutable
+from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import SLOTS, Requests
 from berth_server.queue.entry import QueueEntry
 
@@ -71,18 +72,16 @@ class _SharedPool(Mutable):
     totals: Counter[str] = msgspec.field(default_factory=Counter)
     entries: int = 0
     last_served: int = 0
-    new_shares: set[str] = msgspec.field(default_factory=set)
-    """The names of the shares that wait for their first place."""
-    is_serving_new: bool = False
-    """Whether the last place went to a new share, and another one waits."""
+    empty_handed: LazyHeap[str, float] = msgspec.field(default_factory=LazyHeap)
+    """The names of the shares that wait and use nothing. The one that was served last comes first."""
 
     def copy(self) -> "_SharedPool":
         shares = {name: share.copy() for name, share in self.shares.items()}
-        return replace(self, shares=shares, new_shares=self.new_shares.copy())
+        return replace(self, shares=shares, empty_handed=self.empty_handed.copy())
 
-    def discard_new(self, name: str) -> None:
-        self.new_shares.discard(name)
-        self.is_serving_new &= bool(self.new_shares)
+    def turn_of_new_share(self) -> Turn:
+        """Return the turn of the last empty-handed share, whose older entry then wins the tie."""
+        return self.shares[self.empty_handed.first()].turn if self.empty_handed else _FIRST_TURN
 
     def largest_use(self, share: _Share) -> tuple[float, str]:
         """Return the share's size, and the resource that decides it."""
@@ -134,10 +133,10 @@ class Shares:
         return level, turn, seniority, uid
 
     def _turn_of(self, entry: QueueEntry) -> Turn:
-        if entry.share is None:
+        if entry.share is None or entry.pool not in self._pools:
             return _FIRST_TURN
         share = self._find(entry)
-        return self._due.get(entry.uid) or (share.turn if share else _FIRST_TURN)
+        return self._due.get(entry.uid) or (share.turn if share else self._pools[entry.pool].turn_of_new_share())
 
     def _find(self, entry: QueueEntry) -> _Share | None:
         self._read_capacities()
@@ -185,27 +184,20 @@ class Shares:
         """Count an item for its share, or stop that if `sign` is -1. A session `holds` the candidate with that UID."""
         self._open(pool, name).add(requests, sign, holds)
         self._measure(pool, name)
-        self._close_if_idle(pool, name)
+        self._refile(pool, name)
 
     def expect(self, entry: QueueEntry, sign: int = 1) -> None:
         """Like `add`, for an entry that has no place yet."""
         if entry.share is not None:
             self.add(entry.pool, entry.share, _requests_of(entry), sign, _held_by(entry))
 
-    def serve(self, key: PoolKey, name: str | None) -> None:
+    def serve(self, pool: PoolKey, name: str | None) -> None:
         """Send a share that has just got a place behind the shares of equal size."""
-        if name is None:
-            return
-        self._send_to_end_of_round(key, name)
-        pool = self._pools[key]
-        pool.last_served = self._version
-        pool.is_serving_new = name in pool.new_shares
-        pool.discard_new(name)
-        self._close_if_idle(key, name)
-
-    def _send_to_end_of_round(self, key: PoolKey, name: str) -> None:
-        self._note_change((key, name))
-        self._open(key, name).turn[1] = self._version
+        if name is not None:
+            self._note_change((pool, name))
+            self._open(pool, name).turn[1] = self._version
+            self._pools[pool].last_served = self._version
+            self._refile(pool, name)
 
     def play(self, entry: QueueEntry) -> float:
         """Count an entry as placed, and return when its share was served before. Views do that on a `copy`."""
@@ -223,20 +215,10 @@ class Shares:
 
     def count_entry(self, entry: QueueEntry, sign: int) -> None:
         """Note that an entry has joined the queue, or has left it if `sign` is -1."""
-        if entry.share is None:
-            return
-        share = self._open(entry.pool, entry.share)
-        pool = self._pools[entry.pool]
-        if not share.entries and not share.turn[1]:
-            pool.new_shares.add(entry.share)
-            if pool.is_serving_new:
-                self._send_to_end_of_round(entry.pool, entry.share)
-
-        share.entries += sign
-        pool.entries += sign
-        if not share.entries:
-            pool.discard_new(entry.share)
-            self._close_if_idle(entry.pool, entry.share)
+        if entry.share is not None:
+            self._open(entry.pool, entry.share).entries += sign
+            self._pools[entry.pool].entries += sign
+            self._refile(entry.pool, entry.share)
 
     def set_due(self, uid: str, *, is_due: bool) -> None:
         """Move an entry to a lane of its own, or back. The entry must be in no heap."""
@@ -264,20 +246,25 @@ class Shares:
         if key not in self._pools:
             self._pools[key] = _SharedPool()
             self._resized.add(key)
-        shares = self._pools[key].shares
-        if name not in shares:
-            shares[name] = _Share(self._idle.pop((key, name), _FIRST_TURN).copy())
-        return shares[name]
+        pool = self._pools[key]
+        if name not in pool.shares:
+            pool.shares[name] = _Share(self._idle.pop((key, name), pool.turn_of_new_share()).copy())
+        return pool.shares[name]
 
-    def _close_if_idle(self, key: PoolKey, name: str) -> None:
-        shares = self._pools[key].shares
-        share = shares[name]
-        if share.entries or share.requested or share.held:
+    def _refile(self, key: PoolKey, name: str) -> None:
+        """File a changed share as using the pool, as empty-handed or as idle."""
+        pool = self._pools[key]
+        share = pool.shares[name]
+        pool.empty_handed.discard(name)
+        if share.requested or share.held:
             return
-        self._idle[key, name] = shares.pop(name).turn
+        if share.entries:
+            pool.empty_handed.push(name, -share.turn[1])
+            return
+        self._idle[key, name] = pool.shares.pop(name).turn
         if len(self._idle) > _REMEMBERED:
             self._idle.popitem(last=False)
-        if not shares:
+        if not pool.shares:
             del self._pools[key]
             self._resized.discard(key)
 
