@@ -5,6 +5,9 @@ and that frees a slot too. So the GPU is its *bottleneck*, and the slot that is 
 
 A bottleneck is kept in full. Of any other resource, the reservation keeps what the ends that clear the bottlenecks may
 fail to free. That holds for any order of ends, so an item that gets the rest never delays the recipient.
+
+Among Runs, even a bottleneck is kept without the part of the Runs that are too large to stay. For example, urgent Runs
+that each need 60 % of the memory leave 40 % to others. A Pod that is too large may instead be resized, and free less.
 """
 
 from collections import Counter
@@ -15,7 +18,7 @@ from typing import NamedTuple
 from berth_server.objects.item import Requests
 from berth_server.state.kept_places import Standing, add_to_row, zero_amounts
 from berth_server.state.occupancy import Ledger
-from berth_server.state.pool import Columns, Int64s, Pool
+from berth_server.state.pool import Int64s, Pool
 
 _Amounts = Mapping[str, int]
 
@@ -26,6 +29,7 @@ class Shortfall(NamedTuple):
     bottlenecks: frozenset[str]
     """Lacking resources. Once the recipient has enough of these, it has enough of all."""
     to_keep: Requests
+    to_keep_among_runs: Requests
 
 
 def capacity_to_keep(pool: Pool, ledger: Ledger, standings: Sequence[Standing]) -> Int64s:
@@ -54,14 +58,15 @@ def capacity_to_keep(pool: Pool, ledger: Ledger, standings: Sequence[Standing]) 
     for uid in uids:
         row = columns.row_of_uid[uid]
         kept[:, row] = 0
-        add_to_row(kept, columns, row, _to_keep_on_row(columns, row, ledger, standings))
+        add_to_row(kept, columns, row, _to_keep_on_row(pool, row, ledger, standings))
     kept.flags.writeable = False
     pool.derived[key] = kept, pool.position()
     return kept
 
 
-def _to_keep_on_row(columns: Columns, row: int, ledger: Ledger, standings: Iterable[Standing]) -> Requests:
+def _to_keep_on_row(pool: Pool, row: int, ledger: Ledger, standings: Iterable[Standing]) -> Requests:
     """The first recipient must not depend on an end that only the second waits for, so each is added in turn."""
+    columns = pool.columns()
     uid = columns.uids[row]
     capacity = dict(zip(columns.resources, columns.capacity[:, row].tolist(), strict=True))
     needs = Counter[str]()
@@ -70,7 +75,7 @@ def _to_keep_on_row(columns: Columns, row: int, ledger: Ledger, standings: Itera
         if uid in standing.kept:
             needs.update(dict(standing.kept[uid]))
             shortfall = shortfall_of(tuple(needs.items()), capacity, ledger.charges(uid))
-            most |= Counter(dict(shortfall.to_keep))
+            most |= Counter(dict(shortfall.to_keep_among_runs if pool.key.is_of_runs else shortfall.to_keep))
     return tuple(most.items())
 
 
@@ -88,7 +93,8 @@ def _shortfall(needs: Requests, leftover: Requests, charges: tuple[Requests, ...
     lack = {resource: _total(placed, resource) - amount for resource, amount in leftover}
     lacking = [resource for resource in needed if lack[resource] > 0]
     if any(amount < 0 for _resource, amount in leftover):
-        return Shortfall(frozenset(lacking), needs)  # more than capacity decides, as for a resource that devices back
+        # More than capacity decides, as for a resource that devices back.
+        return Shortfall(frozenset(lacking), needs, needs)
 
     # If each of two resources comes with the other, the one with the larger share in use remains the bottleneck.
     lacking.sort(key=lambda resource: lack[resource] / needed[resource])
@@ -100,12 +106,19 @@ def _shortfall(needs: Requests, leftover: Requests, charges: tuple[Requests, ...
 
     for resource in needed.keys() - limits.keys():
         needed[resource] = max(needed[resource] - _least_freed(resource, placed, limits), 0)
-    return Shortfall(frozenset(limits), tuple(needed.items()))
+    too_large = [item for item in placed if not _may_stay(item, limits)]
+    with_leftover = [resource for resource, limit in limits.items() if limit]
+    among_runs = needed | {name: max(needed[name] - _total(too_large, name), 0) for name in with_leftover}
+    return Shortfall(frozenset(limits), tuple(needed.items()), tuple(among_runs.items()))
+
+
+def _may_stay(item: _Amounts, limits: _Amounts) -> bool:
+    return all(item.get(resource, 0) <= limit for resource, limit in limits.items())
 
 
 def _least_freed(resource: str, placed: Sequence[_Amounts], limits: _Amounts) -> int:
     """Return a lower bound on how much of `resource` is freed until the placed items are within `limits`."""
-    may_stay = [item for item in placed if all(item.get(name, 0) <= limit for name, limit in limits.items())]
+    may_stay = [item for item in placed if _may_stay(item, limits)]
     by_too_large = _total(placed, resource) - _total(may_stay, resource)
 
     by_others = 0

@@ -86,10 +86,10 @@ async def test_only_the_oldest_run_of_a_share_becomes_due():
     assert scheduled(harness) == ["new", "old0"]
 
 
-@pytest.mark.parametrize("new_at_first", [2, 6])
+@pytest.mark.parametrize("new_at_first", [1, 2, 6])
 @pytest.mark.parametrize("new_for_each_slot", [1, 2])
 async def test_a_stream_of_new_shares_does_not_pass_a_started_one(new_at_first, new_for_each_slot):
-    """With a share for each Workflow, nearly every arrival has never been served."""
+    """With a share for each Workflow, nearly every arrival is new. Only those that came while `step1` ran go first."""
     new_runs = (team_run(f"new{number}", f"workflow{number}") for number in range(99))
     harness = await driven(room(1), team_run("step1", "a", age=99), team_run("step2", "a", age=98))
     started = []
@@ -137,6 +137,23 @@ async def test_a_large_run_keeps_room_at_once_only_from_lower_priorities(need, p
     harness = await driven(POD, *RUNNING, *waiting, team_run("batch", "a"), queue=STANDING)
     await free(harness, 1)
     assert scheduled(harness) == want
+
+
+@pytest.mark.parametrize("resource", ["memory", "gpu", "runs"])
+@pytest.mark.parametrize(("running", "want_small"), [((6, 1), 3), ((5, 3), 1), ((5, 4), 0), ((4, 3), 0)], ids=str)
+@pytest.mark.parametrize("seconds", [0, 400], ids=["early", "due"])
+async def test_an_urgent_run_keeps_nothing_that_would_not_delay_it(resource, running, want_small, seconds):
+    """It needs 6 of 10, so a Run of 5 or more must end anyway, and others may use up to 4."""
+    pod = runtime_pod(capacity={"runs": 10, resource: 10})
+    placed = [team_run(f"running-{n}", on=pod, requests={resource: amount}) for n, amount in enumerate(running)]
+    batch = [team_run(f"small{number}", requests={resource: 1}) for number in range(5)]
+    harness = await driven(pod, *placed, team_run("large", "a", "urgent", requests={resource: 6}), queue=STANDING)
+    await checked_for(harness, seconds)
+    harness.api.load(batch)
+    await harness.drive()
+    assert len(scheduled(harness)) == want_small
+    await free(harness, 1)
+    assert "large" in scheduled(harness)
 
 
 async def test_a_long_backlog_of_its_own_priority_does_not_cost_a_session_its_pod():

@@ -108,7 +108,8 @@ async def test_a_pod_leaves_the_cpu_that_comes_with_its_gpu(cpu, want_placed):
     assert bool(node_of(harness, "small")) is want_placed
 
 
-def test_any_ends_that_let_the_recipient_start_free_what_is_not_kept():
+@pytest.mark.parametrize("field", ["to_keep", "to_keep_among_runs"])
+def test_any_ends_that_let_the_recipient_start_free_what_is_not_kept(field):
     rng = Random(base_seed())
     reduced = 0
     for _ in range(400):
@@ -116,7 +117,8 @@ def test_any_ends_that_let_the_recipient_start_free_what_is_not_kept():
         free = {name: rng.randrange(4) for name in "abc"}
         capacity = {name: free[name] + sum(each[name] for each in placed) for name in "abc"}
         needs = {name: rng.randrange(1, 6) for name in "abc"}
-        kept = dict(shortfall_of(tuple(needs.items()), capacity, [tuple(each.items()) for each in placed]).to_keep)
+        shortfall = shortfall_of(tuple(needs.items()), capacity, [tuple(each.items()) for each in placed])
+        kept = dict(getattr(shortfall, field))
         reduced += kept != needs
         for ended in (subset for size in range(len(placed) + 1) for subset in combinations(placed, size)):
             freed = {name: sum(each[name] for each in ended) for name in "abc"}
