@@ -18,7 +18,8 @@ LONGEST_LOOK_SECONDS: Final = 0.005
 """A look ends after this time, so that a stream of writes leaves time for reads."""
 _LONE_READS_PER_LOOK: Final = 8
 """While no read waits, only one in this many is followed by a look. Each look slows a single caller."""
-READS_PER_THOROUGH_PAUSE: Final = 16
+READS_PER_THOROUGH_PAUSE: Final = 64
+"""Such a pause costs as much as several cheap reads, and a few steady callers never need one."""
 _SLEEP_SECONDS: Final = 0.001
 """The shortest timer of uvloop."""
 _EMPTY_LOOKS: Final = 3

@@ -105,7 +105,7 @@ async def test_a_slow_machine_does_not_make_every_pause_long(monkeypatch):
         await sleep(0)
 
     monkeypatch.setattr(asyncio, "sleep", oversleep)
-    await asyncio.gather(*(reads.send("ax") for _ in range(50)))
+    await asyncio.gather(*(reads.send("ax") for _ in range(3 * READS_PER_THOROUGH_PAUSE)))
     assert reads.clock.monotonic() - began == pytest.approx(1)
 
 
