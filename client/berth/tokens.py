@@ -77,7 +77,8 @@ def tls_credentials(
     `cert_file` and `key_file` turn on mutual TLS; for `token_file` see `with_token_file`. Raises OSError for a PEM file
     that can't be read, and ValueError for a certificate without a key or the reverse.
 
-    A client reads the PEM files again whenever it has to connect, so they may be replaced while it runs.
+    A client reads the PEM files again whenever it has to connect, so they may be replaced while it runs. A replaced
+    certificate and key must be ASCII or UTF-8, because OpenSSL checks them.
     """
     if bool(cert_file) != bool(key_file):
         raise ValueError("a client certificate needs both cert_file and key_file")
@@ -100,7 +101,7 @@ class _PemFiles:
         with suppress(OSError):
             content = self._read()
             if content != self._content:
-                self._validate()
+                self._validate(ca=content[0])
                 self._credentials = grpc.ssl_channel_credentials(*content)
                 self._content = content
         return self._credentials
@@ -108,10 +109,11 @@ class _PemFiles:
     def _read(self) -> list[bytes | None]:
         return [read_utf8(path) if path else None for path in (self._ca_file, self._key_file, self._cert_file)]
 
-    def _validate(self) -> None:
+    def _validate(self, ca: bytes | None) -> None:
         """Raises OSError. gRPC accepts any content, and then fails every handshake."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        if self._ca_file:
-            context.load_verify_locations(self._ca_file)
+        if ca is not None:
+            # Only PEM's comments are not ASCII. With the added line end, an empty file raises OSError too.
+            context.load_verify_locations(cadata=ca.decode("ascii", errors="ignore") + "\n")
         if self._cert_file:
             context.load_cert_chain(self._cert_file, self._key_file, password="")  # never prompt for one

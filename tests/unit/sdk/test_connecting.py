@@ -62,6 +62,16 @@ def test_an_unusable_file_leaves_the_last_credentials(tmp_path, name, content):
     assert credentials.current() is before
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_replaced_ca_may_have_any_encoding_of_the_first(tmp_path, encoding):
+    files = TlsFolder(tmp_path)
+    issue(files)
+    credentials = credentials_in(tmp_path)
+    before = credentials.current()
+    files.put("trusted", f"# Zürich\n{trustme.CA().cert_pem.bytes().decode()}".encode(encoding))
+    assert credentials.current() is not before
+
+
 @pytest.mark.costly
 async def test_a_client_in_a_pod_follows_the_published_ca(tmp_path, monkeypatch):
     files = TlsFolder(tmp_path)
