@@ -14,7 +14,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, why_left_to_caller
 
 
-class Demand:
+class PoolDemand:
     """The Pending Runs of one pool. `sort` fills `waiting` and `blocked`."""
 
     def __init__(self, reader: Reader, pool: PoolKey, pending: Sequence[Item]) -> None:

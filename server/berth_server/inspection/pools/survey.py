@@ -11,7 +11,7 @@ from typing import Final
 from berth_server.api.requests import ReadOptions
 from berth_server.api.runtimes import RuntimeBacklog, RuntimeShare, RuntimeSummary
 from berth_server.framework.eligibility import Fate
-from berth_server.inspection.pools.demand import Demand
+from berth_server.inspection.pools.demand import PoolDemand
 from berth_server.inspection.pools.packing import estimate_lacking_pods
 from berth_server.inspection.pools.pod_state import state_of
 from berth_server.inspection.remedies.backlog import Backlogs
@@ -71,7 +71,7 @@ class PoolSurvey:
         return [summaries[pool] for pool in pools]
 
     async def _summarize(self, pool: PoolKey, *, simulate: bool) -> RuntimeSummary:
-        demand = Demand(self._reader, pool, self._pending[pool])
+        demand = PoolDemand(self._reader, pool, self._pending[pool])
         use = _PoolUse()
         async for listed in self._pause.each(demand.pods):
             if pod := self._state.candidates.get(listed.uid):
@@ -109,7 +109,7 @@ class PoolSurvey:
             use.capacity[resource] += offered.get(resource, 0)
             use.used[resource] += used.get(resource, 0)
 
-    async def _backlog_of(self, demand: Demand, *, simulate: bool) -> RuntimeBacklog:
+    async def _backlog_of(self, demand: PoolDemand, *, simulate: bool) -> RuntimeBacklog:
         new_pod = demand.new_pod()
         lacking = None if demand.waiting else 0
         if demand.waiting and simulate:
@@ -126,7 +126,7 @@ class PoolSurvey:
             blocked=Counter(reason for _run, reason in demand.blocked),
         )
 
-    async def _simulate(self, demand: Demand, new_pod: Candidate) -> int | None:
+    async def _simulate(self, demand: PoolDemand, new_pod: Candidate) -> int | None:
         """Return the number of lacking Pods as `berth why` finds it, or None if it must be estimated."""
         size = await self._sizer.size_of_pool(new_pod.pool, demand.growth.copies(new_pod, len(demand.waiting)))
         if size is None:
@@ -136,7 +136,7 @@ class PoolSurvey:
         demand.block(size.left_over)
         return size.more_pods
 
-    async def _shares_of(self, use: "_PoolUse", demand: Demand) -> list[RuntimeShare]:
+    async def _shares_of(self, use: "_PoolUse", demand: PoolDemand) -> list[RuntimeShare]:
         waiting: dict[str, list[Item]] = defaultdict(list)
         for run in demand.waiting:
             if run.share is not None:

@@ -39,7 +39,6 @@ P1, P2 = replica("p1", "n1"), replica("p2", "n2")
         pytest.param([workspace(), run(on=P1, workspace="w", **RETRY)], "nowhere else", True, id="its workspace"),
         pytest.param([run(on=P1, phase="Scheduled")], "The drain completes", False, id="not started"),
         pytest.param([run(on=P1, cancelRequested=True)], "fit", False, id="cancelled"),
-        pytest.param([run(on=P2), workspace(bound_uid="old")], "fit", False, id="on other Pods"),
     ],
 )
 def test_what_a_drain_ends(tmp_path, drained, things, want_text, want_loss):
@@ -48,3 +47,11 @@ def test_what_a_drain_ends(tmp_path, drained, things, want_text, want_loss):
     said = " ".join(result.output.split())
     assert want_text in said
     assert (result.exit_code != 0, "would lose" in said) == (want_loss, want_loss), result.output
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(("drained", "want_text"), [("candidate/p1", "Nothing would move"), ("node/n1", "fit")])
+def test_a_drain_ends_nothing_on_other_pods(tmp_path, drained, want_text):
+    cluster = Cluster(tmp_path, node_json("n1"), node_json("n2"), P1, P2, run(on=P2), workspace(bound_uid="old"))
+    result = cluster.ask("simulate", "--drain", drained, "--strict")
+    assert (result.exit_code, want_text in result.output, "would lose" in result.output) == (0, True, False)
