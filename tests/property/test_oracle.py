@@ -5,6 +5,7 @@ import os
 import numpy as np
 import pytest
 
+from berth_server.framework.choice import choose_final_row
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid, Member
 from berth_server.kinds.run.eligibility import RunEligibility
 from berth_server.kinds.run.kind import run_kind
@@ -55,7 +56,7 @@ def engine_verdict(reader: Reader, world: World, key: tuple[str, str]) -> Verdic
     # Three paths must choose the same row: the full ranking, the argmax, and the argmax from the class cache.
     choices = {ranked.best(), cycle.choose(codes), engine.decide(cycle).row, engine.decide(reader.new_cycle(item)).row}
     assert len(choices) == 1, f"the ways to choose disagree: {choices}"
-    chosen = choices.pop()
+    chosen = choose_final_row(cycle, choices.pop())
     scores = {}
     for position, row in enumerate(ranked.rows.tolist()):
         by_plugin = {
