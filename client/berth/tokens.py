@@ -12,6 +12,7 @@ import grpc
 
 from berth.channel import ReloadingCredentials, current_credentials
 from berth.manifests.limits import TooLargeError, read_utf8
+from berth.pem import trust_ca
 
 READ_AGAIN_SECONDS: Final = 60.0
 """How often the token file is reread. The kubelet renews a token at least two minutes before it expires."""
@@ -113,7 +114,6 @@ class _PemFiles:
         """Raises OSError. gRPC accepts any content, and then fails every handshake."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         if ca is not None:
-            # Only PEM's comments are not ASCII. With the added line end, an empty file raises OSError too.
-            context.load_verify_locations(cadata=ca.decode("ascii", errors="ignore") + "\n")
+            trust_ca(context, ca)
         if self._cert_file:
             context.load_cert_chain(self._cert_file, self._key_file, password="")  # never prompt for one

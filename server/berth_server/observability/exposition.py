@@ -19,6 +19,7 @@ from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
 from prometheus_client import CollectorRegistry, make_wsgi_app
 
 from berth.manifests.limits import problem_of, read_bytes, read_utf8
+from berth.pem import trust_ca
 
 App = Callable[[dict[str, Any], Callable[..., Any]], Iterable[bytes]]
 MAX_CONNECTIONS: Final = 64
@@ -53,9 +54,7 @@ class Pair:
         read_bytes(self.key)
         context.load_cert_chain(self.certificate, self.key)
         if self.client_ca is not None:
-            ca_text = read_bytes(self.client_ca).decode("ascii", errors="ignore")  # only PEM's comments are not ASCII
-            # With the added line end, an empty file raises SSLError, as any other invalid file does.
-            context.load_verify_locations(cadata=ca_text + "\n")
+            trust_ca(context, read_bytes(self.client_ca))
             context.verify_mode = ssl.CERT_REQUIRED
         return context
 

@@ -30,6 +30,7 @@ class Shortfall(NamedTuple):
     """Lacking resources. Once the recipient has enough of these, it has enough of all."""
     to_keep: Requests
     to_keep_among_runs: Requests
+    """`to_keep`, less the part of each bottleneck that the Runs too large to stay will free."""
 
 
 def capacity_to_keep(pool: Pool, ledger: Ledger, standings: Sequence[Standing]) -> Int64s:

@@ -256,9 +256,8 @@ class LargeRuns:
         if not usable:
             self._set_aside(entry)
             return True
-        if self._rules.has_waited_enough(entry) and not self._queue.may_fit_before(
-            entry, self._reader.clock.monotonic()
-        ):
+        now = self._reader.clock.monotonic()
+        if self._rules.has_waited_enough(entry) and not self._queue.may_fit_before(entry, now):
             in_turn = usable & with_free_slot  # no earlier Run has a use for these slots
             if in_turn:
                 closed = _ALL_OPEN if entry.is_group else usable - in_turn
