@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import islice
+from math import inf
 from typing import Final
 
 from berth_server.placement.context.reader import Reader
@@ -75,31 +76,36 @@ class StandingCreator:
         ranked = [self._rules.ranked_entry(entry, is_soft=is_soft) for entry in worth_a_try]
         return sorted(ranked, key=lambda entry: entry.order)
 
-    async def reserve_on_emptiest(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
+    async def reserve_on_emptiest(
+        self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool, max_delay: float = inf
+    ) -> bool:
         """Make a reservation, and prefer the candidates that have been drained already.
+
+        Those must be expected to be free at most `max_delay` seconds after the soonest. For example, a Pod whose only
+        Run is a day old looks drained, but a full Pod of short Runs will be empty first.
 
         Return False if the recipient cannot have one.
         """
         for _ in range(_TRIES_TO_PLAN):
             try:
-                return await self._try_to_reserve(recipient, planner, is_soft=is_soft, prefers_emptiest=True)
+                return await self._try_to_reserve(recipient, planner, is_soft=is_soft, max_delay=max_delay)
             except OutdatedError:
                 planner.forget_forecast()
         return False
 
     async def _try_to_reserve(
-        self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool, prefers_emptiest: bool = False
+        self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool, max_delay: float | None = None
     ) -> bool:
-        """Plan a reservation, and make it if the recipient still waits. Return whether the recipient qualifies."""
+        """Plan a reservation, and make it if the recipient still waits. Return whether the recipient qualifies.
+
+        Without `max_delay`, the forecast alone chooses the candidates.
+        """
         if not await self._rules.is_entitled(recipient, planner, is_soft=is_soft):
             return False
         closed = await self._rules.closed_candidates(recipient, planner, is_soft=is_soft)
         plan = await planner.soonest_plan(recipient, closed, is_soft=is_soft)
-        if plan is not None and prefers_emptiest:
-            # The forecast alone may prefer full candidates whose items are younger.
-            emptiest = await planner.soonest_plan(recipient, closed, is_soft=is_soft, by_use=True)
-            if emptiest is not None and await planner.is_better(emptiest, plan):
-                plan = emptiest
+        if plan is not None and max_delay is not None:
+            plan = await _emptiest_plan(recipient, planner, closed, plan, max_delay, is_soft=is_soft)
         return await self._try_to_reserve_by_plan(recipient, plan, planner, is_soft=is_soft)
 
     async def _try_to_reserve_by_plan(
@@ -122,3 +128,24 @@ class StandingCreator:
         if is_current and self._rules.is_within_limit(recipient.entry, is_soft=is_soft):
             self._records.begin(recipient, plan, gathered, outlook, is_soft=is_soft)
         return True
+
+
+async def _emptiest_plan(
+    recipient: Recipient,
+    planner: StandingPlanner,
+    closed: frozenset[str],
+    soonest: StandingPlan,
+    max_delay: float,
+    *,
+    is_soft: bool,
+) -> StandingPlan | None:
+    """Return the best plan outside `recipient.closed` that is at most `max_delay` later than `soonest`, or None."""
+    closed |= recipient.closed
+    within = soonest.time + max_delay
+    is_open = closed.isdisjoint(soonest.kept)
+    plan = soonest if is_open else await planner.soonest_plan(recipient, closed, is_soft=is_soft, within=within)
+    if plan is None:
+        return None
+    # The forecast alone may prefer full candidates whose items are younger.
+    emptiest = await planner.soonest_plan(recipient, closed, is_soft=is_soft, within=within, by_use=True)
+    return emptiest if emptiest is not None and await planner.is_better(emptiest, plan) else plan

@@ -54,11 +54,18 @@ class _Ends(Frozen):
     ends_by_itself: NDArray[np.bool_]
     """False for the Pod of a service, which goes only if somebody changes that service."""
 
-    def without_services(self) -> "_Ends":
-        """Return only the items that end by themselves."""
-        ends = self.ends_by_itself
+    def only(self, ends: NDArray[np.bool_]) -> "_Ends":
+        """Return only the items for which `ends` is true."""
         items = list(compress(self.items, ends.tolist()))
-        return _Ends(self.columns, self.used, items, self.rows[ends], self.amounts[ends], self.times[ends], ends[ends])
+        return _Ends(
+            self.columns,
+            self.used,
+            items,
+            self.rows[ends],
+            self.amounts[ends],
+            self.times[ends],
+            self.ends_by_itself[ends],
+        )
 
     def shares_freed(self) -> NDArray[np.float64]:
         """Return for each item the share of its candidate that it frees, together with the items before it there."""
@@ -109,7 +116,13 @@ class Forecast:
     def with_lasting_services(self) -> "Forecast":
         """Return a forecast in which the Pods of services, such as those of a Deployment, never end."""
         forecast = Forecast(self._state)
-        forecast._pools = {key: ends.without_services() for key, ends in self._pools.items()}
+        forecast._pools = {key: ends.only(ends.ends_by_itself) for key, ends in self._pools.items()}
+        return forecast
+
+    def within(self, seconds: float) -> "Forecast":
+        """Return a forecast in which the items that outlast `seconds` never end."""
+        forecast = Forecast(self._state)
+        forecast._pools = {key: ends.only(ends.times <= seconds) for key, ends in self._pools.items()}
         return forecast
 
     def by_use(self) -> "Forecast":

@@ -280,7 +280,9 @@ class LargeRuns:
         recipient = await self._recipients.of_entry(ranked, pause)
         if recipient is not None:
             recipient = replace(recipient, is_early=is_early, closed=closed)
-            if await self._creator.reserve_on_emptiest(recipient, StandingPlanner(self._reader, pause), is_soft=False):
+            planner = StandingPlanner(self._reader, pause)
+            max_delay = self._rules.config.reserve_after
+            if await self._creator.reserve_on_emptiest(recipient, planner, is_soft=False, max_delay=max_delay):
                 return True
         self._rules.pass_over(entry, PERIOD_SECONDS if closed else REVIEW_SECONDS, is_soft=False)
         return False

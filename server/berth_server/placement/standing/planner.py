@@ -74,6 +74,8 @@ class StandingPlan(Frozen):
     """Returns whether a placed item is a blocker. It is None if the recipient waits only for capacity."""
     kept: Mapping[str, Requests] = msgspec.field(default_factory=dict)
     """What the members need on each candidate, by the candidate's UID."""
+    time: float = inf
+    """The time of the forecast at which `soonest_plan` has found this plan."""
 
     @property
     def members(self) -> list[Placed]:
@@ -120,36 +122,39 @@ class StandingPlanner:
     # --- finding a plan ---------------------------------------------------------------------------------------------
 
     async def soonest_plan(
-        self, recipient: Recipient, closed: frozenset[str], *, is_soft: bool, by_use: bool = False
+        self, recipient: Recipient, closed: frozenset[str], *, is_soft: bool, by_use: bool = False, within: float = inf
     ) -> StandingPlan | None:
         """Return the placement that the forecast allows first, or None if the recipient never fits outside `closed`.
 
-        With `by_use`, return the one for which the least capacity has to be freed. Raises OutdatedError.
+        With `by_use`, return the one for which the least capacity has to be freed. Only the items that are expected
+        to end `within` that many seconds free any. Raises OutdatedError.
         """
         pools = {item.pool for item in recipient.members}
         if not any(self._has_open_candidate(pool, closed) for pool in pools):
             return None  # this is usual under an autoscaler, where a forecast would read every item for nothing
         await self._forecast.add(pools, self._reader.now(), self.pause)
         forecast = self._forecast_for(is_soft=is_soft)
+        if within < inf:
+            forecast = forecast.within(within)
         if by_use:
             forecast = forecast.by_use()
         is_blocker = await self._blocker_test_for(recipient)
 
         # Does the recipient fit once all capacity is free?
         search = _PlanSearch(self._reader, self.pause, forecast, recipient, closed, blockers={})
-        placements = await search.earliest_placements()
+        time, placements = await search.earliest_placements()
         if placements:
-            return self._plan_of(placements)
+            return self._plan_of(placements, time=time)
 
         # If not, does it fit once the blockers are gone, too?
         blockers = await forecast.blockers(is_blocker, self.pause)
         if not blockers:
             return None
         search = _PlanSearch(self._reader, self.pause, forecast, recipient, closed, blockers)
-        placements = await search.earliest_placements()
-        return self._plan_of(placements, is_blocker) if placements else None
+        time, placements = await search.earliest_placements()
+        return self._plan_of(placements, is_blocker, time) if placements else None
 
-    def _plan_of(self, placements: _Placements, is_blocker: IsBlocker | None = None) -> StandingPlan:
+    def _plan_of(self, placements: _Placements, is_blocker: IsBlocker | None = None, time: float = inf) -> StandingPlan:
         """Return the plan, with the sum of what the members need on each candidate."""
         sums: dict[str, Counter[str]] = {}
         for _region, member in placements:
@@ -158,7 +163,7 @@ class StandingPlanner:
             needs = self._reader.kind(item).eligibility.needs_on(item, candidate) if candidate else item.requests
             sums.setdefault(member.candidate, Counter()).update(dict(needs))
         kept = {uid: tuple(sorted(amounts.items())) for uid, amounts in sums.items()}
-        return StandingPlan(placements, is_blocker, kept)
+        return StandingPlan(placements, is_blocker, kept, time)
 
     def _forecast_for(self, *, is_soft: bool) -> Forecast:
         return self._forecast if is_soft else self._forecast.with_lasting_services()
@@ -234,11 +239,11 @@ class _PlanSearch(Frozen):
     blockers: Blockers
     """The items that disappear entirely when they end. The other items only free their capacity."""
 
-    async def earliest_placements(self) -> _Placements:
-        """Return where the members go at the earliest time at which the recipient fits, or nothing if it never fits."""
+    async def earliest_placements(self) -> tuple[float, _Placements]:
+        """Return the earliest time at which the recipient fits, and where the members go: nowhere if it never fits."""
         best = await self._placements_at(_AFTER_ALL_ENDS)
         if not best:
-            return best
+            return inf, best
 
         times = [_BEFORE_ANY_END, *self.forecast.times()]
         low = 0
@@ -253,7 +258,7 @@ class _PlanSearch(Frozen):
                 high = middle
             else:
                 low = middle + 1
-        return best
+        return times[high], best
 
     async def _placements_at(self, time: float) -> _Placements:
         """Return where the members go at this time of the forecast, or nothing if the recipient does not fit."""

@@ -8,8 +8,10 @@ import pytest
 
 from berth_server.api.requests import WaitRequest
 from berth_server.config.file import PreemptionConfig, QueueConfig
+from berth_server.framework.kinds import Kinds
 from berth_server.inspection.explain.ahead import Ahead
 from berth_server.inspection.pools import gauges as pool_gauges
+from berth_server.kinds.run.kind import run_kind
 from berth_server.kinds.run.objects import GROUP_ANNOTATION, PRIORITY_LABEL
 from berth_server.objects.followed import Absence
 from berth_server.objects.item import PLACED_BY
@@ -18,7 +20,7 @@ from berth_server.placement.context.absence import mark_absence
 from berth_server.state.kept_places import KeptPlace
 from testkit.builders import cycle_of, reasons_in, runtime_pod, workspace
 from testkit.cli import berth
-from testkit.groups.group_objects import pod_group, room
+from testkit.groups.group_objects import FOLLOWED, pod_group, room
 from testkit.harness import Harness
 from testkit.queueing.shares import BY_TEAM, priority_class, team_run
 
@@ -26,7 +28,9 @@ URGENT = priority_class("urgent", 1000)
 POD = room(4)
 RUNNING = [team_run(f"running-{number}", "a", on=POD) for number in range(4)]
 SESSION = {"session": {}}
+FUNCTION = {"function": {}}
 ALWAYS_USED_UP = SimpleNamespace(is_used_up=lambda: True)
+WITHOUT_SHARES = Kinds([run_kind()], FOLLOWED)
 STANDING = QueueConfig(reserve_after=300)
 
 
@@ -238,6 +242,45 @@ async def test_room_is_gathered_where_tasks_end_and_not_behind_a_session(large):
     await checked_for(harness, 100)
     (standing,) = harness.service.state.kept_places.standings
     assert list(standing.kept) == [POD["metadata"]["uid"]]
+
+
+def whole_pod(shape, *, is_urgent):
+    """Return work that needs four slots, and is either urgent or due."""
+    fields = {"priority": "urgent"} if is_urgent else {"age": 400}
+    if shape == "a gang":
+        member = {"annotations": {GROUP_ANNOTATION: "g"}, "requests": {"runs": 4}}
+        return [
+            pod_group("g", 1, age=400 * (not is_urgent), priority=int(is_urgent)),
+            team_run("m", **member, **fields),
+        ]
+    need = {"mode": SESSION} if shape == "a session" else {"requests": {"runs": 4}}
+    return [team_run("large", **need, **fields)]
+
+
+@pytest.mark.parametrize("shape", ["a session", "four slots", "a gang"])
+@pytest.mark.parametrize("is_urgent", [True, False], ids=["early", "due"])
+@pytest.mark.parametrize(
+    ("lone", "others", "want"),
+    [
+        pytest.param({"age": 7200, "mode": FUNCTION}, {}, "full", id="an old function"),
+        pytest.param({"age": 7200}, {}, "full", id="an old task"),
+        pytest.param({"timeout": "8h"}, {"timeout": "1m"}, "full", id="a far deadline"),
+        pytest.param({"age": 200}, {}, "emptiest", id="a slightly older task"),
+        pytest.param({"mode": FUNCTION}, {"timeout": "8h"}, "emptiest", id="functions that come and go"),
+        pytest.param({"age": 7200}, {"age": 7200}, "emptiest", id="all are old"),
+    ],
+)
+async def test_room_is_gathered_on_the_emptiest_pod_unless_its_runs_will_stay(shape, is_urgent, lone, others, want):
+    pods = {name: runtime_pod(name, capacity={"runs": 4}) for name in ("emptiest", "full")}
+    placed = [team_run(f"running-{number}", on=pods["full"], **others) for number in range(4)]
+    placed.append(team_run("lone", on=pods["emptiest"], **lone))
+    waiting = *whole_pod(shape, is_urgent=is_urgent), team_run("batch")
+    harness = await Harness(URGENT, *pods.values(), *placed, *waiting, kinds=WITHOUT_SHARES, queue=STANDING).start()
+    await harness.drive()
+    await checked_for(harness, 100)
+    (standing,) = harness.service.state.kept_places.standings
+    assert list(standing.kept) == [pods[want]["metadata"]["uid"]]
+    assert scheduled(harness) == (["batch"] if want == "full" else [])
 
 
 @pytest.mark.parametrize("popped", [0, 1, 2])
