@@ -139,8 +139,8 @@ async def _emptiest_plan(
     *,
     is_soft: bool,
 ) -> StandingPlan | None:
-    """Return the best plan outside `recipient.closed` that is at most `max_delay` later than `soonest`, or None."""
-    closed |= recipient.closed
+    """Return the best plan outside `maybe_closed` that is at most `max_delay` later than `soonest`, or None."""
+    closed |= recipient.maybe_closed
     within = soonest.time + max_delay
     is_open = closed.isdisjoint(soonest.kept)
     plan = soonest if is_open else await planner.soonest_plan(recipient, closed, is_soft=is_soft, within=within)
