@@ -48,6 +48,8 @@ EDITS: Final = (
     ),
     Edit("scheduler/preemption/preemption_test.go", r"\.ScheduleOne\(testCtx\)", r"\g<0>; swap.AfterCycle()"),
     Edit("*", r"(testCtx\.Scheduler)\.ScheduleOne\(", r"swap.Cycle(\1, "),
+    # This test reads a Pod's first message. Right after a start, the Pod could overtake its claim and its device class.
+    Edit("scheduler/filters/*", r'pod := st\.MakePod\(\)\.Name\("pod-with-dra-driver"\)', r"swap.AfterCycle(); \g<0>"),
     # A watch replaces the bind plugin that records nominations.
     Edit(_GROUP_PREEMPTION, r"(bindPlugin\.nnnInfo)\.Load\(", r"swap.Nominations(testCtx.Scheduler, &\1).Load("),
     # These checks read the memory of the Go scheduler: its active queue, attempts, calls of plugins and metrics.
