@@ -170,6 +170,15 @@ class DefaultWish(Protocol):
 
 
 @runtime_checkable
+class Distinguishing(Protocol):
+    """A filter that reads more of an item than its spec, such as its labels or its claims."""
+
+    def traits(self, members: Sequence[Item], view: View) -> Sequence[Hashable]:
+        """Return a value for each member of a tree. Members with equal specs and values are interchangeable."""
+        ...
+
+
+@runtime_checkable
 class CapacityFilter(Protocol):
     """A filter that compares requests with free capacity."""
 

@@ -18,6 +18,7 @@ from berth_server.framework.contracts import (
     Custom,
     CustomFilter,
     DefaultWish,
+    Distinguishing,
     Filter,
     Plugin,
     QueueOrder,
@@ -133,6 +134,11 @@ class Profile:
     def alike(self) -> list[tuple[Filter, Alike | None]]:
         """Each filter, paired with itself if it can say which parts of an item matter on a view, else with None."""
         return [(plugin, plugin if implements(plugin, Alike) else None) for plugin in self.filters]
+
+    @cached_property
+    def distinguishing(self) -> Mapping[str, Distinguishing]:
+        """The filters that read more of an item than its spec, by name."""
+        return implementers_by_name(self.filters, Distinguishing)
 
     @cached_property
     def reluctant(self) -> list[Reluctant]:

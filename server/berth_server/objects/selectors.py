@@ -6,7 +6,7 @@ fail. Namespaces and topology are handled elsewhere.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Hashable, Mapping, Sequence
 from dataclasses import field
 from enum import StrEnum
 from functools import lru_cache
@@ -125,6 +125,18 @@ class SelectingTerm:
 
 NOTHING: Final = Selector(None)
 EVERYTHING: Final = Selector(())
+
+
+_MAX_MATCHED_SELECTORS: Final = 32
+
+
+def as_selectors_see(label_sets: Sequence[Mapping[str, str]], selectors: Collection[Selector]) -> list[Hashable]:
+    """Return a value for each set of labels. No selector tells two sets with equal values apart."""
+    if len(selectors) <= _MAX_MATCHED_SELECTORS:
+        return [frozenset(each for each in selectors if each.matches(labels)) for labels in label_sets]
+    # With a selector for each set, matching would take quadratic time.
+    keys = sorted({requirement.key for each in selectors for requirement in each.requirements or ()})
+    return [tuple(map(labels.get, keys)) for labels in label_sets]
 
 
 def compile_selector(raw: object, path: str, faults: Faults) -> Selector | None:

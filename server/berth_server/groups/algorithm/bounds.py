@@ -9,7 +9,7 @@ sets of members of which a Node or a domain takes only one, because of a host po
 """
 
 from collections.abc import Hashable, Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 import numpy as np
@@ -19,6 +19,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded
 from berth_server.framework.fast_paths import Excluding
 from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.likeness import Likeness
 from berth_server.groups.model.outcome import Region
 from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.objects.frozen import Frozen, Mutable
@@ -29,30 +30,6 @@ from berth_server.state.view import Rows, View
 Mask = NDArray[np.bool_]
 _RowOrder = tuple[Hashable, int]
 """Identifies which candidate is in which row. Arrays from two views can be combined only if this value is equal."""
-_MAX_COMPARED_CLASSES: Final = 8
-"""A member is compared with at most this many earlier classes, so that members that all differ take linear time."""
-
-
-def classify(members: Sequence[Item], *, by_labels: bool) -> list[list[Item]]:
-    """Split members into classes of interchangeable members. With `by_labels`, their labels must be equal too."""
-    by_key: dict[Hashable, list[list[Item]]] = {}
-    for item in members:
-        labels = frozenset(item.labels.items()) if by_labels else None
-        # Specs are slow to compare, so a cheap key sorts the members first. Missing an equal class only costs time.
-        classes = by_key.setdefault((item.pool, item.requests, item.nominated, labels), [])
-        _add_to_class(item, classes)
-    return [members_of_class for classes in by_key.values() for members_of_class in classes]
-
-
-def _add_to_class(item: Item, classes: list[list[Item]]) -> None:
-    """Add the item to one of the latest classes that has its spec, or else to a new class."""
-    for members_of_class in classes[-_MAX_COMPARED_CLASSES:]:
-        spec = members_of_class[0].spec
-        # Replicas usually share one spec object, and identity is quick to check.
-        if spec is item.spec or spec == item.spec:
-            members_of_class.append(item)
-            return
-    classes.append([item])
 
 
 def count_copies_by_capacity(cycle: Cycle, most: int) -> Int64s:
@@ -102,7 +79,7 @@ async def regions_worth_trying(context: PlacementContext, group: Tree, regions: 
         return list(regions)
     # If no member depends on where the others go, placing a member can only take rows away from the others.
     is_monotone = all(context.is_independent(item) for item in members)
-    mask = await _Counter(context, regions, is_monotone).may_reach_minimum(group)
+    mask = await _Counter(context, regions, Likeness(context, members), is_monotone).may_reach_minimum(group)
     return [region for region, is_possible in zip(regions, mask, strict=True) if is_possible]
 
 
@@ -133,6 +110,7 @@ class _Counter(Frozen):
 
     _context: PlacementContext
     _regions: Sequence[Region]
+    _likeness: Likeness
     _is_monotone: bool
     """Whether placing a member can only take rows away from the others."""
 
@@ -169,7 +147,7 @@ class _Counter(Frozen):
         total = np.zeros(len(self._regions), np.int64)
         exclusions: dict[_ExclusionKey, _Exclusion] = {}
         regions_by_row_order: dict[_RowOrder, Rows] = {}
-        for members in classify(leaf.pending, by_labels=True):
+        for members in self._likeness.classify(leaf.pending):
             await self._context.pause()
             cycle = self._context.cycle(members[0])
             row_order = _row_order(cycle.view)

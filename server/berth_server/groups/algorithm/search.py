@@ -21,13 +21,13 @@ import msgspec
 
 from berth_server.framework.cycle import Cycle
 from berth_server.groups.algorithm.bounds import (
-    classify,
     count_copies_by_capacity,
     regions_worth_trying,
     rows_that_may_pass,
 )
 from berth_server.groups.algorithm.context import PinnedError, PlacementContext
 from berth_server.groups.algorithm.feasibility import failed_outcome, is_finished, is_unresolvable
+from berth_server.groups.algorithm.likeness import Likeness
 from berth_server.groups.algorithm.members import choose_claims, feasible_among, uids_best_first
 from berth_server.groups.model.outcome import EVERYWHERE, Outcome, OutcomeCode, Placed, Region, SearchEnd
 from berth_server.groups.model.tree import Leaf, Tree, leaves, pending_members
@@ -47,8 +47,8 @@ async def search(context: PlacementContext, root: Tree, regions: Sequence[Region
     members = pending_members(root)
     # Independent members can only take candidates away from each other. Affinity or spread can also add some.
     are_independent = all(context.is_independent(item) for item in members)
-    labels_matter = not are_independent or _may_be_selected_by_labels(context, members)
-    classes_by_leaf = {leaf.name: _split_into_classes(leaf, by_labels=labels_matter) for leaf in leaves(root)}
+    likeness = Likeness(context, members)
+    classes_by_leaf = {leaf.name: _split_into_classes(leaf, likeness) for leaf in leaves(root)}
     if not members:
         return SearchEnd.NOT_NEEDED
     if are_independent and _is_one_simple_class(root, classes_by_leaf):
@@ -71,24 +71,11 @@ async def search(context: PlacementContext, root: Tree, regions: Sequence[Region
     return SearchEnd.NOT_PROVEN if has_chosen_claims else SearchEnd.PROVEN
 
 
-def _may_be_selected_by_labels(context: PlacementContext, members: Sequence[Item]) -> bool:
-    """Whether a member or a placed item has an effect, such as an affinity, that could select members by their labels.
-
-    Labels often differ in each Pod, as an index does. Comparing them without need would give every member its own
-    class, and the search would try all their orders.
-    """
-    if any(item.effects for item in members):
-        return True
-    member_by_pool = {member.pool: member for member in members}
-    views = (context.trial.view(member) for member in member_by_pool.values())
-    return any(view.has_effects_anywhere for view in views)  # whether a placed item has an effect
-
-
-def _split_into_classes(leaf: Leaf, *, by_labels: bool) -> list[list[Item]]:
+def _split_into_classes(leaf: Leaf, likeness: Likeness) -> list[list[Item]]:
     """Split a leaf's pending members into classes. Required members, which come first, share no class with the rest."""
     required = leaf.pending[: len(leaf.required)]
     others = leaf.pending[len(leaf.required) :]
-    return classify(required, by_labels=by_labels) + classify(others, by_labels=by_labels)
+    return likeness.classify(required) + likeness.classify(others)
 
 
 def _is_one_simple_class(root: Tree, classes_by_leaf: Mapping[str, list[list[Item]]]) -> bool:

@@ -8,10 +8,12 @@ tried separately.
 from collections.abc import Hashable, Sequence
 from typing import Final
 
+from berth_server.groups.algorithm.likeness import Likeness
 from berth_server.groups.model.waves import most_done
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.groups.trees import Trees
 from berth_server.queue.unschedulable import Signature
 
 MOST_MEMBERS: Final = 256
@@ -29,11 +31,10 @@ def signature_of_tree(reader: Reader, top: Group, waiting: Sequence[Item]) -> Si
     """Return the signature of the tree below `top`, or None if it must be tried separately. Raises PluginError."""
     if not _can_share_verdict(reader, top, waiting):
         return None
-    with_labels = _must_compare_all_labels(reader, waiting)
     if _have_different_specs(waiting):
         return None  # the tree's message names one of its members, so other trees cannot share it
 
-    subtree = _subtree_signature(reader, top, with_labels=with_labels)
+    subtree = _subtree_signature(reader, top, Likeness(Trees(reader).context(""), waiting))
     if subtree is _MEMBERS_DIFFER:
         return None
     return (top.priority, *subtree)
@@ -61,47 +62,27 @@ def _have_different_specs(members: Sequence[Item]) -> bool:
     return any(item.spec != members[0].spec for item in members)
 
 
-def _must_compare_all_labels(reader: Reader, members: Sequence[Item]) -> bool:
-    """Whether a member may select other members. An item's own signature omits labels that no placed item selects."""
-    return any(_may_select_labels(reader, item) for item in members)
-
-
-def _may_select_labels(reader: Reader, item: Item) -> bool:
-    return bool(item.effects) or not reader.kind(item).eligibility.is_independent(item)
-
-
-def _subtree_signature(reader: Reader, group: Group, *, with_labels: bool) -> _SubtreeSignature:
+def _subtree_signature(reader: Reader, group: Group, likeness: Likeness) -> _SubtreeSignature:
     """Return the group's rules, followed by the signatures of its members or children."""
     if group.kind == POD_GROUP:
-        return _pod_group_signature(reader, group, with_labels=with_labels)
+        return _pod_group_signature(reader, group, likeness)
     children = reader.state.groups.children(group)
-    child_signatures = [_subtree_signature(reader, child, with_labels=with_labels) for child in children]
+    child_signatures = [_subtree_signature(reader, child, likeness) for child in children]
     if any(signature is _MEMBERS_DIFFER for signature in child_signatures):
         return _MEMBERS_DIFFER
     return (*_rules_of(group), *child_signatures)
 
 
-def _pod_group_signature(reader: Reader, group: Group, *, with_labels: bool) -> _SubtreeSignature:
+def _pod_group_signature(reader: Reader, group: Group, likeness: Likeness) -> _SubtreeSignature:
     members = [reader.state.items[uid] for uid in reader.state.groups.members(group)]
-    distinct_signatures: set[Hashable] = set()
-    for item in members:
-        repeats_first_member = item is not members[0] and _is_copy(item, members[0])
-        if repeats_first_member:
-            continue  # its signature is in the set already
-        labels = frozenset(item.labels.items()) if with_labels else None
-        distinct_signatures.add((item.pool, reader.signature(item), labels))
-
-    if len(distinct_signatures) > 1:
+    classes = likeness.classify(members)
+    if len(classes) > 1:
         return _MEMBERS_DIFFER
-    return (*_rules_of(group), len(members), *distinct_signatures)
+    examples = [min(equal, key=lambda item: item.name) for equal in classes]
+    signatures = [(item.pool, reader.signature(item), likeness.traits_of(item)) for item in examples]
+    return (*_rules_of(group), len(members), *signatures)
 
 
 def _rules_of(group: Group) -> _SubtreeSignature:
     """Return the group's minimum and its topology key."""
     return group.minimum, group.key
-
-
-def _is_copy(item: Item, other: Item) -> bool:
-    # Replicas usually share one spec object, and identity is quick to check.
-    has_same_spec = item.spec is other.spec or item.spec == other.spec
-    return has_same_spec and item.labels == other.labels

@@ -27,9 +27,9 @@ import numpy as np
 from typing_extensions import override
 
 from berth_server.framework.contracts import PluginError
-from berth_server.groups.algorithm.bounds import classify
 from berth_server.groups.algorithm.context import Pause, PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.algorithm.likeness import classify_by_spec
 from berth_server.groups.algorithm.recheck import place_again, placed_leaves
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Composite, Tree
@@ -175,7 +175,7 @@ class StandingPlanner:
     async def _blocker_test_for(self, recipient: Recipient) -> IsBlocker:
         """Return a function that says whether a placed item is a blocker for any member of the recipient."""
         examples = []
-        for equal_members in classify(recipient.members, by_labels=False):
+        for equal_members in classify_by_spec(recipient.members):
             await self.pause()
             item = equal_members[0]
             examples.append(self._reader.profile_of(item).with_defaults(item, self._state.view(item)))

@@ -12,8 +12,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from berth_server.framework.steering import creation_times
-from berth_server.groups.algorithm.bounds import classify
 from berth_server.groups.algorithm.context import Pause
+from berth_server.groups.algorithm.likeness import classify_by_spec
 from berth_server.kinds.pod.model.neighbours import is_being_set_up
 from berth_server.kinds.pod.model.node import NODES, facts_of
 from berth_server.objects.candidate import Candidate
@@ -54,7 +54,7 @@ class WaitingGangs:
         old = self._state.kept_places.waiting_gangs.get(recipient.entry.uid)
         new_after = old.new_after if old else min([arrival, *view.facet("before starts", _times_before_starts)])
         standing = build_standing(recipient, StandingPlan(), (), created_at=arrival, is_soft=True)
-        examples = tuple((equal[0].uid, len(equal)) for equal in classify(pods, by_labels=False))
+        examples = tuple((equal[0].uid, len(equal)) for equal in classify_by_spec(pods))
         self._store(WaitingGang(standing, examples, new_after))
 
     def forget(self, uid: str) -> None:

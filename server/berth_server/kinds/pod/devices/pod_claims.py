@@ -70,6 +70,12 @@ def pod_claims(item: Item, view: View) -> list[PodClaim] | DeviceRefusal:
     return list(by_key.values())
 
 
+def is_private(claim: Claim, item: Item, view: View) -> bool:
+    """Whether the claim was made for this Pod alone, and has yet to get its devices."""
+    is_own = claim.stored.controller == item.uid if claim.uid else not claim.name.startswith(OF_GROUP)
+    return is_own and claim.allocation is None and claim.key not in view.assumed(DYNAMIC_RESOURCES)
+
+
 def released_claims(view: View) -> frozenset[ClaimKey]:
     """Return the claims that count as deallocated in a what-if, because the what-if removes all their consumers."""
     # `removed` has what the what-if takes away. `departed` has the Pods that have ended, but that claims still name.

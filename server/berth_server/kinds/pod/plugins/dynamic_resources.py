@@ -26,7 +26,7 @@ from berth_server.kinds.pod.devices import claim_writes, explain, extended
 from berth_server.kinds.pod.devices.claim_writes import release
 from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.index import DeviceIndex
-from berth_server.kinds.pod.devices.pod_claims import pod_claims
+from berth_server.kinds.pod.devices.pod_claims import is_private, pod_claims
 from berth_server.kinds.pod.devices.pre_filter import demand_of
 from berth_server.kinds.pod.devices.reasons import REASONS, WORDS, DeviceReason, DeviceRefusal
 from berth_server.kinds.pod.devices.warm_up import index_devices, warm_up
@@ -109,6 +109,10 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score, WordedScore):
             return self.class_key(item)
         return requests, needs_of(item).extended, routing_of(item).allocates
 
+    def traits(self, members: Sequence[Item], view: View) -> Sequence[Hashable]:
+        """Return what the claims of each member ask for. A claim that is allocated or shared is unlike any other."""
+        return [_traits_of_claims(item, view) if _may_need_devices(item) else None for item in members]
+
     @override
     def filter(self, prepared: Demand, view: View, rows: Rows | slice) -> Codes:
         if isinstance(rows, slice):
@@ -183,6 +187,14 @@ def _may_need_devices(item: Item) -> bool:
     """Whether the Pod has ResourceClaims, or requests an extended resource that a DeviceClass may back."""
     needs = needs_of(item)
     return bool(needs.resource_claims or needs.extended)
+
+
+def _traits_of_claims(item: Item, view: View) -> Hashable:
+    found = pod_claims(item, view) if needs_of(item).resource_claims else []
+    if isinstance(found, DeviceRefusal):
+        return found.reason
+    claims = tuple(each.claim.requests if is_private(each.claim, item, view) else each.claim.key for each in found)
+    return claims, extended.find_extended_claim(view.index(DeviceIndex), item)
 
 
 def _requests_of_own_unallocated_claims(item: Item, view: View) -> tuple[Hashable, ...] | None:

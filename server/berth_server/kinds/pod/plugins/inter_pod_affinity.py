@@ -38,7 +38,7 @@ from berth_server.kinds.pod.plugins.nodes import Mask
 from berth_server.kinds.pod.related import NAMESPACE, namespace_labels
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
-from berth_server.objects.selectors import EVERYTHING, NOTHING
+from berth_server.objects.selectors import EVERYTHING, NOTHING, as_selectors_see
 from berth_server.queue.events import QueueingHints
 from berth_server.state.kept_places import KeptRow
 from berth_server.state.pool import Int64s
@@ -145,6 +145,15 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, WordedScore):
         if _existing_terms(item, view) or kept_places_repelling(item, view):
             return self.class_key(item)
         return None
+
+    def traits(self, members: Sequence[Item], view: View) -> Sequence[Hashable]:
+        """Return the terms that select each member: of placed Pods, of kept places and of other members."""
+        waiting = (*members, *(recipient for _row, recipient in view.kept_places))
+        specs = {id(item.spec): needs_of(item) for item in waiting if item.effects}
+        selectors = {placed.selector for needs in specs.values() for placed in needs.affinities.placed_terms}
+        by_waiting = as_selectors_see([item.labels for item in members], selectors)
+        by_placed = [frozenset(placed for placed, _ in _existing_terms(item, view)) for item in members]
+        return list(zip(by_waiting, by_placed, strict=True))
 
     @override
     def exclusions(self, item: Item, view: View) -> list[tuple[Term, str]]:

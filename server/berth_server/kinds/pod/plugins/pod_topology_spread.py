@@ -31,7 +31,7 @@ from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.plural import counted
-from berth_server.objects.selectors import Selector
+from berth_server.objects.selectors import Selector, as_selectors_see
 from berth_server.queue.events import QueueingHints
 from berth_server.state.domains import ABSENT
 from berth_server.state.pool import Int64s
@@ -120,10 +120,19 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score, WordedScore):
         if not needs.spreads and not needs.preferred_spreads and not self._hard_defaults:
             return None
 
-        constraints = (needs.spreads, needs.preferred_spreads, item.namespace, frozenset(item.labels.items()))
+        own = (*needs.spreads, *needs.preferred_spreads)
+        # Any label may select a Service, and so the selector of the defaults.
+        labels = tuple(spread.selector.matches(item.labels) for spread in own) or frozenset(item.labels.items())
+        constraints = (needs.spreads, needs.preferred_spreads, item.namespace, labels)
         # The controller matters only as the source of the default constraints' selector.
         controller = needs.controller if self._hard_defaults else None
         return constraints, needs.selector, needs.nodes, needs.tolerations, controller
+
+    def traits(self, members: Sequence[Item], view: View) -> Sequence[Hashable]:
+        """Return each member's hard default constraints, and the hard constraints that count the member."""
+        constraints = [needs_of(self.with_defaults(item, view)).spreads for item in members]
+        selectors = {spread.selector for spreads in constraints for spread in spreads}
+        return list(zip(constraints, as_selectors_see([item.labels for item in members], selectors), strict=True))
 
     @override
     def can_reject(self, prepared: _Spreading) -> bool:

@@ -12,9 +12,10 @@ from typing_extensions import override
 
 from berth_server.framework.contracts import Codes, Nearest
 from berth_server.framework.fast_paths import Alike
-from berth_server.kinds.run.spec import SESSION
+from berth_server.kinds.run.spec import SESSION, parsed
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
+from berth_server.objects.selectors import as_selectors_see
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.view import Rows, View
 
@@ -58,6 +59,13 @@ class ExistingRunAntiAffinity(Alike):
     def signature(self, item: Item, view: View) -> Hashable:
         """Return the labels if another Run's anti-affinity selects them, else None."""
         return None if self.prepare(item, view) is None else self.class_key(item)
+
+    def traits(self, members: Sequence[Item], view: View) -> Sequence[Hashable]:
+        """Return the rows from which each member is kept away, and the members' terms that select the member."""
+        selectors = {selector for item in members for selector in parsed(item).required_anti}
+        by_members = as_selectors_see([item.labels for item in members], selectors)
+        closed = (self.prepare(item, view) for item in members)
+        return list(zip(by_members, (b"" if rows is None else rows.tobytes() for rows in closed), strict=True))
 
     @override
     def filter(self, prepared: Rows, view: View, rows: Rows | slice) -> Codes:

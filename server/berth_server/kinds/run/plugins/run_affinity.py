@@ -18,7 +18,7 @@ from berth_server.kinds.run.spec import parsed
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
-from berth_server.objects.selectors import Operator, Selector
+from berth_server.objects.selectors import Operator, Selector, as_selectors_see
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.queue.screen import Pin
 from berth_server.state.view import Rows, View
@@ -103,6 +103,12 @@ class RunAffinity(Filter):
         spec = parsed(item)
         labels = frozenset(item.labels.items()) if spec.required_affinity else None
         return spec.required_affinity, spec.required_anti, labels
+
+    def traits(self, members: Sequence[Item], _view: View) -> Sequence[Hashable]:
+        """Return the members' terms that select each member."""
+        specs = map(parsed, members)
+        selectors = {selector for spec in specs for selector in (*spec.required_affinity, *spec.required_anti)}
+        return as_selectors_see([item.labels for item in members], selectors)
 
     @override
     def filter(self, prepared: _Terms, view: View, rows: Rows | slice) -> Codes:

@@ -1,0 +1,58 @@
+"""Decides which members of a tree are interchangeable. The search, the bounds and the queue all ask here.
+
+Members differ only by what a rule reads. For example, each Pod of an Indexed Job has a label with its index. The Pods
+are one class all the same, unless an affinity term or a spread constraint selects some of them and not the others.
+"""
+
+from collections.abc import Hashable, Sequence
+from typing import Final
+
+from berth_server.framework.cycle_state import guarded
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.objects.item import Item
+
+_MAX_COMPARED_CLASSES: Final = 8
+"""A member is compared with at most this many earlier classes, so that members that all differ take linear time."""
+
+
+class Likeness:
+    """Compares the members of one tree, on the cluster as it is now."""
+
+    def __init__(self, context: PlacementContext, members: Sequence[Item]) -> None:
+        """Pass all pending members, because one member's rule can tell two others apart. Raises PluginError."""
+        self._traits: dict[int, list[Hashable]] = {id(item): [] for item in members}
+        for example in {(item.pool, item.scheduler): item for item in members}.values():
+            view = context.trial.view(example)
+            of_kind = [item for item in members if item.kind == example.kind]
+            for name, plugin in context.profile_of(example).distinguishing.items():
+                for item, trait in zip(of_kind, guarded(name, plugin.traits, of_kind, view), strict=True):
+                    self._traits[id(item)].append(trait)
+
+    def traits_of(self, member: Item) -> Hashable:
+        """Return what the rules read of a member, apart from its spec."""
+        return member.max_run_time, member.passes_kept_capacity, *self._traits[id(member)]
+
+    def classify(self, members: Sequence[Item]) -> list[list[Item]]:
+        """Split some of the members into classes of interchangeable ones."""
+        return classify_by_spec(members, [self.traits_of(item) for item in members])
+
+
+def classify_by_spec(members: Sequence[Item], traits: Sequence[Hashable] = ()) -> list[list[Item]]:
+    """Split members into classes that ask for the same. If each member has a value in `traits`, those agree too."""
+    by_key: dict[Hashable, list[list[Item]]] = {}
+    for position, item in enumerate(members):
+        # Specs are slow to compare, so a cheap key sorts the members first. Missing an equal class only costs time.
+        key = item.pool, item.requests, item.nominated, traits[position] if traits else None
+        _add_to_class(item, by_key.setdefault(key, []))
+    return [members_of_class for classes in by_key.values() for members_of_class in classes]
+
+
+def _add_to_class(item: Item, classes: list[list[Item]]) -> None:
+    """Add the item to one of the latest classes that has its spec, or else to a new class."""
+    for members_of_class in classes[-_MAX_COMPARED_CLASSES:]:
+        spec = members_of_class[0].spec
+        # Replicas usually share one spec object, and identity is quick to check.
+        if spec is item.spec or spec == item.spec:
+            members_of_class.append(item)
+            return
+    classes.append([item])
