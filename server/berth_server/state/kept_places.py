@@ -23,7 +23,7 @@ candidates: see `framework.steering`. So does a `WaitingGang`, which names no ca
 The functions at the end give the records the form that filters need: the kept amounts on each row.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Hashable, Iterable, KeysView, Mapping
 from dataclasses import replace
 from enum import Enum
 from typing import Final
@@ -114,6 +114,11 @@ class Standing(Frozen):
     def blocks(self, priority: int) -> bool:
         """Whether the hard form counts against items of this priority."""
         return priority < self.priority if self.is_early else priority <= self.priority
+
+    def is_ended_by(self, placed_uids: KeysView[Hashable]) -> bool:
+        """Whether these items include as many members as the reservation has places for."""
+        places = max(len(self.assignments), 1)
+        return len(placed_uids) >= places and len(placed_uids & self.members) >= places
 
     @property
     def title(self) -> str:

@@ -128,6 +128,9 @@ class Trial:
         if not self._placed.items and not self._removed.items and self._departed is None:
             return view  # the trial changes nothing
         self._catch_up_with_state()
+        if view.standings:  # a recipient that the trial has placed must not count twice
+            placed_uids = self._placed.items.keys()
+            view.standings = tuple(each for each in view.standings if not each.is_ended_by(placed_uids))
 
         own_in_trial = self._placed.items.get(item.uid, _NOWHERE)
         overlay = Overlay(

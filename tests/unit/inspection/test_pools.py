@@ -9,6 +9,7 @@ from berth_server.api.paging import ListQuery
 from berth_server.api.runtimes import RuntimeShare
 from berth_server.auth import rights
 from berth_server.auth.authorizing_inspection import AuthorizingInspection
+from berth_server.config.file import QueueConfig
 from berth_server.inspection.pools import gauges, survey
 from berth_server.objects.clock import SECOND
 from berth_server.objects.related import Related
@@ -114,6 +115,32 @@ async def test_a_pod_has_a_state_and_a_next_step(objects, want_state, want_step)
     assert (pod.reason or pod.state, want_step in pod.next_step) == (want_state, True)
     assert (await only_pool(harness)).pod_states == ({want_state: 1} if want_state else {})
     assert (pod.overcommitted, len(harness.service.state.overcommits)) == (False, 0)
+
+
+@pytest.mark.parametrize(
+    "recipients",
+    [
+        pytest.param([run("a", requests={"runs": 4})], id="a large Run"),
+        pytest.param([run(name, requests={"runs": 4}) for name in "abc"], id="equal large Runs"),
+        pytest.param([run(name, mode={"session": {}}) for name in "abc"], id="sessions"),
+        pytest.param([pod_group(), *(member_run(name, requests={"runs": 4}) for name in "ab")], id="a gang"),
+        pytest.param([pod_group(), *(member_run(name, requests={"runs": 4}) for name in "abc")], id="an elastic gang"),
+    ],
+)
+async def test_kept_slots_are_free_once_their_recipient_has_a_new_pod(recipients):
+    pods = [runtime_pod(f"p{number}", capacity={"runs": 4}) for number in range(12)]
+    busy = [run(f"busy{number}", on=pod) for number, pod in enumerate(pods)]
+    harness = await started(*pods, *busy, *recipients)
+    await harness.drive()
+    await harness.advance(10)
+    await harness.service.standing.check(QueueConfig(reserve_after=1))
+    assert harness.service.state.kept_places.standings
+
+    for number in range(36):  # one for each free slot
+        harness.put(team_run(f"small{number}", age=0))
+    harness.pump()
+    backlog = (await only_pool(harness)).backlog
+    assert (backlog.lacking_pods, backlog.estimated) == (sum(each["kind"] == "Run" for each in recipients), False)
 
 
 async def test_the_pools_beyond_the_limit_of_work_are_estimated(monkeypatch):
