@@ -9,6 +9,7 @@ The life of a reservation:
 - `keeper`: makes reservations, in their two forms. Start here.
 - `creator`: plans and makes a new one.
 - `maintainer`: updates, moves and ends the existing ones.
+- `concerns`: whether anything has changed that is worth a new plan.
 - `records`: stores the reservations in the state.
 
 Who gets one, and for how long:
@@ -22,6 +23,7 @@ Who gets one, and for how long:
 Where it goes:
 
 - `planner`: chooses the candidates on which a recipient will fit soonest.
+- `reach`: which candidates an item could use at all.
 - `gathering`: finds where a part of a gang fits now.
 - `forecast`: predicts when the running items end.
 - `waiting_gangs`: records what each gang needs, so that new Nodes are used last without any planning.

@@ -1,8 +1,9 @@
 """Keeps the existing standing reservations up to date, and ends those that no longer help their recipient.
 
 Each check updates a reservation's expected start, or gives the reservation up after `giveUpAfter` without progress.
-Every REVIEW_SECONDS the check also reviews the plan: it plans again, and moves the reservation if other candidates are
-better. For example, the kept Node still runs a long Job, while another Node has become almost empty.
+Every REVIEW_SECONDS the check also reviews the plan. If anything that concerns the reservation has changed, it plans
+again, and moves the reservation if other candidates are better. For example, the kept Node still runs a long Job, while
+another Node has become almost empty.
 
 Any `await` here may pause, and the reservation may end meanwhile because its recipient is placed.
 
@@ -14,6 +15,7 @@ identity of that object tells whether the reservation is still the same.
 from dataclasses import replace
 
 from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.standing.concerns import Concerns
 from berth_server.placement.standing.gathering import gather_places
 from berth_server.placement.standing.planner import StandingPlan, StandingPlanner
 from berth_server.placement.standing.progress import REVIEW_SECONDS, StandingProgress
@@ -37,6 +39,7 @@ class StandingMaintainer:
         self._recipients = recipients
         self._rules = rules
         self._records = records
+        self._concerns = Concerns(context)
 
     async def maintain_all(self, planner: StandingPlanner) -> list[int]:
         """Update or end each reservation. Return the priorities of the hard ones that were given up."""
@@ -121,11 +124,15 @@ class StandingMaintainer:
 
         # A hard reservation may not move to an autoscaler's Nodes, or to candidates that were kept too long in vain.
         excluded_candidates = await self._rules.closed_candidates(recipient, planner, is_soft=progress.is_soft)
+        if not self._concerns.has_changed(recipient, excluded_candidates):
+            return True
+        await self._concerns.watch(recipient, excluded_candidates, planner.pause)
         alternative = await planner.soonest_plan(recipient, excluded_candidates, is_soft=progress.is_soft)
         current_plan = await planner.revalidate(progress.plan, recipient, is_soft=progress.is_soft)
         is_moving = await self._should_move(recipient, current_plan, alternative, planner)
         plan = alternative if is_moving else current_plan
         gathered = await gather_places(self._reader, recipient, planner.pause)
+        self._concerns.note_planned(recipient)
 
         old = self._standing_unless_replaced(uid, progress)
         if old is None:

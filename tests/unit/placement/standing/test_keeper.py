@@ -116,6 +116,37 @@ async def test_the_next_review_comes_a_whole_period_after_the_last():
     assert places(await checked(harness, 1)) == {"big": ["b"]}
 
 
+PICKY = pod_json("big", cpu="4", nodeSelector={RACK: "a"}, **avoiding("noisy"))
+
+
+@pytest.mark.parametrize(
+    ("things", "want_plan"),
+    [
+        pytest.param([], False, id="nothing"),
+        pytest.param([on("b")], False, id="a Pod on a Node that is not selected"),
+        pytest.param([on("a-small")], False, id="a Pod on a Node that is too small"),
+        pytest.param([pod_json("new", nodeSelector={RACK: "b"})], False, id="a Pod that Berth places elsewhere"),
+        pytest.param([on("a2", name="new")], True, id="a Pod on a usable Node"),
+        pytest.param([on("b", labels={"app": "noisy"})], True, id="a Pod that its anti-affinity selects"),
+        pytest.param(nodes("a3", cpu="3"), True, id="a Node"),
+    ],
+)
+async def test_a_review_plans_again_only_if_what_came_or_went_concerns_the_reservation(things, want_plan, monkeypatch):
+    cluster = [*nodes("a1", "a2", "b"), *nodes("a-small", cpu="2"), on("a1"), on("a2")]
+    harness = await checked(await started(*cluster, PICKY), REVIEW_SECONDS)
+    plans = []
+    plan = StandingPlanner.soonest_plan
+    monkeypatch.setattr(StandingPlanner, "soonest_plan", lambda *all_, **more: plans.append(1) or plan(*all_, **more))
+
+    harness.api.load(things)
+    await checked(harness, REVIEW_SECONDS)
+    assert len(plans) == want_plan
+    for thing in things:
+        await harness.delete(thing["kind"], thing["metadata"]["name"], thing["metadata"].get("namespace", ""))
+    await checked(harness, REVIEW_SECONDS)
+    assert len(plans) == 2 * want_plan
+
+
 def cordon(harness):
     return harness.change("Node", "a", {"spec": {"unschedulable": True}}, "")
 
