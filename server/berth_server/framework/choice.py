@@ -71,7 +71,7 @@ def _least_reluctant_row(cycle: Cycle, best_row: int, feasible: Rows | None) -> 
         reluctance = plugin.reluctance(cycle.item, cycle.view)
         if reluctance is not None:
             reluctances.append(reluctance)
-    if not reluctances:
+    if not any(reluctance[best_row] for reluctance in reluctances):
         return best_row
     rows = _feasible_rows(cycle, feasible)
     totals = np.sum(reluctances, axis=0)[rows]

@@ -1,12 +1,15 @@
 """Pauses the Runtime Pods whose Runs keep failing, if `kinds.run.pauseFailingPods` is set.
 
 A ready Pod with a full disk fails each Run at once, so it always has free slots, and would get most of a backlog. As
-under the brake, a paused Pod gets one Run at a time, as a *probe*, and the first success ends the pause. Like a
-refusal, a pause is forgotten MEMORY_SECONDS after its last failure.
+under the brake, a paused Pod gets one Run at a time, as a *probe*, and the first success ends the pause.
+
+A quiet pool sends no probe, and a probe may hang. So a pause also ends MEMORY_SECONDS after its last failure. Only a
+success clears the count of failures, so a Pod that is still broken is paused again by the next one.
 
 Every replica follows the failures, so a new leader knows of them.
 """
 
+from collections import Counter
 from typing import Final
 
 from berth_server.api.ports import ObjectRef
@@ -28,6 +31,7 @@ LONGEST_DELAY_SECONDS: Final = 60.0
 _FAILED_PHASES: Final = ("Failed", "Timeout")
 _GOOD_PHASES: Final = ("Succeeded", "Ready")
 """A session or a function is Ready once it has started well, and may never end."""
+_CLAIMED_PHASES: Final = ("Running", *_GOOD_PHASES, *_FAILED_PHASES)
 _FEWER_PODS: Final = (ChangeKind.CANDIDATE_REMOVED, ChangeKind.CANDIDATE_UNAVAILABLE, ChangeKind.CANDIDATE_CAPACITY)
 
 
@@ -54,8 +58,10 @@ class FailingPods:
         self._pauses = context.state.indexes.get(Pauses)
         self._streaks: dict[str, _Streak] = {}
         """By the UID of the Pod."""
+        self.claim_counts: Counter[str] = Counter()
+        """How many Runs each Pod has claimed, by its UID. This tells a slow Pod from one that is stuck."""
         self._delays = context.timers.deadlines(self._allow_probe)
-        self._expiries = context.timers.deadlines(self._forget)
+        self._expiries = context.timers.deadlines(self._resume)
         context.ingest.subscribe(self._updated)
 
     def _updated(self, change: Update) -> None:
@@ -64,6 +70,7 @@ class FailingPods:
         for event in change.events:
             if event.change is ChangeKind.CANDIDATE_REMOVED:
                 self._forget(event.subject)
+                self.claim_counts.pop(event.subject, None)
             if event.change in _FEWER_PODS:
                 self._resume_beyond_half(event.pool)
             if event.change is ChangeKind.CAPACITY_RELEASED and event.subject in self._pauses.of(event.pool):
@@ -78,6 +85,8 @@ class FailingPods:
         if pod is None:
             return
         is_retried = before.uses_capacity and after.attempt > max(before.attempt, 1)
+        if before.phase not in _CLAIMED_PHASES and (after.phase in _CLAIMED_PHASES or is_retried):
+            self.claim_counts[pod.uid] += 1
         if after.phase in _GOOD_PHASES and after.phase != before.phase:
             self._forget(pod.uid)
         elif after.phase in _FAILED_PHASES or is_retried:
@@ -149,7 +158,7 @@ class FailingPods:
     def _resume_beyond_half(self, pool: PoolKey) -> None:
         if paused := list(self._pauses.of(pool)):
             for pod_uid in paused[self._most_paused(pool) :]:
-                self._forget(pod_uid)
+                self._resume(pod_uid)
 
     def _most_paused(self, pool: PoolKey) -> int:
         return len(self._working_pods(pool)) // 2
@@ -160,9 +169,15 @@ class FailingPods:
         return [pod for pod in pods if self._state.availability(pod) == AVAILABLE and (pod.capacity or {}).get(SLOTS)]
 
     def _forget(self, pod_uid: str) -> None:
-        streak = self._streaks.pop(pod_uid, None)
+        self._resume(pod_uid)
+        self._streaks.pop(pod_uid, None)
+
+    def _resume(self, pod_uid: str) -> None:
+        """End the Pod's pause, if any, but keep its count of failures."""
+        streak = self._streaks.get(pod_uid)
         if streak is None or not streak.delays:
             return
+        streak.delays = 0
         self._delays.cancel(pod_uid)
         self._expiries.cancel(pod_uid)
         self._state.remove_related((streak.pod.pool.kind, PAUSE, streak.pod.namespace, pod_uid))

@@ -80,8 +80,15 @@ class Rescuer:
                 yield item
 
     def _assignment_of(self, item: Item) -> Hashable:
-        """A Pod that has become ready again gets a whole new minute."""
-        return item.uid, item.attempt, item.assigned_uid or item.assigned_name, fate_of(self._reader, item) is None
+        """A Pod gets a whole new minute when it becomes ready again, and a ready Pod with each Run that it claims.
+
+        runtimed fetches the source of one Run before it claims the next, so a healthy Pod may need minutes for all.
+        """
+        is_claimable = fate_of(self._reader, item) is None
+        claim_count = 0
+        if self._failing_pods is not None and is_claimable:
+            claim_count = self._failing_pods.claim_counts[self._reader.state.occupancy.assigned_to(item) or ""]
+        return item.uid, item.attempt, item.assigned_uid or item.assigned_name, is_claimable, claim_count
 
     def _is_overdue(self, item: Item) -> bool:
         now = self._reader.clock.monotonic()

@@ -70,6 +70,44 @@ async def test_when_a_pod_is_paused(config, on_well, on_sick, want):
     assert (paused(harness), harness.metric("berth_paused_runtime_pods")) == (want, len(want))
 
 
+@pytest.mark.parametrize("end", "FTR")
+async def test_later_updates_of_a_failed_run_are_no_further_failures(end):
+    harness = await Harness(SICK, WELL, run("r", on=SICK), config=ON).start()
+    await end_runs(harness, SICK, "F" * 8)
+    await harness.set_status("Run", "r", **ENDS[end])
+    await harness.label("Run", "r", seen="yes")
+    harness.pump()
+    assert paused(harness) == []
+    await end_runs(harness, SICK, "F")
+    assert paused(harness) == ["sick"]
+
+
+@pytest.mark.parametrize(("ends", "want"), [("F", ["sick"]), ("SF", [])], ids=["still broken", "repaired"])
+@pytest.mark.parametrize("is_expired", [True, False], ids=["expired", "the only Pod"])
+async def test_only_a_success_clears_the_count(is_expired, ends, want):
+    harness = await with_sick_pod()
+    if is_expired:
+        await harness.advance(600)
+    else:
+        for ready in ("False", "True"):
+            await harness.set_ready("well", ready)
+            harness.pump()
+    assert paused(harness) == []
+    await end_runs(harness, SICK, ends)
+    assert paused(harness) == want
+
+
+@pytest.mark.parametrize("mode", ["task", "session"])
+async def test_a_paused_pod_is_used_last(mode):
+    harness = await with_sick_pod(workspace("v", bound="well"), workspace("w", bound="well"))
+    await harness.advance(1)
+    for name in "ab":
+        harness.put(run(name, mode={mode: {}}))
+    harness.pump()
+    await harness.drive()
+    assert harness.placements() == {"ns/a": "ns/well", "ns/b": "ns/sick"}
+
+
 async def test_probes_come_one_at_a_time_until_one_succeeds():
     harness = await with_sick_pod(BUSY, run("long", on=SICK), *(run(f"r{number:02}") for number in range(12)))
     for number, delay in enumerate((1, 2, 4, 8, 16, 32, 60, 60)):
@@ -173,12 +211,66 @@ async def test_an_event_and_why_show_the_pause():
 )
 async def test_a_ready_pod_loses_a_run_that_it_does_not_claim(config, phase, want):
     harness = await Harness(SICK, WELL, run("r", on=SICK, phase=phase), config=config).start()
-    for _ in range(16):
+    await check_for(harness, 80)
+    assert (paused(harness), former_pods(harness.item("r"))) == (want, want)
+    assert harness.status("r")["assignedPod"] == ("well" if want else "sick")
+
+
+async def check_for(harness, seconds):
+    for _ in range(seconds // 5):
+        harness.pump()
         harness.service.recovery.rescuer.check()
         await harness.advance(5)
         await harness.drive()
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "want"),
+    [
+        pytest.param("Scheduled", {"phase": "Running"}, [], id="long Runs"),
+        pytest.param("Scheduled", {"phase": "Ready"}, [], id="functions"),
+        pytest.param("Scheduled", ENDS["S"], [], id="Runs that end between two checks"),
+        pytest.param("Scheduled", ENDS["F"], [], id="sources that cannot be fetched"),
+        pytest.param("Scheduled", {"message": "x"}, ["sick"], id="an update is no claim"),
+        pytest.param("Scheduled", ENDS["C"], ["sick"], id="nor a cancellation"),
+        pytest.param("Running", ENDS["S"], ["sick"], id="nor the end of an older Run"),
+    ],
+)
+async def test_a_pod_keeps_its_runs_for_as_long_as_it_claims_others(before, after, want):
+    others = [run(name, on=SICK, phase=before) for name in "abc"]
+    harness = await Harness(SICK, WELL, BUSY, *others, run("r", on=SICK, phase="Scheduled"), config=ON).start()
+    for name in "abc":
+        await check_for(harness, 25)
+        await harness.set_status("Run", name, **after)
     assert (paused(harness), former_pods(harness.item("r"))) == (want, want)
-    assert harness.status("r")["assignedPod"] == ("well" if want else "sick")
+    if not want:
+        await check_for(harness, 70)
+        assert former_pods(harness.item("r")) == ["sick"]
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("minutes", [1, 5, 15], ids="Runs of {} min".format)
+async def test_a_quiet_pool_loses_few_runs_and_uses_a_repaired_pod(minutes):
+    """A Run arrives each minute. p0 fails each at once, until it is repaired after 600 minutes."""
+    pods = [runtime_pod(f"p{number}", capacity={"runs": 8}) for number in range(4)]
+    harness = await Harness(*pods, config=ON).start()
+    on_p0 = Counter()
+    for minute in range(630):
+        if f"ns/{minute - minutes}" in harness.service.state.items:
+            await harness.set_status("Run", str(minute - minutes), phase="Succeeded")
+            await harness.delete("Run", str(minute - minutes))
+        harness.put(run(str(minute)))
+        harness.pump()
+        await harness.drive()
+        if harness.status(str(minute))["assignedPod"] == "p0":
+            on_p0["failed" if minute < 600 else "repaired"] += 1
+            if minute < 600:
+                await harness.set_status("Run", str(minute), phase="Failed")
+                await harness.delete("Run", str(minute))
+        harness.pump()
+        await harness.advance(60)
+    assert on_p0["failed"] <= 100
+    assert on_p0["repaired"] >= 5
 
 
 async def play_backlog(seed, config, broken, own_failures):

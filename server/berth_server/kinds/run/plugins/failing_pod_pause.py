@@ -23,6 +23,8 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 _PAUSED: Final = 1
+_RELUCTANCE: Final = 2**32
+"""Outweighs any number of workspaces on a healthy Pod, which a session avoids too."""
 
 
 class FailingPodPause(Alike):
@@ -52,10 +54,10 @@ class FailingPodPause(Alike):
             codes[[row for row in rows if used[row] <= pauses[view.columns.uids[row]].probe_at_slots]] = FEASIBLE
         return codes
 
-    def reluctance(self, item: Item, view: View) -> Int64s | None:
-        """Implement `Reluctant`: a gang that may need a paused Pod uses that Pod last."""
-        rows = _paused_rows(view) if item.group is not None else []
-        return np.bincount(rows, minlength=len(view.columns)) if rows else None
+    def reluctance(self, item: Item, view: View) -> Int64s | None:  # noqa: ARG002 - the same for all Runs
+        """Implement `Reluctant`: a paused Pod is used last. It is empty, so it would have the best score."""
+        rows = _paused_rows(view)
+        return _RELUCTANCE * np.bincount(rows, minlength=len(view.columns)) if rows else None
 
     @override
     def class_key(self, item: Item) -> Hashable:
