@@ -28,6 +28,7 @@ from testkit.pods import pod_json
 ADAPTER = "vpc.amazonaws.com/efa"
 TYPE = "node.kubernetes.io/instance-type"
 BOTH = {GPU: "1", ADAPTER: "1"}
+TRUNK = {"vpc.amazonaws.com/has-trunk-attached": "true"}
 IMAGE = {"status": {"images": [{"names": ["main:1"], "sizeBytes": 900_000_000}]}}
 
 PRIORITIES = {"lower": -1, "equal": 0, "higher": 1}
@@ -116,6 +117,9 @@ GROWTH = {
     "gangs-wait-for-other-pools": ([*in_pool("a", "a"), *in_pool("b", "b")], {}, {}, 0, STARTS),
     "label-of-aws": ([], {GPU: "1"}, {"k8s.amazonaws.com/accelerator": "l4"}, 0, STARTS),
     "label-of-scaleway": ([], {GPU: "1"}, {"k8s.scw.cloud/gpu": "true"}, 0, STARTS),
+    "label-of-tencent": ([], {GPU: "1"}, {"nvidia-device-enable": "enable"}, 0, STARTS),
+    "label-for-the-adapter": ([], BOTH, TRUNK, 0, WAITS),
+    "label-for-the-only-device": ([], {ADAPTER: "1"}, TRUNK, 0, STARTS),
     "plain-label": ([], {GPU: "1"}, {"gpu": "true"}, 0, STARTS),
     "label-for-one-of-two": ([], BOTH, {GPU: "true"}, 0, STARTS),
     "no-evidence": ([], BOTH, {}, 0, WAITS),
@@ -138,6 +142,14 @@ async def test_a_small_pod_follows_each_new_node(others, devices, labels, priori
     assert ([placed[f"web{number}"] for number in range(3)], await has_started(harness)) == (want_nodes, want)
 
 
+def beside_new_nodes(*devices, **node):
+    return [empty("a"), added("b", **node), added("c", **node), *gang_with(dict.fromkeys(devices, "1"))]
+
+
+def without_adapters(accelerator, adapter):
+    return beside_new_nodes(accelerator, adapter, offers={adapter: "0"})
+
+
 FREE = [empty(name, pool=name) for name in "abc"]
 JOB = pod_json("job", on="a")
 WITH_ADAPTERS = [added(name, offers={ADAPTER: "1"}, labels={TYPE: "t"}) for name in "abc"]
@@ -152,6 +164,14 @@ SPREADING = {
     "between-two-gangs": ([*FREE, *UNEQUAL_GANGS], "service", 0, "aac"),
     "new-nodes-without-gpus": ([empty("a"), added("b"), added("c"), *gang_with({GPU: "1"})], "apart", 0, "abc"),
     "new-nodes-with-only-adapters": ([*WITH_ADAPTERS, *gang_with(BOTH)], "service", 0, "abc"),
+    "zero-rdma-adapters": (without_adapters(GPU, "rdma/hca"), "apart", 0, "abc"),
+    "zero-adapters-of-intel": (without_adapters(GPU, "intel.com/sriov_netdevice"), "apart", 0, "abc"),
+    "zero-adapters-of-nvidia": (without_adapters(GPU, "nvidia.com/hostdev"), "apart", 0, "abc"),
+    "zero-adapters-for-mig": (without_adapters("nvidia.com/mig-1g.10gb", ADAPTER), "apart", 0, "abc"),
+    "zero-adapters-for-a-renamed-gpu": (without_adapters("nvidia.com/a100", ADAPTER), "apart", 0, "abc"),
+    "zero-adapters-for-neuron": (without_adapters("aws.amazon.com/neuron", ADAPTER), "apart", 0, "abc"),
+    "label-of-the-adapters-vendor": (beside_new_nodes(*BOTH, labels=TRUNK), "apart", 0, "abc"),
+    "only-the-adapter-is-late": (beside_new_nodes(*BOTH, offers={GPU: "1", ADAPTER: "0"}), "apart", 0, "aaa"),
 }
 
 

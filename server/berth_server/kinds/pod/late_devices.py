@@ -9,7 +9,7 @@ keeps such a Node for a gang, and `berth why` takes it as the example. There are
 """
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from functools import lru_cache, partial
 from math import inf
 from typing import Final, NamedTuple
@@ -29,6 +29,7 @@ _ACCELERATOR_NAMES: Final = (
     "gpu",  # Scaleway, OVH, Magnum
     "gpu-node",  # Civo, DigitalOcean, Hetzner
     "gpu-brand",  # DigitalOcean
+    "nvidia-device-enable",  # Tencent
     "nvidia_name",  # Alibaba, Baidu
     "instance-(gpu-name|gpu-count|accelerator-name)",  # Karpenter on AWS
     "sku-gpu-name",  # Karpenter on Azure
@@ -37,7 +38,14 @@ _ACCELERATOR_NAMES: Final = (
 _ACCELERATOR_NAME: Final = re.compile("|".join(_ACCELERATOR_NAMES))
 _GPU_VENDORS: Final = ("nvidia.com", "amd.com", "intel.com")
 """A label such as `amd.com/gpu` promises no device of another vendor."""
-_DENIALS: Final = ("false", "no", "none", "0")
+_DENIALS: Final = ("false", "no", "none", "0", "disable")
+_ACCELERATOR_RESOURCE: Final = re.compile(
+    r"gpu|/(mig-|tpu|npu|neuron|gaudi|ascend|vcuda)"
+    r"|^nvidia\.com/[a-z]{1,3}-?\d+[a-z]?(\b|_)",  # a GPU that is named after its model, such as a100
+    re.IGNORECASE,
+)
+_ADAPTER_RESOURCE: Final = re.compile(r"rdma|roce|sriov|/(ib|mlx|cx|nic|net|eth|vf)-?\d")
+"""Operators choose the names of network adapters, which may then look like those of GPUs: `nvidia.com/ib0`."""
 
 
 class _Evidence(NamedTuple):
@@ -48,12 +56,28 @@ class _Evidence(NamedTuple):
     """When the first Node of the type without the resource was created, or -inf if the type promises nothing."""
 
 
-def expects_devices(view: View, resources: Iterable[str], new_after: float = inf) -> Mask:
+def expects_devices(view: View, resources: Sequence[str], new_after: float = inf) -> Mask:
     """Return the Nodes that will probably report those of a Pod's extended `resources` that they lack.
 
-    Evidence for one resource counts for all, because no label announces the network adapter that comes with a GPU.
+    Evidence for a GPU counts for all resources, because no label announces the network adapter that comes with it.
+    Evidence for the adapter promises no GPU: its plugin may run on every Node, and report 0.
     The Nodes that were created after `new_after` may still be starting, so they do not speak against their type.
     """
+    expects = _has_evidence(view, resources, new_after)
+    if accelerators := list(filter(is_accelerator, resources)):
+        columns = view.columns
+        indexes = [columns.resources[name] for name in accelerators if name in columns.resources]
+        has_accelerator = (columns.capacity[indexes] > 0).any(axis=0)
+        expects &= has_accelerator | _has_evidence(view, accelerators, new_after)
+    return expects
+
+
+def is_accelerator(resource: str) -> bool:
+    """Guess from its name whether an extended resource is a GPU or a similar device, or a part of one."""
+    return bool(_ACCELERATOR_RESOURCE.search(resource)) and not _ADAPTER_RESOURCE.search(resource)
+
+
+def _has_evidence(view: View, resources: Sequence[str], new_after: float) -> Mask:
     expects = np.zeros(len(view.columns), np.bool_)
     for resource in resources:
         name = ("expects", resource, view.pool.capacity_generation)
