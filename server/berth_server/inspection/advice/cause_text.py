@@ -45,6 +45,7 @@ from berth_server.inspection.advice.wording import (
     template_values,
     templates_for,
 )
+from berth_server.kinds.pod.late_devices import is_accelerator
 from berth_server.kinds.pod.messages import PHRASES
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.objects import POD
@@ -181,7 +182,7 @@ def facts_of_cause(rejections: NodeRejections, cause: RuledOut, row: int) -> Ite
     if reason == STARTING:
         yield "A new Node usually gets ready within minutes, so wait before you change anything."
     if reason == NO_RESOURCE and is_extended(cause.resource) and rejections.without_resource(cause.resource).all():
-        yield "If a Node has the hardware, its device plugin is probably missing, or does not tolerate a taint."
+        yield from _describe_missing_device(rejections, cause.resource)
     if reason in VOLUME_REACH:
         yield from volumes.advise_on_lost_nodes(rejections.item, rejections.view)
     if _does_spread_matter(rejections, reason):
@@ -191,6 +192,21 @@ def facts_of_cause(rejections: NodeRejections, cause: RuledOut, row: int) -> Ite
     if other_obstacles:
         node = rejections.view.pool.candidates()[row]
         yield f"Also in the way on {node.name}: {other_obstacles}."
+
+
+def _describe_missing_device(rejections: NodeRejections, resource: str) -> Iterator[str]:
+    """A working plugin may offer the device under another name, as with time slices or MIG."""
+    columns = rejections.view.columns
+    offered = {name for name, index in columns.resources.items() if (columns.capacity[index] > 0).any()}
+    unrequested = sorted(offered - dict(rejections.item.requests).keys())
+    of_same_sort = [name for name in unrequested if is_accelerator(name) == is_accelerator(resource)]
+    vendor, _, _device = resource.partition("/")
+    of_same_vendor = [name for name in of_same_sort if name.startswith(f"{vendor}/")]
+
+    if of_same_vendor or (of_same_sort and is_accelerator(resource)):
+        yield f"Nodes offer {join_first_few(of_same_vendor or of_same_sort, ', ')} instead."
+    if not of_same_vendor:
+        yield "If a Node has the hardware, its device plugin is probably missing, or does not tolerate a taint."
 
 
 def _describe_example(rejections: NodeRejections, cause: RuledOut, row: int) -> Iterator[str]:

@@ -77,10 +77,10 @@ def check_single(reservation: Reservation) -> None:
 
 
 def group_not_found(reader: Reader, item: Item) -> str:
-    """Return the status message of a member whose PodGroup is unknown."""
+    """Return the status message of a member whose PodGroup is unknown. `berth why` groups equal messages."""
     watched = POD_GROUP in reader.kinds.followed
     cause = "does not exist" if watched else "this server does not watch: see `groups` in its configuration"
-    return f"{item.title} names PodGroup {item.namespace}/{item.group}, which {cause}"
+    return f"the {item.kind} names PodGroup {item.namespace}/{item.group}, which {cause}"
 
 
 def not_eligible(item: Item, why: Ineligibility) -> PlacementError:

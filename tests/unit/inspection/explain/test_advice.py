@@ -2,14 +2,15 @@
 
 import pytest
 
-from testkit.explaining.asking import why
+from berth_server.api.explanation import ExplainPendingRequest
+from testkit.explaining.asking import started, why
 from testkit.explaining.controllers import APP, owned_by_name, revision, stateful_set
 from testkit.explaining.remedies import REQUIRED
 from testkit.explaining.troubles import with_metadata
 from testkit.explaining.waiting_pods import APART, ZONE, tainted
-from testkit.groups.group_objects import pod_group
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.objects.volumes import HOSTNAME, STATIC, free_volume, mounts, waiting_claim
-from testkit.pods import claim_json, class_json, node_json, pod_json, storage_json
+from testkit.pods import claim_json, class_json, node_json, pod_json, stage, storage_json
 
 OS = "kubernetes.io/os"
 POOL = "karpenter.sh/nodepool"
@@ -231,3 +232,34 @@ async def test_a_lower_request_is_exact_and_can_be_compared(memory, want):
     node["status"]["allocatable"]["memory"] = memory
     answer = await why(node, pod_json("p", containers=[main]))
     assert answer.would_fit_if == [f"requests of at most {want} memory per Pod"]
+
+
+@pytest.mark.parametrize(
+    ("requested", "offered", "amount", "want_named", "want_plugin_blamed"),
+    [
+        pytest.param("nvidia.com/gpu", "nvidia.com/gpu.shared", "4", True, False, id="time slices"),
+        pytest.param("nvidia.com/gpu", "nvidia.com/mig-1g.10gb", "4", True, False, id="MIG"),
+        pytest.param("nvidia.com/mig-1g.10gb", "nvidia.com/gpu", "4", True, False, id="no MIG"),
+        pytest.param("rdma/hca", "rdma/hca_shared", "4", True, False, id="another adapter"),
+        pytest.param("nvidia.com/gpu", "amd.com/gpu", "4", True, True, id="another vendor"),
+        pytest.param("nvidia.com/gpu", "nvidia.com/gpu.shared", "0", False, True, id="none of them"),
+        pytest.param("nvidia.com/gpu", "nvidia.com/hostdev", "4", False, True, id="an adapter is no GPU"),
+        pytest.param("nvidia.com/hostdev", "nvidia.com/gpu", "4", False, True, id="a GPU is no adapter"),
+        pytest.param("rdma/hca", "example.com/dongle", "4", False, True, id="unrelated"),
+    ],
+)
+async def test_what_nodes_offer_in_place_of_a_resource(requested, offered, amount, want_named, want_plugin_blamed):
+    node = node_json()
+    node["status"]["allocatable"][offered] = amount
+    pod = pod_json("p", containers=[{"name": "main", "resources": {"requests": {requested: "1"}}}])
+    said = str(await why(node, pod))
+    assert (f"Nodes offer {offered} instead" in said, "device plugin" in said) == (want_named, want_plugin_blamed)
+
+
+@pytest.mark.parametrize("is_watched", [True, False], ids=["missing", "not watched"])
+async def test_the_members_of_an_unknown_group_have_one_cause(is_watched):
+    things = [node_json(), *(member_pod(name) for name in "abc")]
+    harness = await (started(things) if is_watched else stage(*things))
+    await harness.drive()
+    (cause,) = (await harness.inspector.explain_pending(ExplainPendingRequest())).causes
+    assert (cause.count, "names PodGroup ns/g" in cause.summary) == (3, True)
