@@ -87,9 +87,11 @@ lock-check: venv ## Fail when a lock no longer satisfies what it was made from
 	@$(UV) pip sync --quiet --python .venv-proto/bin/python --require-hashes requirements/proto.lock
 	@touch $@
 
-# $(call generate,DIRECTORY): what proto/ gives, into DIRECTORY/berth/v1.
+# $(call generate,DIRECTORY): what proto/ gives, into DIRECTORY/berth/v1. api.binpb has the comments, for reflection.
 define generate
+mkdir -p $(1)/berth/v1 && \
 PATH="$(CURDIR)/.venv-proto/bin:$$PATH" .venv-proto/bin/python -m grpc_tools.protoc -I proto \
+  --include_source_info --descriptor_set_out=$(1)/berth/v1/api.binpb \
   --python_out=$(1) --grpc_python_out=$(1) --mypy_out=quiet:$(1) --mypy_grpc_out=quiet,only_async:$(1) proto/berth/v1/*.proto \
   && find $(1)/berth/v1 -name '*_pb2_grpc.*' ! -name '*_service_pb2_grpc.*' -delete
 endef

@@ -14,27 +14,22 @@ from berth.v1.queue_service_pb2 import PoppedItem
 
 
 def place(client: berth.SyncClient, key: PoppedItem) -> None:
-    """Assign a popped Run to its best Runtime Pod, or have it wait."""
-    run = key.item
-    is_left_to_another = client.explain(run).reason == "WaitingForCaller"  # it has the label berth.dev/placed-by
-    if is_left_to_another or not client.filter(run).diagnosis.feasible:
-        leave_to_berth(client, key)
-        return
-    try:
-        best = client.score(run).chosen  # or choose among .rows by your own policy
-        reserved = client.reserve(run, best)
-    except berth.BerthError:  # for example, the Run is cancelled, or the Pod has just filled up
-        leave_to_berth(client, key)
-        return
-    client.bind(reserved, attempt_id=key.attempt_id)
-    print(f"{run.run.namespace}/{run.run.name} -> {best.name}")
+    """Assign a Run to its best Runtime Pod. If none fits, Filter has recorded why, and what will wake the Run."""
+    if client.filter(key.item, attempt_id=key.attempt_id).diagnosis.feasible:
+        scores = client.score(key.item)  # for a policy of your own, pass one of scores.rows to `reserve` as well
+        reserved = client.reserve(scores, attempt_id=key.attempt_id)
+        client.bind(reserved, attempt_id=key.attempt_id)
+        item = reserved.reservation.item
+        print(f"{item.namespace}/{item.name} -> {reserved.reservation.candidate.name}")
 
 
-def leave_to_berth(client: berth.SyncClient, key: PoppedItem) -> None:
-    """Call Plan, which records why the Run waits and what will wake it. If the Run fits after all, bind it."""
-    plan = client.plan(key.item, attempt_id=key.attempt_id)
-    if plan.HasField("reserved"):
-        client.bind(plan, attempt_id=key.attempt_id)
+def place_group(client: berth.SyncClient, key: PoppedItem) -> None:
+    """Assign the members of a gang, all or none."""
+    root = key.pod_group if key.HasField("pod_group") else key.composite_pod_group
+    group_of = berth.pod_group if key.HasField("pod_group") else berth.composite_pod_group
+    group = group_of(root.name, namespace=root.namespace, uid=root.uid)
+    if client.reserve_group(group, attempt_id=key.attempt_id).held:
+        client.bind_group(group, attempt_id=key.attempt_id)
 
 
 def drive_once(client: berth.SyncClient, wait: float) -> bool:
@@ -42,9 +37,11 @@ def drive_once(client: berth.SyncClient, wait: float) -> bool:
     keys = client.pop(wait=wait)
     for key in keys:
         try:
-            if key.item.HasField("run"):  # Pods and groups go back into the queue
+            if key.HasField("item"):
                 place(client, key)
-        except berth.BerthError as error:
+            else:
+                place_group(client, key)
+        except berth.BerthError as error:  # if the Pod has just filled up, the next Pop returns this Run again
             print(error, file=sys.stderr)
         client.done(key.attempt_id)
     return bool(keys)

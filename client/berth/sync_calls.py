@@ -48,8 +48,13 @@ class BlockingCalls(ABC):
         max_view_age: DurationLike | None = None,
         any_replica: bool = False,
         brief: bool = False,
+        attempt_id: str = "",
     ) -> placement_pb.FilterResponse:
-        """Report whether each candidate can take the item and, if not, why. Changes nothing."""
+        """Report whether each candidate can take the item and, if not, why.
+
+        This changes nothing, unless a driver passes the `attempt_id` of `pop`. Then an item that cannot be placed is
+        handled as by `plan`, and `diagnosis.feasible` is 0.
+        """
         return self.ask(
             Client.filter,
             item,
@@ -60,6 +65,7 @@ class BlockingCalls(ABC):
             max_view_age=max_view_age,
             any_replica=any_replica,
             brief=brief,
+            attempt_id=attempt_id,
         )
 
     def score(
@@ -191,6 +197,7 @@ class BlockingCalls(ABC):
         hold: DurationLike | None = None,
         owner_token: str = "",
         profile: str = "",
+        attempt_id: str = "",
     ) -> placement_pb.ReserveResponse:
         """Reserve capacity on a candidate for `hold` seconds (default 30). Repeating the call restarts that time.
 
@@ -198,8 +205,11 @@ class BlockingCalls(ABC):
         `candidate` is a name, it means the Node or Runtime Pod with that name now.
 
         Callers that score at the same time get the same choice. `plan` and `hold` choose and reserve in one step.
+        A driver passes the `attempt_id` of `pop`, so that the order of the queue is kept.
         """
-        return self.ask(Client.reserve, item, candidate, hold=hold, owner_token=owner_token, profile=profile)
+        return self.ask(
+            Client.reserve, item, candidate, hold=hold, owner_token=owner_token, profile=profile, attempt_id=attempt_id
+        )
 
     def renew_reservation(
         self, reservation: ReservationLike, *, hold: DurationLike | None = None, owner_token: str = ""

@@ -30,7 +30,7 @@ func (c *Client) Reserve(ctx context.Context, scored *berthv1.ScoreResponse, opt
 		return c.Hold(ctx, scored.GetItem(), options)
 	case scored.GetMissingRight() != "":
 		return nil, invalid("Score shows its choice only with the right to %s: use Hold", scored.GetMissingRight())
-	case scored.GetVerdict() == nil || scored.GetVerdict().GetCode() == berthv1.VerdictCode_VERDICT_CODE_FITS:
+	case scored.GetVerdict().GetReason() == "": // the item fits elsewhere, and a server before 0.7 says no more
 		return nil, notPlaced("NoNamedCandidateFits", "none of the named candidates fits: the answer of Score says why")
 	}
 	return nil, notPlaced(scored.GetVerdict().GetReason(), scored.GetVerdict().GetMessage())

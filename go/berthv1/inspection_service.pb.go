@@ -3900,7 +3900,9 @@ type GetServerInfoResponse struct {
 	AsOf    *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
 	Cluster *ClusterInfo           `protobuf:"bytes,11,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	// The commit of the server's build, followed by `-dirty` if its tree had changes. Empty if it is not known.
-	Revision      string `protobuf:"bytes,12,opt,name=revision,proto3" json:"revision,omitempty"`
+	Revision string `protobuf:"bytes,12,opt,name=revision,proto3" json:"revision,omitempty"`
+	// Whether Filter and Reserve take an `attempt_id`. False for a server before 0.7.
+	FourCalls     bool `protobuf:"varint,13,opt,name=four_calls,json=fourCalls,proto3" json:"four_calls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4017,6 +4019,13 @@ func (x *GetServerInfoResponse) GetRevision() string {
 		return x.Revision
 	}
 	return ""
+}
+
+func (x *GetServerInfoResponse) GetFourCalls() bool {
+	if x != nil {
+		return x.FourCalls
+	}
+	return false
 }
 
 // The cluster that a server answers about.
@@ -4437,7 +4446,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x06absent\x18\x06 \x01(\tR\x06absent\x12\x1e\n" +
 	"\n" +
 	"limitation\x18\a \x01(\tR\n" +
-	"limitation\"\x8e\x04\n" +
+	"limitation\"\xad\x04\n" +
 	"\x15GetServerInfoResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1a\n" +
 	"\binstance\x18\x02 \x01(\tR\binstance\x12\x16\n" +
@@ -4453,7 +4462,9 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05as_of\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\x04asOf\x12/\n" +
 	"\acluster\x18\v \x01(\v2\x15.berth.v1.ClusterInfoR\acluster\x12\x1a\n" +
-	"\brevision\x18\f \x01(\tR\brevision\x1a9\n" +
+	"\brevision\x18\f \x01(\tR\brevision\x12\x1d\n" +
+	"\n" +
+	"four_calls\x18\r \x01(\bR\tfourCalls\x1a9\n" +
 	"\vCountsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"R\n" +

@@ -210,8 +210,10 @@ func (WaitScope) EnumDescriptor() ([]byte, []int) {
 // Names the item to run the filters for.
 type FilterRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Item  *Item                  `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
-	Read  *ReadOptions           `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
+	// A Run or Pod of the cluster, or a manifest.
+	Item *Item `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
+	// The profile, and how fresh the answer must be.
+	Read *ReadOptions `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
 	// Run every filter on every candidate instead of stopping at the first rejection.
 	AllPlugins bool `protobuf:"varint,3,opt,name=all_plugins,json=allPlugins,proto3" json:"all_plugins,omitempty"`
 	// Rows per page. Defaults to 10; at most 1000.
@@ -220,7 +222,11 @@ type FilterRequest struct {
 	PageToken string `protobuf:"bytes,5,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Answer for a person: `brief` replaces `rows`, and `snapshot` and `pool` are left out. `verdict` is left out if the
 	// item fits, and `diagnosis` has only its caveats.
-	Brief         bool `protobuf:"varint,6,opt,name=brief,proto3" json:"brief,omitempty"`
+	Brief bool `protobuf:"varint,6,opt,name=brief,proto3" json:"brief,omitempty"`
+	// The attempt of QueueService.Pop that this call belongs to, if any. If the item cannot be placed, Filter then does
+	// what Plan does: it records why, settles a cancelled or invalid item, and may preempt. Go on to Score and Reserve
+	// only if `diagnosis.feasible` is not 0. The call needs the leader, a driver's rights and the item's uid.
+	AttemptId     string `protobuf:"bytes,7,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -297,12 +303,22 @@ func (x *FilterRequest) GetBrief() bool {
 	return false
 }
 
+func (x *FilterRequest) GetAttemptId() string {
+	if x != nil {
+		return x.AttemptId
+	}
+	return ""
+}
+
 // The filters' result for one candidate.
 type FilterRow struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Candidate     *CandidateRef          `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
-	Feasible      bool                   `protobuf:"varint,2,opt,name=feasible,proto3" json:"feasible,omitempty"`
-	Rejections    []*Rejection           `protobuf:"bytes,3,rep,name=rejections,proto3" json:"rejections,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The Node or Runtime Pod, with its uid.
+	Candidate *CandidateRef `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	// Whether the candidate can take the item.
+	Feasible bool `protobuf:"varint,2,opt,name=feasible,proto3" json:"feasible,omitempty"`
+	// The first filter's rejection, or with `all_plugins` those of all filters.
+	Rejections    []*Rejection `protobuf:"bytes,3,rep,name=rejections,proto3" json:"rejections,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -360,20 +376,27 @@ func (x *FilterRow) GetRejections() []*Rejection {
 
 // A page of filter results, with candidates in name order.
 type FilterResponse struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Snapshot  *Snapshot              `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	Pool      *Pool                  `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
-	Diagnosis *Diagnosis             `protobuf:"bytes,3,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
-	Rows      []*FilterRow           `protobuf:"bytes,4,rep,name=rows,proto3" json:"rows,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The state that the answer was computed on.
+	Snapshot *Snapshot `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	// The item's candidates: all Nodes, or the Runtime Pods of its runtime.
+	Pool *Pool `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
+	// How many candidates of the whole pool fit, and why the others do not.
+	Diagnosis *Diagnosis `protobuf:"bytes,3,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
+	// One for each candidate of this page.
+	Rows []*FilterRow `protobuf:"bytes,4,rep,name=rows,proto3" json:"rows,omitempty"`
 	// Empty on the last page.
-	NextPageToken string   `protobuf:"bytes,5,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	Verdict       *Verdict `protobuf:"bytes,6,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	NextPageToken string `protobuf:"bytes,5,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	// Whether the item would be placed and, if not, why.
+	Verdict *Verdict `protobuf:"bytes,6,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	// Set if `rows` is withheld, because the caller lacks this right. `diagnosis` still has the counts.
 	MissingRight string `protobuf:"bytes,7,opt,name=missing_right,json=missingRight,proto3" json:"missing_right,omitempty"`
 	// The item with its UID, as Reserve needs it. Unset for a manifest.
 	Item *Item `protobuf:"bytes,8,opt,name=item,proto3" json:"item,omitempty"`
 	// In a brief answer, a line for each row: the name, and "fits" or the reasons.
-	Brief         []string `protobuf:"bytes,9,rep,name=brief,proto3" json:"brief,omitempty"`
+	Brief []string `protobuf:"bytes,9,rep,name=brief,proto3" json:"brief,omitempty"`
+	// The request's `attempt_id`. A server before 0.7 ignores that field, and leaves this one empty.
+	AttemptId     string `protobuf:"bytes,10,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -471,11 +494,20 @@ func (x *FilterResponse) GetBrief() []string {
 	return nil
 }
 
+func (x *FilterResponse) GetAttemptId() string {
+	if x != nil {
+		return x.AttemptId
+	}
+	return ""
+}
+
 // Names the item to rank the candidates for.
 type ScoreRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Item  *Item                  `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
-	Read  *ReadOptions           `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
+	// A Run or Pod of the cluster, or a manifest.
+	Item *Item `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
+	// The profile, and how fresh the answer must be.
+	Read *ReadOptions `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
 	// The most rows to return. Defaults to 10; at most 1000.
 	Limit int32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
 	// Score only the candidates with these names, feasible or not. At most 1000. Defaults to all feasible candidates.
@@ -563,16 +595,22 @@ func (x *ScoreRequest) GetDetails() bool {
 
 // The ranking, best first.
 type ScoreResponse struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Snapshot  *Snapshot              `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	Pool      *Pool                  `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
-	Diagnosis *Diagnosis             `protobuf:"bytes,3,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
-	// The candidate that Plan would choose. If `candidates` leaves that one out, the best of them. Unset if none fits.
-	Chosen *CandidateRef      `protobuf:"bytes,4,opt,name=chosen,proto3" json:"chosen,omitempty"`
-	Rows   []*ScoredCandidate `protobuf:"bytes,5,rep,name=rows,proto3" json:"rows,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The state that the answer was computed on.
+	Snapshot *Snapshot `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	// The item's candidates: all Nodes, or the Runtime Pods of its runtime.
+	Pool *Pool `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
+	// How many candidates of the whole pool fit, and why the others do not.
+	Diagnosis *Diagnosis `protobuf:"bytes,3,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
+	// The candidate that Plan would choose. If `candidates` leaves that one out, the same rules choose among them. Unset
+	// if none fits.
+	Chosen *CandidateRef `protobuf:"bytes,4,opt,name=chosen,proto3" json:"chosen,omitempty"`
+	// The best candidates, or the named ones. Those that do not fit come last.
+	Rows []*ScoredCandidate `protobuf:"bytes,5,rep,name=rows,proto3" json:"rows,omitempty"`
 	// The requested names that are not in the pool.
 	UnknownCandidates []string `protobuf:"bytes,6,rep,name=unknown_candidates,json=unknownCandidates,proto3" json:"unknown_candidates,omitempty"`
-	Verdict           *Verdict `protobuf:"bytes,7,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	// The verdict for the whole pool. If the item fits, but on none of `candidates`, the reason is NoNamedCandidateFits.
+	Verdict *Verdict `protobuf:"bytes,7,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	// Set if `chosen` and `rows` are withheld, because the caller lacks this right. `diagnosis` still has the counts.
 	MissingRight string `protobuf:"bytes,8,opt,name=missing_right,json=missingRight,proto3" json:"missing_right,omitempty"`
 	// The item with its UID, as Reserve needs it. Unset for a manifest.
@@ -580,7 +618,9 @@ type ScoreResponse struct {
 	// In a brief answer, a line for each row: the name, and the total or the reason.
 	Brief []string `protobuf:"bytes,10,rep,name=brief,proto3" json:"brief,omitempty"`
 	// In a brief answer, the UID of each row by its name, as Reserve needs it.
-	Uids          map[string]string `protobuf:"bytes,11,rep,name=uids,proto3" json:"uids,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Uids map[string]string `protobuf:"bytes,11,rep,name=uids,proto3" json:"uids,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Why `chosen` is not the first row, such as a nomination. Empty if it is the first row.
+	ChosenBecause string `protobuf:"bytes,12,opt,name=chosen_because,json=chosenBecause,proto3" json:"chosen_because,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -692,11 +732,20 @@ func (x *ScoreResponse) GetUids() map[string]string {
 	return nil
 }
 
+func (x *ScoreResponse) GetChosenBecause() string {
+	if x != nil {
+		return x.ChosenBecause
+	}
+	return ""
+}
+
 // Names the item to place.
 type PlanRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Item  *Item                  `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
-	Read  *ReadOptions           `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
+	// A Run or Pod of the cluster, or a manifest.
+	Item *Item `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
+	// The profile, and how fresh the answer must be.
+	Read *ReadOptions `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
 	// How long the reservation is held. Defaults to 30 s; at most 120 s.
 	Hold *durationpb.Duration `protobuf:"bytes,3,opt,name=hold,proto3" json:"hold,omitempty"`
 	// Choose a candidate, but reserve nothing.
@@ -1116,10 +1165,13 @@ func (x *Violation) GetMessage() string {
 
 // A decision.
 type PlanResponse struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Snapshot  *Snapshot              `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	Pool      *Pool                  `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
-	Diagnosis *Diagnosis             `protobuf:"bytes,3,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The state that the answer was computed on.
+	Snapshot *Snapshot `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	// The item's candidates: all Nodes, or the Runtime Pods of its runtime.
+	Pool *Pool `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
+	// How many candidates of the whole pool fit, and why the others do not.
+	Diagnosis *Diagnosis `protobuf:"bytes,3,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
 	// Up to 3 candidates, best first. Set only for dry runs, because ranking costs more than choosing one candidate.
 	Best []*ScoredCandidate `protobuf:"bytes,4,rep,name=best,proto3" json:"best,omitempty"`
 	// The outcome.
@@ -1133,8 +1185,9 @@ type PlanResponse struct {
 	//	*PlanResponse_AlreadyReserved
 	//	*PlanResponse_AlreadyAssigned
 	//	*PlanResponse_Invalid
-	Result        isPlanResponse_Result `protobuf_oneof:"result"`
-	Verdict       *Verdict              `protobuf:"bytes,12,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	Result isPlanResponse_Result `protobuf_oneof:"result"`
+	// Whether the item would be placed and, if not, why.
+	Verdict       *Verdict `protobuf:"bytes,12,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1587,8 +1640,12 @@ type ReserveRequest struct {
 	// How long the reservation is held. Defaults to 30 s; at most 120 s.
 	Hold *durationpb.Duration `protobuf:"bytes,3,opt,name=hold,proto3" json:"hold,omitempty"`
 	// Separates callers that use the same credentials. Use the same value to reserve, bind and release.
-	OwnerToken    string `protobuf:"bytes,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
-	Profile       string `protobuf:"bytes,5,opt,name=profile,proto3" json:"profile,omitempty"`
+	OwnerToken string `protobuf:"bytes,4,opt,name=owner_token,json=ownerToken,proto3" json:"owner_token,omitempty"`
+	// The scheduling profile, as in ReadOptions.
+	Profile string `protobuf:"bytes,5,opt,name=profile,proto3" json:"profile,omitempty"`
+	// The attempt of QueueService.Pop that this call belongs to, if any. Reserve then keeps the queue's order as Plan
+	// does, and needs a driver's rights. After an error, call Done; after a conflict, the item keeps its position.
+	AttemptId     string `protobuf:"bytes,6,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1658,11 +1715,20 @@ func (x *ReserveRequest) GetProfile() string {
 	return ""
 }
 
+func (x *ReserveRequest) GetAttemptId() string {
+	if x != nil {
+		return x.AttemptId
+	}
+	return ""
+}
+
 // The reservation that was made or renewed.
 type ReserveResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Snapshot      *Snapshot              `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	Reservation   *Reservation           `protobuf:"bytes,2,opt,name=reservation,proto3" json:"reservation,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The state that the answer was computed on.
+	Snapshot *Snapshot `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	// Pass its `id` to Bind.
+	Reservation   *Reservation `protobuf:"bytes,2,opt,name=reservation,proto3" json:"reservation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2534,7 +2600,8 @@ func (x *ReleaseResponse) GetReleased() bool {
 type BindTarget struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// `run.uid` or `pod.uid` is required.
-	Item          *Item         `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
+	Item *Item `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
+	// The Node or Runtime Pod, with its uid.
 	Candidate     *CandidateRef `protobuf:"bytes,2,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2691,9 +2758,11 @@ func (*BindRequest_Target) isBindRequest_What() {}
 
 // The assignment.
 type BindResponse struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Outcome   BindOutcome            `protobuf:"varint,1,opt,name=outcome,proto3,enum=berth.v1.BindOutcome" json:"outcome,omitempty"`
-	Candidate *CandidateRef          `protobuf:"bytes,2,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Whether the item was assigned now, or had been before.
+	Outcome BindOutcome `protobuf:"varint,1,opt,name=outcome,proto3,enum=berth.v1.BindOutcome" json:"outcome,omitempty"`
+	// Where the item is assigned.
+	Candidate *CandidateRef `protobuf:"bytes,2,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	// The item's resourceVersion after the write. For a Pod it is a lower bound, because the binding subresource does not
 	// return the new version.
 	ResourceVersion string `protobuf:"bytes,3,opt,name=resource_version,json=resourceVersion,proto3" json:"resource_version,omitempty"`
@@ -2756,7 +2825,7 @@ var File_berth_v1_placement_service_proto protoreflect.FileDescriptor
 
 const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\n" +
-	" berth/v1/placement_service.proto\x12\bberth.v1\x1a\x18berth/v1/resources.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd1\x01\n" +
+	" berth/v1/placement_service.proto\x12\bberth.v1\x1a\x18berth/v1/resources.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf0\x01\n" +
 	"\rFilterRequest\x12\"\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemR\x04item\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\x12\x1f\n" +
@@ -2765,13 +2834,15 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\tpage_size\x18\x04 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x05 \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05brief\x18\x06 \x01(\bR\x05brief\"\x92\x01\n" +
+	"\x05brief\x18\x06 \x01(\bR\x05brief\x12\x1d\n" +
+	"\n" +
+	"attempt_id\x18\a \x01(\tR\tattemptId\"\x92\x01\n" +
 	"\tFilterRow\x124\n" +
 	"\tcandidate\x18\x01 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12\x1a\n" +
 	"\bfeasible\x18\x02 \x01(\bR\bfeasible\x123\n" +
 	"\n" +
 	"rejections\x18\x03 \x03(\v2\x13.berth.v1.RejectionR\n" +
-	"rejections\"\xf4\x02\n" +
+	"rejections\"\x93\x03\n" +
 	"\x0eFilterResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\"\n" +
 	"\x04pool\x18\x02 \x01(\v2\x0e.berth.v1.PoolR\x04pool\x121\n" +
@@ -2781,7 +2852,10 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\averdict\x18\x06 \x01(\v2\x11.berth.v1.VerdictR\averdict\x12#\n" +
 	"\rmissing_right\x18\a \x01(\tR\fmissingRight\x12\"\n" +
 	"\x04item\x18\b \x01(\v2\x0e.berth.v1.ItemR\x04item\x12\x14\n" +
-	"\x05brief\x18\t \x03(\tR\x05brief\"\xc3\x01\n" +
+	"\x05brief\x18\t \x03(\tR\x05brief\x12\x1d\n" +
+	"\n" +
+	"attempt_id\x18\n" +
+	" \x01(\tR\tattemptId\"\xc3\x01\n" +
 	"\fScoreRequest\x12\"\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemR\x04item\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\x12\x14\n" +
@@ -2790,7 +2864,7 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"candidates\x18\x04 \x03(\tR\n" +
 	"candidates\x12\x14\n" +
 	"\x05brief\x18\x05 \x01(\bR\x05brief\x12\x18\n" +
-	"\adetails\x18\x06 \x01(\bR\adetails\"\xa0\x04\n" +
+	"\adetails\x18\x06 \x01(\bR\adetails\"\xc7\x04\n" +
 	"\rScoreResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\"\n" +
 	"\x04pool\x18\x02 \x01(\v2\x0e.berth.v1.PoolR\x04pool\x121\n" +
@@ -2803,7 +2877,8 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\x04item\x18\t \x01(\v2\x0e.berth.v1.ItemR\x04item\x12\x14\n" +
 	"\x05brief\x18\n" +
 	" \x03(\tR\x05brief\x125\n" +
-	"\x04uids\x18\v \x03(\v2!.berth.v1.ScoreResponse.UidsEntryR\x04uids\x1a7\n" +
+	"\x04uids\x18\v \x03(\v2!.berth.v1.ScoreResponse.UidsEntryR\x04uids\x12%\n" +
+	"\x0echosen_because\x18\f \x01(\tR\rchosenBecause\x1a7\n" +
 	"\tUidsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe4\x01\n" +
@@ -2871,14 +2946,16 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\afailure\x18\x02 \x01(\v2\x11.berth.v1.FailureH\x00R\afailureB\b\n" +
 	"\x06result\"H\n" +
 	"\x11PlanBatchResponse\x123\n" +
-	"\aresults\x18\x01 \x03(\v2\x19.berth.v1.PlanBatchResultR\aresults\"\xd4\x01\n" +
+	"\aresults\x18\x01 \x03(\v2\x19.berth.v1.PlanBatchResultR\aresults\"\xf3\x01\n" +
 	"\x0eReserveRequest\x12\"\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemR\x04item\x124\n" +
 	"\tcandidate\x18\x02 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12-\n" +
 	"\x04hold\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04hold\x12\x1f\n" +
 	"\vowner_token\x18\x04 \x01(\tR\n" +
 	"ownerToken\x12\x18\n" +
-	"\aprofile\x18\x05 \x01(\tR\aprofile\"z\n" +
+	"\aprofile\x18\x05 \x01(\tR\aprofile\x12\x1d\n" +
+	"\n" +
+	"attempt_id\x18\x06 \x01(\tR\tattemptId\"z\n" +
 	"\x0fReserveResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x127\n" +
 	"\vreservation\x18\x02 \x01(\v2\x15.berth.v1.ReservationR\vreservation\"\x90\x01\n" +

@@ -40,7 +40,8 @@ const (
 // Chooses a candidate for an item, reserves capacity, and assigns the item. "Nothing fits" is a normal response, never
 // an error.
 type PlacementServiceClient interface {
-	// Filter reports whether each candidate can take the item and, if not, why. It changes nothing.
+	// Filter reports whether each candidate can take the item and, if not, why. Without an `attempt_id` it changes
+	// nothing.
 	Filter(ctx context.Context, in *FilterRequest, opts ...grpc.CallOption) (*FilterResponse, error)
 	// Score ranks the feasible candidates, with each plugin's score, and names the one that Plan would choose. It changes
 	// nothing.
@@ -207,7 +208,8 @@ func (c *placementServiceClient) Bind(ctx context.Context, in *BindRequest, opts
 // Chooses a candidate for an item, reserves capacity, and assigns the item. "Nothing fits" is a normal response, never
 // an error.
 type PlacementServiceServer interface {
-	// Filter reports whether each candidate can take the item and, if not, why. It changes nothing.
+	// Filter reports whether each candidate can take the item and, if not, why. Without an `attempt_id` it changes
+	// nothing.
 	Filter(context.Context, *FilterRequest) (*FilterResponse, error)
 	// Score ranks the feasible candidates, with each plugin's score, and names the one that Plan would choose. It changes
 	// nothing.

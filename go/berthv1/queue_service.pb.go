@@ -92,15 +92,17 @@ func (x *PopRequest) GetLease() *durationpb.Duration {
 // An item or a tree of groups, and its scheduling attempt.
 type PoppedItem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Pass this as `attempt_id` to Plan, Bind and Done.
+	// Pass this as `attempt_id` to Plan, or to Filter and Reserve, and then to Bind and Done.
 	AttemptId string `protobuf:"bytes,1,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
 	// The item, with its uid.
 	Item *Item `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
 	// As in status.attempt of a Run.
-	Attempt    int32                  `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Attempt int32 `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// When the attempt ends without a Done.
 	LeaseUntil *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=lease_until,json=leaseUntil,proto3" json:"lease_until,omitempty"`
 	// Set instead of `item` for a tree of groups: the root, with its uid. Place it with GroupService.
-	PodGroup          *ObjectKey `protobuf:"bytes,5,opt,name=pod_group,json=podGroup,proto3" json:"pod_group,omitempty"`
+	PodGroup *ObjectKey `protobuf:"bytes,5,opt,name=pod_group,json=podGroup,proto3" json:"pod_group,omitempty"`
+	// As `pod_group`, if the root is a CompositePodGroup.
 	CompositePodGroup *ObjectKey `protobuf:"bytes,6,opt,name=composite_pod_group,json=compositePodGroup,proto3" json:"composite_pod_group,omitempty"`
 	// Later placements can't invalidate this item's reservation, so a driver may send the next Plan without waiting for
 	// this one's answer. If false (required affinity, topology spread, groups), send its Bind before the next Plan.
@@ -190,8 +192,9 @@ func (x *PoppedItem) GetIndependent() bool {
 
 // The popped items. Empty if none became ready in time.
 type PopResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Items         []*PoppedItem          `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In queue order.
+	Items         []*PoppedItem `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

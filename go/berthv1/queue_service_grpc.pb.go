@@ -30,7 +30,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Hands out the next items to schedule. A driver loops over Pop, Plan, Bind (if Plan reserved) and Done. Drivers keep
-// no state, and several can share one queue.
+// no state, and several can share one queue. Filter, Score and Reserve can take the place of Plan.
 type QueueServiceClient interface {
 	// Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time.
 	Pop(ctx context.Context, in *PopRequest, opts ...grpc.CallOption) (*PopResponse, error)
@@ -111,7 +111,7 @@ type QueueService_DriveClient = grpc.BidiStreamingClient[DriveRequest, DriveResp
 // for forward compatibility.
 //
 // Hands out the next items to schedule. A driver loops over Pop, Plan, Bind (if Plan reserved) and Done. Drivers keep
-// no state, and several can share one queue.
+// no state, and several can share one queue. Filter, Score and Reserve can take the place of Plan.
 type QueueServiceServer interface {
 	// Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time.
 	Pop(context.Context, *PopRequest) (*PopResponse, error)

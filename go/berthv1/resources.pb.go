@@ -317,7 +317,8 @@ type ObjectKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Defaults to `default`.
 	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Name      string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The object's metadata.name.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// Optional in reads. Calls that change state require it, so that an object recreated under the same name is never
 	// bound by mistake.
 	Uid string `protobuf:"bytes,3,opt,name=uid,proto3" json:"uid,omitempty"`
@@ -495,7 +496,8 @@ func (*Item_Manifest) isItem_Item() {}
 // Where an item may go: a Runtime Pod or a Node.
 type CandidateRef struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The name of the Node or Runtime Pod.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Optional in reads.
 	Uid           string `protobuf:"bytes,2,opt,name=uid,proto3" json:"uid,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -548,9 +550,11 @@ func (x *CandidateRef) GetUid() string {
 
 // The set of candidates for an item: the Runtime Pods of one runtime in one namespace, or all Nodes.
 type Pool struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Runtime   string                 `protobuf:"bytes,2,opt,name=runtime,proto3" json:"runtime,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The namespace of the Runtime Pods. Empty for Nodes.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// The runtime of the Runtime Pods. Empty for Nodes.
+	Runtime string `protobuf:"bytes,2,opt,name=runtime,proto3" json:"runtime,omitempty"`
 	// The kind of item that the pool takes: Run or Pod. The pool for Pods has no namespace or runtime.
 	Kind          string `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -612,15 +616,19 @@ func (x *Pool) GetKind() string {
 type Snapshot struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Identifies the server process. Values of `generation` are comparable only within one instance.
-	Instance   string `protobuf:"bytes,1,opt,name=instance,proto3" json:"instance,omitempty"`
+	Instance string `protobuf:"bytes,1,opt,name=instance,proto3" json:"instance,omitempty"`
+	// Grows with each change of the state of this `instance`.
 	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
 	// Changes only when candidates join or leave the pool. A page token is valid for one epoch.
-	PoolEpoch   string                 `protobuf:"bytes,3,opt,name=pool_epoch,json=poolEpoch,proto3" json:"pool_epoch,omitempty"`
+	PoolEpoch string `protobuf:"bytes,3,opt,name=pool_epoch,json=poolEpoch,proto3" json:"pool_epoch,omitempty"`
+	// When the answer was computed.
 	EvaluatedAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=evaluated_at,json=evaluatedAt,proto3" json:"evaluated_at,omitempty"`
 	// The time since the server's view of the cluster was last known to be complete.
-	ViewAge              *durationpb.Duration `protobuf:"bytes,5,opt,name=view_age,json=viewAge,proto3" json:"view_age,omitempty"`
-	Leader               bool                 `protobuf:"varint,6,opt,name=leader,proto3" json:"leader,omitempty"`
-	ReservationsIncluded bool                 `protobuf:"varint,7,opt,name=reservations_included,json=reservationsIncluded,proto3" json:"reservations_included,omitempty"`
+	ViewAge *durationpb.Duration `protobuf:"bytes,5,opt,name=view_age,json=viewAge,proto3" json:"view_age,omitempty"`
+	// Whether the leader has answered.
+	Leader bool `protobuf:"varint,6,opt,name=leader,proto3" json:"leader,omitempty"`
+	// Whether reservations count as used capacity. Only the leader knows them.
+	ReservationsIncluded bool `protobuf:"varint,7,opt,name=reservations_included,json=reservationsIncluded,proto3" json:"reservations_included,omitempty"`
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -710,8 +718,9 @@ type ReadOptions struct {
 	// A profile from the server's configuration, or empty for the default profile.
 	Profile string `protobuf:"bytes,1,opt,name=profile,proto3" json:"profile,omitempty"`
 	// Fail with VIEW_TOO_OLD if the server's view is older than this. If unset, there is no limit.
-	MaxViewAge    *durationpb.Duration `protobuf:"bytes,2,opt,name=max_view_age,json=maxViewAge,proto3" json:"max_view_age,omitempty"`
-	Consistency   Consistency          `protobuf:"varint,3,opt,name=consistency,proto3,enum=berth.v1.Consistency" json:"consistency,omitempty"`
+	MaxViewAge *durationpb.Duration `protobuf:"bytes,2,opt,name=max_view_age,json=maxViewAge,proto3" json:"max_view_age,omitempty"`
+	// Which replica may answer. Defaults to the leader.
+	Consistency   Consistency `protobuf:"varint,3,opt,name=consistency,proto3,enum=berth.v1.Consistency" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -834,7 +843,8 @@ func (x *InvalidField) GetProblem() string {
 // The answer to "would it be placed?". Every call gives the same verdict for the same item on the same state.
 type Verdict struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Code  VerdictCode            `protobuf:"varint,1,opt,name=code,proto3,enum=berth.v1.VerdictCode" json:"code,omitempty"`
+	// The outcome, for programs to branch on.
+	Code VerdictCode `protobuf:"varint,1,opt,name=code,proto3,enum=berth.v1.VerdictCode" json:"code,omitempty"`
 	// The cause as one word, such as InsufficientResources or ExceededQuota. Empty if the code is FITS.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The cause as text. It names no candidate other than the item's own.
@@ -905,8 +915,9 @@ func (x *Verdict) GetInvalidFields() []*InvalidField {
 
 // Why a filter rejects one candidate.
 type Rejection struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Plugin string                 `protobuf:"bytes,1,opt,name=plugin,proto3" json:"plugin,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The filter that rejects the candidate.
+	Plugin string `protobuf:"bytes,1,opt,name=plugin,proto3" json:"plugin,omitempty"`
 	// A reason from a closed list, so it is safe as a metric label.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Human-readable details, with names and numbers.
@@ -977,10 +988,13 @@ func (x *Rejection) GetLacks() []*Lack {
 
 // A resource that a candidate has too little of. Amounts are in whole units, except that a Node's cpu is in millicores.
 type Lack struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Resource      string                 `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
-	Needs         int64                  `protobuf:"varint,2,opt,name=needs,proto3" json:"needs,omitempty"`
-	Free          int64                  `protobuf:"varint,3,opt,name=free,proto3" json:"free,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The resource's name, such as cpu.
+	Resource string `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
+	// The amount that the item requests.
+	Needs int64 `protobuf:"varint,2,opt,name=needs,proto3" json:"needs,omitempty"`
+	// The amount that the candidate has left.
+	Free          int64 `protobuf:"varint,3,opt,name=free,proto3" json:"free,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1038,13 +1052,17 @@ func (x *Lack) GetFree() int64 {
 
 // A rejection reason and the number of candidates rejected for it.
 type ReasonCount struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Plugin string                 `protobuf:"bytes,1,opt,name=plugin,proto3" json:"plugin,omitempty"`
-	Reason string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	Count  int32                  `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The filter that gives the reason.
+	Plugin string `protobuf:"bytes,1,opt,name=plugin,proto3" json:"plugin,omitempty"`
+	// One word, such as InsufficientCapacity.
+	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	// How many candidates were rejected for this reason.
+	Count int32 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
 	// What the rejected candidate that is closest to fitting lacks, such as `memory: needs 64Gi, 16Gi free`.
-	NearestMiss string        `protobuf:"bytes,4,opt,name=nearest_miss,json=nearestMiss,proto3" json:"nearest_miss,omitempty"`
-	Nearest     *CandidateRef `protobuf:"bytes,5,opt,name=nearest,proto3" json:"nearest,omitempty"`
+	NearestMiss string `protobuf:"bytes,4,opt,name=nearest_miss,json=nearestMiss,proto3" json:"nearest_miss,omitempty"`
+	// The rejected candidate that comes closest to fitting, if known.
+	Nearest *CandidateRef `protobuf:"bytes,5,opt,name=nearest,proto3" json:"nearest,omitempty"`
 	// `nearest_miss` as numbers.
 	Lacks []*Lack `protobuf:"bytes,6,rep,name=lacks,proto3" json:"lacks,omitempty"`
 	// The kind of object that does not exist, if `reason` does not say it: a ResourceClaimTemplate or a StorageClass.
@@ -1134,9 +1152,11 @@ func (x *ReasonCount) GetMissingKind() string {
 
 // The result of filtering a whole pool.
 type Diagnosis struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	Considered int32                  `protobuf:"varint,1,opt,name=considered,proto3" json:"considered,omitempty"`
-	Feasible   int32                  `protobuf:"varint,2,opt,name=feasible,proto3" json:"feasible,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// How many candidates were filtered.
+	Considered int32 `protobuf:"varint,1,opt,name=considered,proto3" json:"considered,omitempty"`
+	// How many candidates can take the item.
+	Feasible int32 `protobuf:"varint,2,opt,name=feasible,proto3" json:"feasible,omitempty"`
 	// Most frequent first.
 	Reasons []*ReasonCount `protobuf:"bytes,3,rep,name=reasons,proto3" json:"reasons,omitempty"`
 	// The status message of a waiting item, with reasons and counts only. If a candidate is feasible, it is empty, or
@@ -1218,13 +1238,15 @@ func (x *Diagnosis) GetCaveats() []string {
 
 // One plugin's score for one candidate.
 type PluginScore struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Plugin string                 `protobuf:"bytes,1,opt,name=plugin,proto3" json:"plugin,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The plugin that gives the score.
+	Plugin string `protobuf:"bytes,1,opt,name=plugin,proto3" json:"plugin,omitempty"`
 	// The score in the plugin's own unit. It saturates at 2^63-1.
 	Raw int64 `protobuf:"varint,2,opt,name=raw,proto3" json:"raw,omitempty"`
 	// From 0 to 100.
 	Normalized int64 `protobuf:"varint,3,opt,name=normalized,proto3" json:"normalized,omitempty"`
-	Weight     int64 `protobuf:"varint,4,opt,name=weight,proto3" json:"weight,omitempty"`
+	// The plugin's weight in the profile.
+	Weight int64 `protobuf:"varint,4,opt,name=weight,proto3" json:"weight,omitempty"`
 	// normalized * weight.
 	Weighted int64 `protobuf:"varint,5,opt,name=weighted,proto3" json:"weighted,omitempty"`
 	// What the plugin measured, such as "3 of 4 slots". Amounts include the item. Set by Explain, and by Score with
@@ -1308,10 +1330,13 @@ func (x *PluginScore) GetDetail() string {
 
 // A candidate with its scores, or with the reason why it was rejected.
 type ScoredCandidate struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Candidate *CandidateRef          `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
-	Total     int64                  `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
-	Scores    []*PluginScore         `protobuf:"bytes,3,rep,name=scores,proto3" json:"scores,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The Node or Runtime Pod, with its uid.
+	Candidate *CandidateRef `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	// The sum of the weighted scores. Higher is better.
+	Total int64 `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
+	// One for each scoring plugin.
+	Scores []*PluginScore `protobuf:"bytes,3,rep,name=scores,proto3" json:"scores,omitempty"`
 	// Set if the candidate is not feasible, in which case it has no scores.
 	Rejection *Rejection `protobuf:"bytes,4,opt,name=rejection,proto3" json:"rejection,omitempty"`
 	// Set if a waiting gang wants this capacity, and says which. Such a candidate is ranked after the others, whatever
@@ -1388,15 +1413,22 @@ func (x *ScoredCandidate) GetSteered() string {
 
 // Capacity reserved for one item on one candidate.
 type Reservation struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Id        string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Item      *ObjectKey             `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
-	Candidate *CandidateRef          `protobuf:"bytes,3,opt,name=candidate,proto3" json:"candidate,omitempty"`
-	Requests  map[string]int64       `protobuf:"bytes,4,rep,name=requests,proto3" json:"requests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	State     ReservationState       `protobuf:"varint,5,opt,name=state,proto3,enum=berth.v1.ReservationState" json:"state,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Pass this as `reservation_id` to Bind, Release or RenewReservation.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The Run or Pod that the capacity is for.
+	Item *ObjectKey `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
+	// The Node or Runtime Pod, with its uid.
+	Candidate *CandidateRef `protobuf:"bytes,3,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	// The reserved amount of each resource.
+	Requests map[string]int64 `protobuf:"bytes,4,rep,name=requests,proto3" json:"requests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// How far the bind has come.
+	State ReservationState `protobuf:"varint,5,opt,name=state,proto3,enum=berth.v1.ReservationState" json:"state,omitempty"`
 	// When the reservation expires, in the state HELD. In the state STANDING: the expected start, if it is known.
 	HeldUntil *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=held_until,json=heldUntil,proto3" json:"held_until,omitempty"`
-	Owner     string                 `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
+	// The caller that may bind or release the reservation.
+	Owner string `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
+	// When the reservation was made.
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	// The kind of the item: Run or Pod. In the state STANDING it can also be PodGroup or CompositePodGroup.
 	Kind string `protobuf:"bytes,9,opt,name=kind,proto3" json:"kind,omitempty"`
@@ -1528,9 +1560,12 @@ func (x *Reservation) GetDevices() []*ReservedDevice {
 type ReservedDevice struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the ResourceClaim that gets it.
-	Claim         string `protobuf:"bytes,1,opt,name=claim,proto3" json:"claim,omitempty"`
-	Driver        string `protobuf:"bytes,2,opt,name=driver,proto3" json:"driver,omitempty"`
-	Pool          string `protobuf:"bytes,3,opt,name=pool,proto3" json:"pool,omitempty"`
+	Claim string `protobuf:"bytes,1,opt,name=claim,proto3" json:"claim,omitempty"`
+	// The DRA driver that publishes the device.
+	Driver string `protobuf:"bytes,2,opt,name=driver,proto3" json:"driver,omitempty"`
+	// The driver's pool that has the device.
+	Pool string `protobuf:"bytes,3,opt,name=pool,proto3" json:"pool,omitempty"`
+	// The device's name in that pool.
 	Name          string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -52,8 +52,13 @@ class PlacementCalls(Transport):
         max_view_age: DurationLike | None = None,
         any_replica: bool = False,
         brief: bool = False,
+        attempt_id: str = "",
     ) -> placement_pb.FilterResponse:
-        """Report whether each candidate can take the item and, if not, why. Changes nothing."""
+        """Report whether each candidate can take the item and, if not, why.
+
+        This changes nothing, unless a driver passes the `attempt_id` of `pop`. Then an item that cannot be placed is
+        handled as by `plan`, and `diagnosis.feasible` is 0.
+        """
         request = placement_pb.FilterRequest(
             item=to_item(item),
             read=read_options(profile, max_view_age, any_replica=any_replica),
@@ -61,8 +66,14 @@ class PlacementCalls(Transport):
             page_size=page_size,
             page_token=page_token,
             brief=brief,
+            attempt_id=attempt_id,
         )
-        return await self._call(lambda stubs: stubs.placement.Filter, request)
+        send = self._write if attempt_id else self._call
+        response = await send(lambda stubs: stubs.placement.Filter, request)
+        if response.attempt_id != attempt_id:
+            message = "this server ignores the attempt_id of Filter and Reserve: upgrade it to 0.7, or call `plan`"
+            raise BerthError(grpc.StatusCode.UNIMPLEMENTED, message)
+        return response
 
     async def score(
         self,
@@ -137,6 +148,7 @@ class PlacementCalls(Transport):
         hold: DurationLike | None = None,
         owner_token: str = "",
         profile: str = "",
+        attempt_id: str = "",
     ) -> placement_pb.ReserveResponse:
         """Reserve capacity on a candidate for `hold` seconds (default 30). Repeating the call restarts that time.
 
@@ -144,6 +156,7 @@ class PlacementCalls(Transport):
         `candidate` is a name, it means the Node or Runtime Pod with that name now.
 
         Callers that score at the same time get the same choice. `plan` and `hold` choose and reserve in one step.
+        A driver passes the `attempt_id` of `pop`, so that the order of the queue is kept.
         """
         if candidate is None:
             candidate = _choice_of(item)
@@ -152,6 +165,7 @@ class PlacementCalls(Transport):
             candidate=await self._resolve_candidate(item, candidate),
             owner_token=owner_token,
             profile=profile,
+            attempt_id=attempt_id,
         )
         if hold is not None:
             set_duration(request, "hold", hold)
@@ -382,7 +396,7 @@ def _choice_of(scored: ItemLike) -> pb.CandidateRef:
     if scored.missing_right:
         message = f"`score` shows its choice only with the right to {scored.missing_right}: use `plan` or `hold`"
         raise BerthError(grpc.StatusCode.INVALID_ARGUMENT, message)
-    if not scored.HasField("verdict") or scored.verdict.code == pb.VERDICT_CODE_FITS:  # the item fits elsewhere
+    if not scored.verdict.reason:  # the item fits elsewhere, and a server before 0.7 says no more
         raise not_placed_error(
             "NoNamedCandidateFits", "none of the named candidates fits: the answer of `score` says why"
         )

@@ -2224,6 +2224,7 @@ class GetServerInfoResponse(_message.Message):
     AS_OF_FIELD_NUMBER: _builtins.int
     CLUSTER_FIELD_NUMBER: _builtins.int
     REVISION_FIELD_NUMBER: _builtins.int
+    FOUR_CALLS_FIELD_NUMBER: _builtins.int
     version: _builtins.str
     instance: _builtins.str
     leader: _builtins.bool
@@ -2233,6 +2234,8 @@ class GetServerInfoResponse(_message.Message):
     """Why the driver has stopped taking items, if it has."""
     revision: _builtins.str
     """The commit of the server's build, followed by `-dirty` if its tree had changes. Empty if it is not known."""
+    four_calls: _builtins.bool
+    """Whether Filter and Reserve take an `attempt_id`. False for a server before 0.7."""
     @_builtins.property
     def views(self) -> _containers.RepeatedCompositeFieldContainer[Global___ViewInfo]: ...
     @_builtins.property
@@ -2262,10 +2265,11 @@ class GetServerInfoResponse(_message.Message):
         as_of: _timestamp_pb2.Timestamp | None = ...,
         cluster: Global___ClusterInfo | None = ...,
         revision: _builtins.str = ...,
+        four_calls: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["as_of", b"as_of", "cluster", b"cluster"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of", b"as_of", "brake", b"brake", "cluster", b"cluster", "counts", b"counts", "generation", b"generation", "instance", b"instance", "leader", b"leader", "profiles", b"profiles", "revision", b"revision", "synced", b"synced", "version", b"version", "views", b"views"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of", b"as_of", "brake", b"brake", "cluster", b"cluster", "counts", b"counts", "four_calls", b"four_calls", "generation", b"generation", "instance", b"instance", "leader", b"leader", "profiles", b"profiles", "revision", b"revision", "synced", b"synced", "version", b"version", "views", b"views"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -128,6 +128,7 @@ class FilterRequest(_message.Message):
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     BRIEF_FIELD_NUMBER: _builtins.int
+    ATTEMPT_ID_FIELD_NUMBER: _builtins.int
     all_plugins: _builtins.bool
     """Run every filter on every candidate instead of stopping at the first rejection."""
     page_size: _builtins.int
@@ -138,10 +139,19 @@ class FilterRequest(_message.Message):
     """Answer for a person: `brief` replaces `rows`, and `snapshot` and `pool` are left out. `verdict` is left out if the
     item fits, and `diagnosis` has only its caveats.
     """
+    attempt_id: _builtins.str
+    """The attempt of QueueService.Pop that this call belongs to, if any. If the item cannot be placed, Filter then does
+    what Plan does: it records why, settles a cancelled or invalid item, and may preempt. Go on to Score and Reserve
+    only if `diagnosis.feasible` is not 0. The call needs the leader, a driver's rights and the item's uid.
+    """
     @_builtins.property
-    def item(self) -> _resources_pb2.Item: ...
+    def item(self) -> _resources_pb2.Item:
+        """A Run or Pod of the cluster, or a manifest."""
+
     @_builtins.property
-    def read(self) -> _resources_pb2.ReadOptions: ...
+    def read(self) -> _resources_pb2.ReadOptions:
+        """The profile, and how fresh the answer must be."""
+
     def __init__(
         self,
         *,
@@ -151,10 +161,11 @@ class FilterRequest(_message.Message):
         page_size: _builtins.int = ...,
         page_token: _builtins.str = ...,
         brief: _builtins.bool = ...,
+        attempt_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["item", b"item", "read", b"read"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_plugins", b"all_plugins", "brief", b"brief", "item", b"item", "page_size", b"page_size", "page_token", b"page_token", "read", b"read"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_plugins", b"all_plugins", "attempt_id", b"attempt_id", "brief", b"brief", "item", b"item", "page_size", b"page_size", "page_token", b"page_token", "read", b"read"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -170,10 +181,15 @@ class FilterRow(_message.Message):
     FEASIBLE_FIELD_NUMBER: _builtins.int
     REJECTIONS_FIELD_NUMBER: _builtins.int
     feasible: _builtins.bool
+    """Whether the candidate can take the item."""
     @_builtins.property
-    def candidate(self) -> _resources_pb2.CandidateRef: ...
+    def candidate(self) -> _resources_pb2.CandidateRef:
+        """The Node or Runtime Pod, with its uid."""
+
     @_builtins.property
-    def rejections(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.Rejection]: ...
+    def rejections(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.Rejection]:
+        """The first filter's rejection, or with `all_plugins` those of all filters."""
+
     def __init__(
         self,
         *,
@@ -204,20 +220,33 @@ class FilterResponse(_message.Message):
     MISSING_RIGHT_FIELD_NUMBER: _builtins.int
     ITEM_FIELD_NUMBER: _builtins.int
     BRIEF_FIELD_NUMBER: _builtins.int
+    ATTEMPT_ID_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
     """Empty on the last page."""
     missing_right: _builtins.str
     """Set if `rows` is withheld, because the caller lacks this right. `diagnosis` still has the counts."""
+    attempt_id: _builtins.str
+    """The request's `attempt_id`. A server before 0.7 ignores that field, and leaves this one empty."""
     @_builtins.property
-    def snapshot(self) -> _resources_pb2.Snapshot: ...
+    def snapshot(self) -> _resources_pb2.Snapshot:
+        """The state that the answer was computed on."""
+
     @_builtins.property
-    def pool(self) -> _resources_pb2.Pool: ...
+    def pool(self) -> _resources_pb2.Pool:
+        """The item's candidates: all Nodes, or the Runtime Pods of its runtime."""
+
     @_builtins.property
-    def diagnosis(self) -> _resources_pb2.Diagnosis: ...
+    def diagnosis(self) -> _resources_pb2.Diagnosis:
+        """How many candidates of the whole pool fit, and why the others do not."""
+
     @_builtins.property
-    def rows(self) -> _containers.RepeatedCompositeFieldContainer[Global___FilterRow]: ...
+    def rows(self) -> _containers.RepeatedCompositeFieldContainer[Global___FilterRow]:
+        """One for each candidate of this page."""
+
     @_builtins.property
-    def verdict(self) -> _resources_pb2.Verdict: ...
+    def verdict(self) -> _resources_pb2.Verdict:
+        """Whether the item would be placed and, if not, why."""
+
     @_builtins.property
     def item(self) -> _resources_pb2.Item:
         """The item with its UID, as Reserve needs it. Unset for a manifest."""
@@ -238,10 +267,11 @@ class FilterResponse(_message.Message):
         missing_right: _builtins.str = ...,
         item: _resources_pb2.Item | None = ...,
         brief: _abc.Iterable[_builtins.str] | None = ...,
+        attempt_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "item", b"item", "pool", b"pool", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "diagnosis", b"diagnosis", "item", b"item", "missing_right", b"missing_right", "next_page_token", b"next_page_token", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt_id", b"attempt_id", "brief", b"brief", "diagnosis", b"diagnosis", "item", b"item", "missing_right", b"missing_right", "next_page_token", b"next_page_token", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -268,9 +298,13 @@ class ScoreRequest(_message.Message):
     details: _builtins.bool
     """Let each score say in words what it measured."""
     @_builtins.property
-    def item(self) -> _resources_pb2.Item: ...
+    def item(self) -> _resources_pb2.Item:
+        """A Run or Pod of the cluster, or a manifest."""
+
     @_builtins.property
-    def read(self) -> _resources_pb2.ReadOptions: ...
+    def read(self) -> _resources_pb2.ReadOptions:
+        """The profile, and how fresh the answer must be."""
+
     @_builtins.property
     def candidates(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Score only the candidates with these names, feasible or not. At most 1000. Defaults to all feasible candidates."""
@@ -330,26 +364,41 @@ class ScoreResponse(_message.Message):
     ITEM_FIELD_NUMBER: _builtins.int
     BRIEF_FIELD_NUMBER: _builtins.int
     UIDS_FIELD_NUMBER: _builtins.int
+    CHOSEN_BECAUSE_FIELD_NUMBER: _builtins.int
     missing_right: _builtins.str
     """Set if `chosen` and `rows` are withheld, because the caller lacks this right. `diagnosis` still has the counts."""
+    chosen_because: _builtins.str
+    """Why `chosen` is not the first row, such as a nomination. Empty if it is the first row."""
     @_builtins.property
-    def snapshot(self) -> _resources_pb2.Snapshot: ...
-    @_builtins.property
-    def pool(self) -> _resources_pb2.Pool: ...
-    @_builtins.property
-    def diagnosis(self) -> _resources_pb2.Diagnosis: ...
-    @_builtins.property
-    def chosen(self) -> _resources_pb2.CandidateRef:
-        """The candidate that Plan would choose. If `candidates` leaves that one out, the best of them. Unset if none fits."""
+    def snapshot(self) -> _resources_pb2.Snapshot:
+        """The state that the answer was computed on."""
 
     @_builtins.property
-    def rows(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.ScoredCandidate]: ...
+    def pool(self) -> _resources_pb2.Pool:
+        """The item's candidates: all Nodes, or the Runtime Pods of its runtime."""
+
+    @_builtins.property
+    def diagnosis(self) -> _resources_pb2.Diagnosis:
+        """How many candidates of the whole pool fit, and why the others do not."""
+
+    @_builtins.property
+    def chosen(self) -> _resources_pb2.CandidateRef:
+        """The candidate that Plan would choose. If `candidates` leaves that one out, the same rules choose among them. Unset
+        if none fits.
+        """
+
+    @_builtins.property
+    def rows(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.ScoredCandidate]:
+        """The best candidates, or the named ones. Those that do not fit come last."""
+
     @_builtins.property
     def unknown_candidates(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The requested names that are not in the pool."""
 
     @_builtins.property
-    def verdict(self) -> _resources_pb2.Verdict: ...
+    def verdict(self) -> _resources_pb2.Verdict:
+        """The verdict for the whole pool. If the item fits, but on none of `candidates`, the reason is NoNamedCandidateFits."""
+
     @_builtins.property
     def item(self) -> _resources_pb2.Item:
         """The item with its UID, as Reserve needs it. Unset for a manifest."""
@@ -376,10 +425,11 @@ class ScoreResponse(_message.Message):
         item: _resources_pb2.Item | None = ...,
         brief: _abc.Iterable[_builtins.str] | None = ...,
         uids: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        chosen_because: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["chosen", b"chosen", "diagnosis", b"diagnosis", "item", b"item", "pool", b"pool", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "chosen", b"chosen", "diagnosis", b"diagnosis", "item", b"item", "missing_right", b"missing_right", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "uids", b"uids", "unknown_candidates", b"unknown_candidates", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "chosen", b"chosen", "chosen_because", b"chosen_because", "diagnosis", b"diagnosis", "item", b"item", "missing_right", b"missing_right", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "uids", b"uids", "unknown_candidates", b"unknown_candidates", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -404,9 +454,13 @@ class PlanRequest(_message.Message):
     owner_token: _builtins.str
     """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
     @_builtins.property
-    def item(self) -> _resources_pb2.Item: ...
+    def item(self) -> _resources_pb2.Item:
+        """A Run or Pod of the cluster, or a manifest."""
+
     @_builtins.property
-    def read(self) -> _resources_pb2.ReadOptions: ...
+    def read(self) -> _resources_pb2.ReadOptions:
+        """The profile, and how fresh the answer must be."""
+
     @_builtins.property
     def hold(self) -> _duration_pb2.Duration:
         """How long the reservation is held. Defaults to 30 s; at most 120 s."""
@@ -610,11 +664,17 @@ class PlanResponse(_message.Message):
     INVALID_FIELD_NUMBER: _builtins.int
     VERDICT_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def snapshot(self) -> _resources_pb2.Snapshot: ...
+    def snapshot(self) -> _resources_pb2.Snapshot:
+        """The state that the answer was computed on."""
+
     @_builtins.property
-    def pool(self) -> _resources_pb2.Pool: ...
+    def pool(self) -> _resources_pb2.Pool:
+        """The item's candidates: all Nodes, or the Runtime Pods of its runtime."""
+
     @_builtins.property
-    def diagnosis(self) -> _resources_pb2.Diagnosis: ...
+    def diagnosis(self) -> _resources_pb2.Diagnosis:
+        """How many candidates of the whole pool fit, and why the others do not."""
+
     @_builtins.property
     def best(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.ScoredCandidate]:
         """Up to 3 candidates, best first. Set only for dry runs, because ranking costs more than choosing one candidate."""
@@ -634,7 +694,9 @@ class PlanResponse(_message.Message):
     @_builtins.property
     def invalid(self) -> Global___Invalid: ...
     @_builtins.property
-    def verdict(self) -> _resources_pb2.Verdict: ...
+    def verdict(self) -> _resources_pb2.Verdict:
+        """Whether the item would be placed and, if not, why."""
+
     def __init__(
         self,
         *,
@@ -805,9 +867,15 @@ class ReserveRequest(_message.Message):
     HOLD_FIELD_NUMBER: _builtins.int
     OWNER_TOKEN_FIELD_NUMBER: _builtins.int
     PROFILE_FIELD_NUMBER: _builtins.int
+    ATTEMPT_ID_FIELD_NUMBER: _builtins.int
     owner_token: _builtins.str
     """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
     profile: _builtins.str
+    """The scheduling profile, as in ReadOptions."""
+    attempt_id: _builtins.str
+    """The attempt of QueueService.Pop that this call belongs to, if any. Reserve then keeps the queue's order as Plan
+    does, and needs a driver's rights. After an error, call Done; after a conflict, the item keeps its position.
+    """
     @_builtins.property
     def item(self) -> _resources_pb2.Item:
         """The item that Filter or Score returned. `run.uid` or `pod.uid` is required."""
@@ -828,10 +896,11 @@ class ReserveRequest(_message.Message):
         hold: _duration_pb2.Duration | None = ...,
         owner_token: _builtins.str = ...,
         profile: _builtins.str = ...,
+        attempt_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "hold", b"hold", "item", b"item"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate", "hold", b"hold", "item", b"item", "owner_token", b"owner_token", "profile", b"profile"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt_id", b"attempt_id", "candidate", b"candidate", "hold", b"hold", "item", b"item", "owner_token", b"owner_token", "profile", b"profile"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -846,9 +915,13 @@ class ReserveResponse(_message.Message):
     SNAPSHOT_FIELD_NUMBER: _builtins.int
     RESERVATION_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def snapshot(self) -> _resources_pb2.Snapshot: ...
+    def snapshot(self) -> _resources_pb2.Snapshot:
+        """The state that the answer was computed on."""
+
     @_builtins.property
-    def reservation(self) -> _resources_pb2.Reservation: ...
+    def reservation(self) -> _resources_pb2.Reservation:
+        """Pass its `id` to Bind."""
+
     def __init__(
         self,
         *,
@@ -1289,7 +1362,9 @@ class BindTarget(_message.Message):
         """`run.uid` or `pod.uid` is required."""
 
     @_builtins.property
-    def candidate(self) -> _resources_pb2.CandidateRef: ...
+    def candidate(self) -> _resources_pb2.CandidateRef:
+        """The Node or Runtime Pod, with its uid."""
+
     def __init__(
         self,
         *,
@@ -1352,12 +1427,15 @@ class BindResponse(_message.Message):
     CANDIDATE_FIELD_NUMBER: _builtins.int
     RESOURCE_VERSION_FIELD_NUMBER: _builtins.int
     outcome: Global___BindOutcome.ValueType
+    """Whether the item was assigned now, or had been before."""
     resource_version: _builtins.str
     """The item's resourceVersion after the write. For a Pod it is a lower bound, because the binding subresource does not
     return the new version.
     """
     @_builtins.property
-    def candidate(self) -> _resources_pb2.CandidateRef: ...
+    def candidate(self) -> _resources_pb2.CandidateRef:
+        """Where the item is assigned."""
+
     def __init__(
         self,
         *,

@@ -104,7 +104,8 @@ class PlacementServiceServicer(object):
     """
 
     def Filter(self, request, context):
-        """Filter reports whether each candidate can take the item and, if not, why. It changes nothing.
+        """Filter reports whether each candidate can take the item and, if not, why. Without an `attempt_id` it changes
+        nothing.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -19,7 +19,9 @@ class PlacementServiceStub:
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Filter: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.FilterRequest, _placement_service_pb2.FilterResponse]
-    """Filter reports whether each candidate can take the item and, if not, why. It changes nothing."""
+    """Filter reports whether each candidate can take the item and, if not, why. Without an `attempt_id` it changes
+    nothing.
+    """
     Score: _aio.UnaryUnaryMultiCallable[_placement_service_pb2.ScoreRequest, _placement_service_pb2.ScoreResponse]
     """Score ranks the feasible candidates, with each plugin's score, and names the one that Plan would choose. It changes
     nothing.
@@ -65,7 +67,9 @@ class PlacementServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _placement_service_pb2.FilterRequest,
         context: _aio.ServicerContext[_placement_service_pb2.FilterRequest, _abc.Awaitable[_placement_service_pb2.FilterResponse]],
     ) -> _abc.Awaitable[_placement_service_pb2.FilterResponse]:
-        """Filter reports whether each candidate can take the item and, if not, why. It changes nothing."""
+        """Filter reports whether each candidate can take the item and, if not, why. Without an `attempt_id` it changes
+        nothing.
+        """
 
     @_abc_1.abstractmethod
     def Score(

@@ -73,7 +73,7 @@ class PoppedItem(_message.Message):
     COMPOSITE_POD_GROUP_FIELD_NUMBER: _builtins.int
     INDEPENDENT_FIELD_NUMBER: _builtins.int
     attempt_id: _builtins.str
-    """Pass this as `attempt_id` to Plan, Bind and Done."""
+    """Pass this as `attempt_id` to Plan, or to Filter and Reserve, and then to Bind and Done."""
     attempt: _builtins.int
     """As in status.attempt of a Run."""
     independent: _builtins.bool
@@ -85,13 +85,17 @@ class PoppedItem(_message.Message):
         """The item, with its uid."""
 
     @_builtins.property
-    def lease_until(self) -> _timestamp_pb2.Timestamp: ...
+    def lease_until(self) -> _timestamp_pb2.Timestamp:
+        """When the attempt ends without a Done."""
+
     @_builtins.property
     def pod_group(self) -> _resources_pb2.ObjectKey:
         """Set instead of `item` for a tree of groups: the root, with its uid. Place it with GroupService."""
 
     @_builtins.property
-    def composite_pod_group(self) -> _resources_pb2.ObjectKey: ...
+    def composite_pod_group(self) -> _resources_pb2.ObjectKey:
+        """As `pod_group`, if the root is a CompositePodGroup."""
+
     def __init__(
         self,
         *,
@@ -119,7 +123,9 @@ class PopResponse(_message.Message):
 
     ITEMS_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def items(self) -> _containers.RepeatedCompositeFieldContainer[Global___PoppedItem]: ...
+    def items(self) -> _containers.RepeatedCompositeFieldContainer[Global___PoppedItem]:
+        """In queue order."""
+
     def __init__(
         self,
         *,

@@ -27,7 +27,7 @@ if _version_not_supported:
 
 class QueueServiceStub(object):
     """Hands out the next items to schedule. A driver loops over Pop, Plan, Bind (if Plan reserved) and Done. Drivers keep
-    no state, and several can share one queue.
+    no state, and several can share one queue. Filter, Score and Reserve can take the place of Plan.
     """
 
     def __init__(self, channel):
@@ -60,7 +60,7 @@ class QueueServiceStub(object):
 
 class QueueServiceServicer(object):
     """Hands out the next items to schedule. A driver loops over Pop, Plan, Bind (if Plan reserved) and Done. Drivers keep
-    no state, and several can share one queue.
+    no state, and several can share one queue. Filter, Score and Reserve can take the place of Plan.
     """
 
     def Pop(self, request, context):
@@ -128,7 +128,7 @@ def add_QueueServiceServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class QueueService(object):
     """Hands out the next items to schedule. A driver loops over Pop, Plan, Bind (if Plan reserved) and Done. Drivers keep
-    no state, and several can share one queue.
+    no state, and several can share one queue. Filter, Score and Reserve can take the place of Plan.
     """
 
     @staticmethod

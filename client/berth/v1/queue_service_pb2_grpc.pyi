@@ -14,7 +14,7 @@ GRPC_VERSION: str
 
 class QueueServiceStub:
     """Hands out the next items to schedule. A driver loops over Pop, Plan, Bind (if Plan reserved) and Done. Drivers keep
-    no state, and several can share one queue.
+    no state, and several can share one queue. Filter, Score and Reserve can take the place of Plan.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -35,7 +35,7 @@ class QueueServiceStub:
 
 class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
     """Hands out the next items to schedule. A driver loops over Pop, Plan, Bind (if Plan reserved) and Done. Drivers keep
-    no state, and several can share one queue.
+    no state, and several can share one queue. Filter, Score and Reserve can take the place of Plan.
     """
 
     @_abc_1.abstractmethod

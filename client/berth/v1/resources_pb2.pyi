@@ -203,6 +203,7 @@ class ObjectKey(_message.Message):
     namespace: _builtins.str
     """Defaults to `default`."""
     name: _builtins.str
+    """The object's metadata.name."""
     uid: _builtins.str
     """Optional in reads. Calls that change state require it, so that an object recreated under the same name is never
     bound by mistake.
@@ -277,6 +278,7 @@ class CandidateRef(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     UID_FIELD_NUMBER: _builtins.int
     name: _builtins.str
+    """The name of the Node or Runtime Pod."""
     uid: _builtins.str
     """Optional in reads."""
     def __init__(
@@ -303,7 +305,9 @@ class Pool(_message.Message):
     RUNTIME_FIELD_NUMBER: _builtins.int
     KIND_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
+    """The namespace of the Runtime Pods. Empty for Nodes."""
     runtime: _builtins.str
+    """The runtime of the Runtime Pods. Empty for Nodes."""
     kind: _builtins.str
     """The kind of item that the pool takes: Run or Pod. The pool for Pods has no namespace or runtime."""
     def __init__(
@@ -337,12 +341,17 @@ class Snapshot(_message.Message):
     instance: _builtins.str
     """Identifies the server process. Values of `generation` are comparable only within one instance."""
     generation: _builtins.int
+    """Grows with each change of the state of this `instance`."""
     pool_epoch: _builtins.str
     """Changes only when candidates join or leave the pool. A page token is valid for one epoch."""
     leader: _builtins.bool
+    """Whether the leader has answered."""
     reservations_included: _builtins.bool
+    """Whether reservations count as used capacity. Only the leader knows them."""
     @_builtins.property
-    def evaluated_at(self) -> _timestamp_pb2.Timestamp: ...
+    def evaluated_at(self) -> _timestamp_pb2.Timestamp:
+        """When the answer was computed."""
+
     @_builtins.property
     def view_age(self) -> _duration_pb2.Duration:
         """The time since the server's view of the cluster was last known to be complete."""
@@ -378,6 +387,7 @@ class ReadOptions(_message.Message):
     profile: _builtins.str
     """A profile from the server's configuration, or empty for the default profile."""
     consistency: Global___Consistency.ValueType
+    """Which replica may answer. Defaults to the leader."""
     @_builtins.property
     def max_view_age(self) -> _duration_pb2.Duration:
         """Fail with VIEW_TOO_OLD if the server's view is older than this. If unset, there is no limit."""
@@ -438,6 +448,7 @@ class Verdict(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     INVALID_FIELDS_FIELD_NUMBER: _builtins.int
     code: Global___VerdictCode.ValueType
+    """The outcome, for programs to branch on."""
     reason: _builtins.str
     """The cause as one word, such as InsufficientResources or ExceededQuota. Empty if the code is FITS."""
     message: _builtins.str
@@ -473,6 +484,7 @@ class Rejection(_message.Message):
     DETAIL_FIELD_NUMBER: _builtins.int
     LACKS_FIELD_NUMBER: _builtins.int
     plugin: _builtins.str
+    """The filter that rejects the candidate."""
     reason: _builtins.str
     """A reason from a closed list, so it is safe as a metric label."""
     detail: _builtins.str
@@ -507,8 +519,11 @@ class Lack(_message.Message):
     NEEDS_FIELD_NUMBER: _builtins.int
     FREE_FIELD_NUMBER: _builtins.int
     resource: _builtins.str
+    """The resource's name, such as cpu."""
     needs: _builtins.int
+    """The amount that the item requests."""
     free: _builtins.int
+    """The amount that the candidate has left."""
     def __init__(
         self,
         *,
@@ -538,14 +553,19 @@ class ReasonCount(_message.Message):
     LACKS_FIELD_NUMBER: _builtins.int
     MISSING_KIND_FIELD_NUMBER: _builtins.int
     plugin: _builtins.str
+    """The filter that gives the reason."""
     reason: _builtins.str
+    """One word, such as InsufficientCapacity."""
     count: _builtins.int
+    """How many candidates were rejected for this reason."""
     nearest_miss: _builtins.str
     """What the rejected candidate that is closest to fitting lacks, such as `memory: needs 64Gi, 16Gi free`."""
     missing_kind: _builtins.str
     """The kind of object that does not exist, if `reason` does not say it: a ResourceClaimTemplate or a StorageClass."""
     @_builtins.property
-    def nearest(self) -> Global___CandidateRef: ...
+    def nearest(self) -> Global___CandidateRef:
+        """The rejected candidate that comes closest to fitting, if known."""
+
     @_builtins.property
     def lacks(self) -> _containers.RepeatedCompositeFieldContainer[Global___Lack]:
         """`nearest_miss` as numbers."""
@@ -581,7 +601,9 @@ class Diagnosis(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     CAVEATS_FIELD_NUMBER: _builtins.int
     considered: _builtins.int
+    """How many candidates were filtered."""
     feasible: _builtins.int
+    """How many candidates can take the item."""
     message: _builtins.str
     """The status message of a waiting item, with reasons and counts only. If a candidate is feasible, it is empty, or
     names the right that the caller lacks to see the rows.
@@ -628,11 +650,13 @@ class PluginScore(_message.Message):
     WEIGHTED_FIELD_NUMBER: _builtins.int
     DETAIL_FIELD_NUMBER: _builtins.int
     plugin: _builtins.str
+    """The plugin that gives the score."""
     raw: _builtins.int
     """The score in the plugin's own unit. It saturates at 2^63-1."""
     normalized: _builtins.int
     """From 0 to 100."""
     weight: _builtins.int
+    """The plugin's weight in the profile."""
     weighted: _builtins.int
     """normalized * weight."""
     detail: _builtins.str
@@ -669,14 +693,19 @@ class ScoredCandidate(_message.Message):
     REJECTION_FIELD_NUMBER: _builtins.int
     STEERED_FIELD_NUMBER: _builtins.int
     total: _builtins.int
+    """The sum of the weighted scores. Higher is better."""
     steered: _builtins.str
     """Set if a waiting gang wants this capacity, and says which. Such a candidate is ranked after the others, whatever
     its total.
     """
     @_builtins.property
-    def candidate(self) -> Global___CandidateRef: ...
+    def candidate(self) -> Global___CandidateRef:
+        """The Node or Runtime Pod, with its uid."""
+
     @_builtins.property
-    def scores(self) -> _containers.RepeatedCompositeFieldContainer[Global___PluginScore]: ...
+    def scores(self) -> _containers.RepeatedCompositeFieldContainer[Global___PluginScore]:
+        """One for each scoring plugin."""
+
     @_builtins.property
     def rejection(self) -> Global___Rejection:
         """Set if the candidate is not feasible, in which case it has no scores."""
@@ -737,8 +766,11 @@ class Reservation(_message.Message):
     WAITING_FOR_FIELD_NUMBER: _builtins.int
     DEVICES_FIELD_NUMBER: _builtins.int
     id: _builtins.str
+    """Pass this as `reservation_id` to Bind, Release or RenewReservation."""
     state: Global___ReservationState.ValueType
+    """How far the bind has come."""
     owner: _builtins.str
+    """The caller that may bind or release the reservation."""
     kind: _builtins.str
     """The kind of the item: Run or Pod. In the state STANDING it can also be PodGroup or CompositePodGroup."""
     decision_id: _builtins.str
@@ -746,17 +778,25 @@ class Reservation(_message.Message):
     waiting_for: _builtins.str
     """What the item waits for in the state PRE_BINDING, such as "PersistentVolumeClaim ns/data to be provisioned"."""
     @_builtins.property
-    def item(self) -> Global___ObjectKey: ...
+    def item(self) -> Global___ObjectKey:
+        """The Run or Pod that the capacity is for."""
+
     @_builtins.property
-    def candidate(self) -> Global___CandidateRef: ...
+    def candidate(self) -> Global___CandidateRef:
+        """The Node or Runtime Pod, with its uid."""
+
     @_builtins.property
-    def requests(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]: ...
+    def requests(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """The reserved amount of each resource."""
+
     @_builtins.property
     def held_until(self) -> _timestamp_pb2.Timestamp:
         """When the reservation expires, in the state HELD. In the state STANDING: the expected start, if it is known."""
 
     @_builtins.property
-    def created_at(self) -> _timestamp_pb2.Timestamp: ...
+    def created_at(self) -> _timestamp_pb2.Timestamp:
+        """When the reservation was made."""
+
     @_builtins.property
     def devices(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReservedDevice]:
         """The devices that a caller's reservation keeps for the Pod's ResourceClaims. A device plugin chooses its own."""
@@ -798,8 +838,11 @@ class ReservedDevice(_message.Message):
     claim: _builtins.str
     """The name of the ResourceClaim that gets it."""
     driver: _builtins.str
+    """The DRA driver that publishes the device."""
     pool: _builtins.str
+    """The driver's pool that has the device."""
     name: _builtins.str
+    """The device's name in that pool."""
     def __init__(
         self,
         *,

@@ -95,6 +95,9 @@ class FilterRequest(Frozen):
     """Whether a rejected candidate lists every filter that rejects it, and not only the first."""
     page_size: int = 10
     page_token: str = ""
+    attempt_id: str = ""
+    owner: str = ""
+    """The caller that the decisions of an attempt are recorded for."""
 
 
 class ScoreRequest(Frozen):

@@ -92,6 +92,12 @@ class FilterResult(Frozen):
     """The right that the caller lacks, if `rows` is withheld for that reason."""
     item: ExistingItem | None = None
     """The item with its UID, or None for a manifest."""
+    attempt_id: str = ""
+
+    @property
+    def feasible(self) -> int:
+        """How many candidates can take the item."""
+        return self.diagnosis.feasible
 
 
 class PluginScore(Frozen):
@@ -134,6 +140,8 @@ class ScoreResult(Frozen):
     """The right that the caller lacks, if `chosen` and `rows` are withheld for that reason."""
     item: ExistingItem | None = None
     """The item with its UID, or None for a manifest."""
+    chosen_because: str = ""
+    """Why `chosen` is not the first row, or empty if it is."""
 
 
 class ReservationState(Enum):
@@ -250,6 +258,11 @@ class ReserveResult(Frozen):
 
     snapshot: SnapshotInfo
     reservation: ReservationInfo
+
+    @property
+    def reservation_id(self) -> str:
+        """The id that Bind takes."""
+        return self.reservation.id
 
 
 class BindOutcome(Enum):

@@ -65,3 +65,5 @@ class ServerInfo(Frozen):
     cluster: ClusterInfo | None = None
     revision: str = ""
     """The commit of the server's build, or empty if it is not known."""
+    four_calls: bool = True
+    """Tells a driver that Filter and Reserve take an `attempt_id`, which an older server would ignore."""

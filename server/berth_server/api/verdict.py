@@ -70,3 +70,7 @@ def _rank(verdict: Verdict) -> int:
     if verdict.is_negative:
         return _NEGATIVE_RANK
     return _MAY_BE_PLACED.index(verdict.code)
+
+
+NO_NAMED_CANDIDATE_FITS: Final = "NoNamedCandidateFits"
+"""The reason of a Score whose item fits, but on none of the candidates that the request names."""

@@ -55,7 +55,13 @@ class AuditedService(Service):
 
     @override
     async def filter(self, request: requests.FilterRequest) -> results.FilterResult:
-        return await self._service.filter(request)
+        """Only the call of an attempt is logged, because it may evict, or end the item."""
+        if not request.attempt_id:
+            return await self._service.filter(request)
+        call = _AuditedCall(self._log, "filter", request.owner, _item_fields(request.item))
+        answer = await call.run(self._service.filter(request))
+        call.log(answer.verdict.code.value)
+        return answer
 
     @override
     async def score(self, request: requests.ScoreRequest) -> results.ScoreResult:

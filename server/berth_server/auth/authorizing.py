@@ -14,6 +14,7 @@ from typing_extensions import override
 
 from berth_server.api import group_results, requests, results
 from berth_server.api.ports import LEASE_SECONDS, Service
+from berth_server.api.verdict import FITS, NO_NAMED_CANDIDATE_FITS
 from berth_server.auth import rights
 from berth_server.auth.access import Authorizer
 from berth_server.auth.redaction import (
@@ -37,6 +38,9 @@ class AuthorizingService(Service):
     async def filter(self, request: requests.FilterRequest) -> results.FilterResult:
         """A caller who may not list candidates gets only counts."""
         await self._check(rights.READ, request.item.namespace)
+        if request.attempt_id:
+            await self._authorizer.check(rights.QUEUE)
+            await self._check(rights.RESERVE, request.item.namespace)  # as for Plan, because the call may evict
         answer = await self._service.filter(request)
         if await self._may_list_candidates(answer.pool):
             return answer
@@ -49,8 +53,9 @@ class AuthorizingService(Service):
         answer = await self._service.score(request)
         if await self._may_list_candidates(answer.pool):
             return answer
-        # `unknown_candidates` would reveal which names exist.
-        return replace(_without_rows(answer), chosen=None, unknown_candidates=())
+        # `unknown_candidates`, and a verdict on the named candidates, would reveal which names exist.
+        verdict = FITS if answer.verdict.reason == NO_NAMED_CANDIDATE_FITS else answer.verdict
+        return replace(_without_rows(answer), chosen=None, chosen_because="", unknown_candidates=(), verdict=verdict)
 
     @override
     async def plan(self, request: requests.PlanRequest) -> results.PlanResult:
@@ -110,6 +115,8 @@ class AuthorizingService(Service):
     @override
     async def reserve(self, request: requests.ReserveRequest) -> results.ReserveResult:
         await self._check(rights.RESERVE, request.item.namespace)
+        if request.attempt_id:
+            await self._authorizer.check(rights.QUEUE)
         return await self._service.reserve(request)
 
     @override

@@ -46,6 +46,26 @@ def choose_final_row(cycle: Cycle, top_scoring_row: int, feasible: Rows | None =
     return _best_row_avoiding(cycle, refused_rows, feasible)
 
 
+def why_overridden(cycle: Cycle, top_row: int, final_row: int) -> str:
+    """Return which rule has made `choose_final_row` prefer `final_row` to `top_row`, or "" if they are the same."""
+    if final_row == top_row:
+        return ""
+    columns = cycle.view.columns
+    top_name = columns.names[top_row]
+    final_name = columns.names[final_row]
+    refused_uids = candidates_that_refused(cycle.item, cycle.view.index(Refusals))
+    if final_name == cycle.item.nominated and columns.uids[final_row] not in refused_uids:
+        return f"the {cycle.item.kind} is nominated to {final_name}"
+    if columns.uids[top_row] in refused_uids:
+        return f"{top_name} has recently refused this {cycle.item.kind} or a similar one"
+    for plugin in cycle.profile.reluctant:
+        reluctance = plugin.reluctance(cycle.item, cycle.view)
+        if reluctance is not None and reluctance[top_row] > reluctance[final_row]:
+            return f"{top_name} {plugin.RELUCTANT_BECAUSE}"
+    # Scores are relative, so two rows can change places when a rule sets a third one aside.
+    return f"{final_name} scores best once the avoided candidates are left out"
+
+
 def candidates_that_refused(item: Item, refusals: Refusals) -> list[str]:
     """Return the UIDs of the candidates that have refused this item or a similar one. The latest refusal is last."""
     if not refusals:

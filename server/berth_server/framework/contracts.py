@@ -191,6 +191,9 @@ class CapacityFilter(Protocol):
 class Reluctant(Protocol):
     """A filter that accepts some rows only if the item has no better one, whatever the scores."""
 
+    RELUCTANT_BECAUSE: str
+    """Why a row is avoided, as the words that follow the candidate's name."""
+
     def reluctance(self, item: Item, view: View) -> Int64s | None:
         """Return a number for each row, or None if all are alike. The feasible rows with the lowest go first."""
         ...

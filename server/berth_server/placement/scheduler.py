@@ -8,6 +8,7 @@ from berth_server.placement.context.attempts import Attempt
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.parts import CycleParts
 from berth_server.placement.cycle.plan import Planner
+from berth_server.placement.cycle.split_plan import SplitPlanner
 from berth_server.placement.groups.parts import GroupParts
 from berth_server.placement.preemption.parts import PreemptionParts
 from berth_server.placement.queueing.parts import QueueingParts
@@ -48,6 +49,7 @@ class Scheduler:
         # A gang's PostFilter also notes where some of its members already fit, for the standing reservations.
         self.standing = StandingKeeper(context, health)
         self.planner = Planner(context, self.cycle, self._post_filter, self.standing.before_attempt)
+        self.split_planner = SplitPlanner(context, self.cycle, self.planner, self.standing.before_attempt)
         group_post_filter = Gatherer(self.standing, self._post_filter)
         self.groups = GroupParts(
             context,

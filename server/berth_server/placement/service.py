@@ -11,8 +11,9 @@ An *item* is a Run or a Pod, and a *candidate* is a Runtime Pod or a Node. Filte
 the item on a candidate at once, so the next decision need not wait for the API server. Bind writes the assignment, and
 the reservation ends when the watch shows that write.
 
-A *driver* takes items from the queue, and its requests have an `attempt_id`. Any other client, such as a controller,
-is a *caller*. Both use the methods below, which `api.ports.Service` documents.
+A *driver* takes items from the queue, and its requests have an `attempt_id`. With it, Filter and Reserve each do
+their part of Plan, so a driver may call either. Any other client, such as a controller, is a *caller*. Both
+use the methods below, which `api.ports.Service` documents.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -73,6 +74,9 @@ class PlacementService(Service):
     @override
     async def filter(self, request: FilterRequest) -> results.FilterResult:
         """Say which candidates can take the item, and why each of the others cannot."""
+        if request.attempt_id:  # if nothing fits, also record why, and what will wake the item
+            with self._as_leader():
+                return await self.scheduler.split_planner.filter(request)
         item = await self.reader.locate_for_cycle(request.item, request.read)
         cycle = self.reader.new_cycle(item, request.read.profile)  # the snapshot with its reservations, and the plugins
         evaluation = Evaluation(self.reader, cycle)  # runs PreFilter and Filter on all candidates at once
@@ -89,6 +93,9 @@ class PlacementService(Service):
     @override
     async def reserve(self, request: ReserveRequest) -> results.ReserveResult:
         """Count the item on the named candidate, if it still fits there. A repeated call renews the reservation."""
+        if request.attempt_id:  # also keep the order of the queue
+            with self._as_leader():
+                return await self.scheduler.split_planner.reserve(request)
         read = ReadOptions(request.profile, deadline=request.deadline)
         new_claims = self.callers.new_claims
         with self._as_leader(), new_claims.transient_while_claims_are_missing(request.item):
@@ -140,6 +147,7 @@ class PlacementService(Service):
     async def done(self, attempt_id: str) -> None:
         """End an attempt. An entry that was not bound returns to the queue."""
         self._begin_call()
+        self.scheduler.split_planner.before_done(attempt_id)
         await self.queueing.work.done(attempt_id)
 
     @override

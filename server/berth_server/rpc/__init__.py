@@ -25,6 +25,7 @@ The RPCs:
 
 - `servicers`: one class for each gRPC service.
 - `stream`: the Drive RPC, which carries many calls on one stream.
+- `reflection`: describes the services to tools such as grpcurl.
 - `codec`: converts between protobuf messages and the requests and results of `api`.
 
 `remote` is the client's side: it lets a driver in another process call a server.

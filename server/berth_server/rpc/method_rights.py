@@ -5,17 +5,17 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from berth.v1.placement_service_pb2 import PlanBatchRequest, PlanRequest
+from berth.v1.placement_service_pb2 import FilterRequest, PlanBatchRequest, PlanRequest
 from berth_server.auth import rights
 from berth_server.objects.access import Right
 from berth_server.rpc.codec.decode import MAX_BATCH
 
 RIGHTS: Final[Mapping[str, tuple[Right, ...]]] = {
-    "/berth.v1.PlacementService/Filter": (rights.READ,),
+    "/berth.v1.PlacementService/Filter": (rights.READ, rights.QUEUE, rights.RESERVE),
     "/berth.v1.PlacementService/Score": (rights.READ,),
     "/berth.v1.PlacementService/Plan": (rights.READ, rights.RESERVE),
     "/berth.v1.PlacementService/PlanBatch": (rights.READ, rights.RESERVE),
-    "/berth.v1.PlacementService/Reserve": (rights.RESERVE,),
+    "/berth.v1.PlacementService/Reserve": (rights.RESERVE, rights.QUEUE),
     "/berth.v1.PlacementService/RenewReservation": (rights.RESERVE,),
     "/berth.v1.PlacementService/GetReservation": (rights.RESERVE,),
     "/berth.v1.PlacementService/RenewReservations": (rights.RESERVE,),
@@ -57,8 +57,10 @@ READS: Final = frozenset(method for method, needed in RIGHTS.items() if _READ_RI
 
 
 def is_read(method: str, request: bytes) -> bool:
-    """Whether a unary call takes turns with the other reads. For a plan, that depends on the request."""
+    """Whether a unary call takes turns with the other reads. For Filter and Plan, that depends on the request."""
     try:
+        if method == "/berth.v1.PlacementService/Filter":
+            return not FilterRequest.FromString(request).attempt_id
         if method == "/berth.v1.PlacementService/Plan":
             return reserves_nothing(PlanRequest.FromString(request))
         if method == "/berth.v1.PlacementService/PlanBatch":

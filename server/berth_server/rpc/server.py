@@ -6,14 +6,11 @@ Besides Berth's four services, it has gRPC's standard services for health and re
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, Final, cast
+from typing import Final, cast
 
 import grpc
 import grpc.aio
-from google.protobuf import descriptor_pool
-from google.protobuf.descriptor import FileDescriptor
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
-from grpc_reflection.v1alpha import reflection, reflection_pb2, reflection_pb2_grpc
 
 from berth.v1 import group_service_pb2, inspection_service_pb2, placement_service_pb2, queue_service_pb2
 from berth.v1.group_service_pb2_grpc import add_GroupServiceServicer_to_server
@@ -33,6 +30,7 @@ from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.forwarding import Forwarder
 from berth_server.rpc.listeners import check_addresses, open_address
 from berth_server.rpc.middleware import CallMiddleware
+from berth_server.rpc.reflection import SERVICE_NAME, add_reflection
 from berth_server.rpc.servicers import GroupServicer, InspectionServicer, PlacementServicer, QueueServicer
 from berth_server.rpc.stream.rules import StreamRules
 from berth_server.rpc.tls import Certificates
@@ -257,44 +255,3 @@ class RpcServer:
     async def _set_health(self, service: str, *, serving: bool) -> None:
         states = health_pb2.HealthCheckResponse
         await self._health.set(service, states.SERVING if serving else states.NOT_SERVING)
-
-
-SERVICE_NAME: Final[str] = reflection.SERVICE_NAME
-_V1: Final = "grpc.reflection.v1.ServerReflection"
-
-
-def add_reflection(server: grpc.aio.Server, services: Sequence[str]) -> None:
-    """Serve reflection as both v1alpha and v1. One handler serves both, because their wire format is the same.
-
-    With it, grpcurl needs no proto files. It lists only the `services` that clients may call.
-    """
-    pool: Any = _Pool()
-    servicer: Any = reflection.aio.ReflectionServicer(services, pool)
-    reflection_pb2_grpc.add_ServerReflectionServicer_to_server(servicer, server)
-    handler = grpc.stream_stream_rpc_method_handler(
-        servicer.ServerReflectionInfo,
-        request_deserializer=reflection_pb2.ServerReflectionRequest.FromString,
-        response_serializer=reflection_pb2.ServerReflectionResponse.SerializeToString,
-    )
-    methods = {"ServerReflectionInfo": handler}
-    server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(_V1, methods),))
-
-
-class _Pool:
-    """Wraps the default descriptor pool so that symbol lookup also finds methods, which protobuf's lookup does not.
-
-    `grpcurl describe service.Method` needs this.
-    """
-
-    def __init__(self) -> None:
-        self._pool = descriptor_pool.Default()
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._pool, name)
-
-    def FindFileContainingSymbol(self, symbol: str) -> FileDescriptor:  # noqa: N802 -- protobuf's name
-        """Return the file that defines a symbol or a method. Raises KeyError."""
-        try:
-            return self._pool.FindFileContainingSymbol(symbol)
-        except KeyError:
-            return self._pool.FindMethodByName(symbol).containing_service.file

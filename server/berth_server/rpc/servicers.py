@@ -47,7 +47,8 @@ class PlacementServicer(PlacementServiceServicer):
 
     @override
     async def Filter(self, request: pb.FilterRequest, context: Context) -> pb.FilterResponse:
-        decoded = decode.filter_request(request, deadline=self._deadlines.until(context))
+        identity = caller_of(context) if request.attempt_id else ""  # a read need not pay for the lookup
+        decoded = decode.filter_request(request, identity=identity, deadline=self._deadlines.until(context))
         return encode.filter_response(await self._service.filter(decoded), brief=request.brief)
 
     @override

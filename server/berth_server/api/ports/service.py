@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 if TYPE_CHECKING:
     from berth_server.api import group_results, requests, results
+    from berth_server.objects.candidate import CandidateRef
 
 
 LONGEST_WRITE_SECONDS: Final = 34
@@ -23,7 +24,7 @@ class Service(Protocol):
     """The scheduler, as the in-process driver and the RPC handlers use it. Raises only `PlacementError`."""
 
     async def filter(self, request: "requests.FilterRequest") -> "results.FilterResult":
-        """Run the filters on every candidate in the item's pool. Read-only."""
+        """Run the filters on every candidate in the item's pool. Read-only, unless it is part of an attempt."""
         ...
 
     async def score(self, request: "requests.ScoreRequest") -> "results.ScoreResult":
@@ -113,8 +114,26 @@ class Service(Protocol):
         ...
 
 
+class Filtered(Protocol):
+    """The part of a Filter result that a driver reads."""
+
+    @property
+    def feasible(self) -> int:
+        """How many candidates can take the item."""
+        ...
+
+
+class Scored(Protocol):
+    """The part of a Score result that a driver reads."""
+
+    @property
+    def chosen(self) -> "CandidateRef | None":
+        """The best candidate, or None if none fits."""
+        ...
+
+
 class Decided(Protocol):
-    """The part of a Plan result that a driver reads."""
+    """The part of a Plan or Reserve result that a driver reads."""
 
     @property
     def reservation_id(self) -> str:
@@ -136,6 +155,18 @@ class Placing(Protocol):
 
     async def pop(self, *, max_items: int, wait: float) -> "Sequence[results.PoppedItem]":
         """Pop the next entries from the queue. If there are none, wait up to `wait` seconds."""
+        ...
+
+    async def filter(self, request: "requests.FilterRequest") -> Filtered:
+        """Count the candidates that can take the item. If there is none, the server records why."""
+        ...
+
+    async def score(self, request: "requests.ScoreRequest") -> Scored:
+        """Choose a candidate."""
+        ...
+
+    async def reserve(self, request: "requests.ReserveRequest") -> Decided:
+        """Reserve the named candidate."""
         ...
 
     async def plan(self, request: "requests.PlanRequest") -> Decided:

@@ -18,7 +18,7 @@ from msgspec import Struct
 from berth_server.api.errors import POSTPONED, PlacementError, Reason
 from berth_server.groups.algorithm.context import Pause
 from berth_server.objects.clock import Clock
-from berth_server.objects.frozen import Mutable
+from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.timers import Deadlines, Timers
 from berth_server.queue.pending import PendingQueue
@@ -94,6 +94,13 @@ _UNDECIDED = (Done.NOTHING, WaitReason.POSTPONED)
 """The results of an attempt for which no cycle has decided anything yet."""
 
 
+class PassedFilter(Frozen):
+    """The generation of the state, and the profile, with which a driver's Filter has found a candidate."""
+
+    generation: int
+    profile: str
+
+
 class Attempt(Mutable):
     """One queue entry between Pop and Done. Times are monotonic seconds."""
 
@@ -117,6 +124,8 @@ class Attempt(Mutable):
     """Whether a bind continues in the background. Until it ends, the attempt has no lease and Done is deferred."""
     is_done: bool = False
     """Whether the driver has called Done, or has gone, while the attempt was retained."""
+    passed_filter: PassedFilter | None = None
+    """Set once the attempt's Filter has found a candidate."""
 
 
 class Attempts:
@@ -218,15 +227,25 @@ class Attempts:
             return None
         attempt.trace = trace
 
+        if attempt.result.code in _UNDECIDED:
+            self.require_turn(attempt)
+        self.mark_snapshot(attempt)
+        return attempt
+
+    def require_turn(self, attempt: Attempt) -> None:
+        """Postpone the attempt, and raise PlacementError RESERVATION_CONFLICT, if another entry must go first."""
         # Since the Pop, an event may have woken a higher priority, which must get the first chance at freed capacity.
-        now = self._clock.monotonic()
-        is_undecided = attempt.result.code in _UNDECIDED
-        if is_undecided and self._queue.is_outranked(attempt.number, now):
-            self.record(attempt_id, _POSTPONED)
+        if self._queue.is_outranked(attempt.number, self._clock.monotonic()):
+            self.postpone(attempt)
             raise _postponed_error()
 
-        self._queue.mark_snapshot(attempt.number, now)
-        return attempt
+    def postpone(self, attempt: Attempt) -> None:
+        """Have the entry tried again right after its Done, at the same position."""
+        self.record(attempt.id, _POSTPONED)
+
+    def mark_snapshot(self, attempt: Attempt) -> None:
+        """Tell the queue that the attempt is decided on the present state. Later entries no longer wait for it."""
+        self._queue.mark_snapshot(attempt.number, self._clock.monotonic())
 
     def record(self, attempt_id: str, result: CycleResult[T]) -> CycleResult[T]:
         """Store the result on the attempt if it is still in flight, and return the result."""

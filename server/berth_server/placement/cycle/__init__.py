@@ -5,6 +5,7 @@ Candidates are given as rows, and rejection reasons as codes: see `framework`.
 Choosing and reserving a candidate:
 
 - `plan`: the cycle, in numbered phases. Start here.
+- `split_plan`: the same cycle in two halves, for a driver that calls Filter and Reserve.
 - `evaluation`: whether one item would be placed, and where.
 - `reserve`: creates and releases a reservation.
 - `post_filter`: the extension point for an attempt that has found no place.

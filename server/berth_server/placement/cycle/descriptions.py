@@ -61,13 +61,17 @@ def unknown_reservation(reservation_id: str) -> PlacementError:
 def check_owner(reservation: Reservation, owner: str) -> None:
     """Raise PlacementError RESERVED_BY_OTHER unless the reservation belongs to `owner`."""
     if reservation.owner != owner:
-        item = reservation.item
-        raise PlacementError(
-            Reason.RESERVED_BY_OTHER,
-            f"{item.title} is reserved on {reservation.candidate.name} by another owner: "
-            "wait until that reservation ends.",
-            metadata={"candidate": reservation.candidate.name, "state": reservation.state.value},
-        )
+        raise reserved_by_other(reservation)
+
+
+def reserved_by_other(reservation: Reservation) -> PlacementError:
+    """Return the error for a call about an item that somebody else has reserved."""
+    return PlacementError(
+        Reason.RESERVED_BY_OTHER,
+        f"{reservation.item.title} is reserved on {reservation.candidate.name} by another owner: "
+        "wait until that reservation ends.",
+        metadata={"candidate": reservation.candidate.name, "state": reservation.state.value},
+    )
 
 
 def check_single(reservation: Reservation) -> None:

@@ -6,6 +6,8 @@ afterwards, and may evict for the item.
 A request with an `attempt_id` comes from a driver, which has popped the item from the queue. Only such a request runs
 PostFilter or gives way to others. A request without one comes from a caller, and takes what is free at that moment.
 
+`split_plan` runs the same phases for a driver that calls Filter and Reserve.
+
 A row is the index of a candidate in the item's pool.
 """
 
@@ -137,10 +139,10 @@ class Planner:
             return postponed
         result = self._cycle(item, request)
         if result.code is WaitReason.UNSCHEDULABLE:
-            return await self._run_post_filter(item, request, attempt, result)
+            return await self.run_post_filter(item, request, attempt, result)
         return result
 
-    async def _run_post_filter(self, item: Item, request: PlanRequest, attempt: Attempt, result: _Result) -> _Result:
+    async def run_post_filter(self, item: Item, request: PlanRequest, attempt: Attempt, result: _Result) -> _Result:
         """Run PostFilter after a cycle that has found no place, and add its outcome to the entry's wait."""
         wait = result.outcome
         assert isinstance(wait, Wait)
@@ -194,30 +196,46 @@ class Planner:
         # 1. Take a snapshot of the item's pool.
         cycle = self._snapshot(item, request.read.profile)
 
+        # 2 to 4. Filter and score. Stop unless the item may be placed, and has a feasible candidate.
+        evaluation = self.new_evaluation(cycle, request)
+        found = self.find_row(evaluation, request)
+        if isinstance(found, CycleResult):
+            return found
+
+        # 5 and 6. Reserve. Binding is a separate call.
+        return self.take_row(cycle, found, evaluation.summary(), request)
+
+    def new_evaluation(self, cycle: Cycle, request: PlanRequest) -> Evaluation:
+        """Return an evaluation that reuses the results of equal items."""
+        return Evaluation(self._reader, cycle, engine=self._reader.engine(request.read.profile, cycle.item.kind))
+
+    def find_row(self, evaluation: Evaluation, request: PlanRequest) -> int | _Result:
+        """Run the first half of the cycle. Return the best row, or the result if the cycle ends here."""
         # 2. Stop if the item is not eligible, is reserved, is left to a caller, or cannot be evaluated.
-        if early_result := self._result_without_evaluation(cycle, request):
+        if early_result := self.result_without_evaluation(evaluation.cycle, request):
             return early_result
 
         # 3. PreFilter, Filter and Score.
         try:
-            row, diagnosis = self._filter_and_score(cycle, request.read.profile)
-        except CustomPluginError as error:
-            return CycleResult(Wait(WaitReason.PLUGIN_FAILED, str(error)), plugin_failed(error.plugin, str(error)))
+            row, diagnosis = self._filter_and_score(evaluation)
         except PluginError as error:
-            return CycleResult(Wait(WaitReason.PLUGIN_FAILED), error)
+            return result_of_plugin_error(error)
 
         # 4. Without a feasible candidate, the item waits.
         if row == NO_ROW:
-            return self._unschedulable(cycle, diagnosis, request.owner)
+            return self._unschedulable(evaluation.cycle, diagnosis, request.owner)
+        return row
 
+    def take_row(self, cycle: Cycle, row: int, diagnosis: results.Diagnosis | None, request: PlanRequest) -> _Result:
+        """Run the second half of the cycle. `diagnosis` is None if a driver has chosen the row."""
         # 5. The attempt of a driver may have to leave the place to someone else.
         if request.attempt_id and (yielded := self._yield_place(cycle, row, diagnosis, request)):
             return yielded
 
-        # 6. Reserve. Binding is a separate call.
+        # 6. Reserve.
         return self._reserve(cycle, row, diagnosis, request)
 
-    def _result_without_evaluation(self, cycle: Cycle, request: PlanRequest) -> _Result | None:
+    def result_without_evaluation(self, cycle: Cycle, request: PlanRequest) -> _Result | None:
         """Return the result for an item that needs no evaluation, or None for any other item."""
         item = cycle.item
         if why := self._reader.ineligibility(item):
@@ -232,7 +250,7 @@ class Planner:
         return None
 
     def _yield_place(
-        self, cycle: Cycle, row: int, diagnosis: results.Diagnosis, request: PlanRequest
+        self, cycle: Cycle, row: int, diagnosis: results.Diagnosis | None, request: PlanRequest
     ) -> _Result | None:
         """Return the result if a driver must not reserve the chosen row for itself, or else None."""
         item = cycle.item
@@ -285,11 +303,10 @@ class Planner:
         outcome = results.AlreadyReserved(reservation_info(self._reader.clock, held))
         return CycleResult(Done.RESERVED, build_plan_result(self._reader, cycle, EMPTY_DIAGNOSIS, outcome, PLACED))
 
-    def _filter_and_score(self, cycle: Cycle, profile: str) -> tuple[int, results.Diagnosis]:
+    def _filter_and_score(self, evaluation: Evaluation) -> tuple[int, results.Diagnosis]:
         """Return the chosen row, or NO_ROW if none is feasible, and a diagnosis that counts the rejections."""
         reader = self._reader
         metrics = self._telemetry.metrics
-        evaluation = Evaluation(reader, cycle, engine=reader.engine(profile, cycle.item.kind))
         began = reader.clock.monotonic()
         row = evaluation.row
         metrics.cycle_duration["decide"].observe(reader.clock.monotonic() - began)
@@ -314,7 +331,7 @@ class Planner:
         return CycleResult(wait, answer, decision_id=decision_id)
 
     def _reserve_for(
-        self, waiter: Waiter, cycle: Cycle, row: int, diagnosis: results.Diagnosis, request: PlanRequest
+        self, waiter: Waiter, cycle: Cycle, row: int, diagnosis: results.Diagnosis | None, request: PlanRequest
     ) -> _Result:
         """Reserve in the name of a caller that waits in line, and wake its call."""
         try:
@@ -325,7 +342,7 @@ class Planner:
             return result
         return hand_over_to_caller(self._context, waiter, request.attempt_id, cycle.item)
 
-    def _reserve(self, cycle: Cycle, row: int, diagnosis: results.Diagnosis, request: PlanRequest) -> _Result:
+    def _reserve(self, cycle: Cycle, row: int, diagnosis: results.Diagnosis | None, request: PlanRequest) -> _Result:
         with self._telemetry.tracer.span("reserve"):
             result = self._reserver.hold(cycle, row, request, diagnosis)
         if isinstance(result.answer, Exception):
@@ -333,7 +350,15 @@ class Planner:
         held = result.answer
         self._telemetry.tracer.annotate("decision_id", held.decision_id)
         outcome = results.Reserved(reservation_info(self._reader.clock, held))
-        return CycleResult(result.outcome, build_plan_result(self._reader, cycle, diagnosis, outcome, FITS))
+        answer = build_plan_result(self._reader, cycle, diagnosis or EMPTY_DIAGNOSIS, outcome, FITS)
+        return CycleResult(result.outcome, answer)
+
+
+def result_of_plugin_error(error: PluginError) -> _Result:
+    """Return the result of a cycle in which a plugin has failed. Only a custom plugin's message is for users."""
+    if isinstance(error, CustomPluginError):
+        return CycleResult(Wait(WaitReason.PLUGIN_FAILED, str(error)), plugin_failed(error.plugin, str(error)))
+    return CycleResult(Wait(WaitReason.PLUGIN_FAILED), error)
 
 
 def _result_of_ineligible(ineligible: Ineligible, answer: results.PlanResult) -> _Result:

@@ -3,9 +3,16 @@
 A row is the index of a candidate in the item's pool. A code is the number of a rejection reason, or 0 for none.
 """
 
+from collections import Counter
+from collections.abc import Sequence
+
+import numpy as np
+
 from berth_server.api import paging, results
 from berth_server.api.requests import ExistingItem, FilterRequest, ItemRef, ScoreRequest
-from berth_server.framework.contracts import NO_ROW
+from berth_server.api.verdict import NO_NAMED_CANDIDATE_FITS, Verdict, VerdictCode
+from berth_server.framework.choice import choose_final_row, why_overridden
+from berth_server.objects.candidate import CandidateRef
 from berth_server.placement.cycle.diagnosis import invalid_spec_diagnosis
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.cycle.rows import best_rows, candidate_at, filter_row, named_rows, with_details
@@ -31,7 +38,9 @@ def filter_result(evaluation: Evaluation, request: FilterRequest) -> results.Fil
     # The epoch changes with the pool's set of candidates. The page token records it.
     page, token = paging.page(columns.names, request.page_size, request.page_token, str(columns.epoch))
     rows = [filter_row(cycle, codes, row, all_plugins=request.all_plugins) for row in page]
-    return results.FilterResult(snapshot, item.pool, evaluation.diagnosis(), rows, token, verdict, item=stored)
+    return results.FilterResult(
+        snapshot, item.pool, evaluation.diagnosis(), rows, token, verdict, item=stored, attempt_id=request.attempt_id
+    )
 
 
 def score_result(evaluation: Evaluation, request: ScoreRequest) -> results.ScoreResult:
@@ -59,14 +68,35 @@ def score_result(evaluation: Evaluation, request: ScoreRequest) -> results.Score
     if request.details:
         rows = [with_details(cycle, row) for row in rows]
 
-    chosen_row = evaluation.row
-    chosen = None if chosen_row == NO_ROW else candidate_at(cycle, chosen_row)
-    if names and chosen is not None and chosen.name not in names:
-        # Callers pass `chosen` to Reserve, so it must not be a candidate that they have left out.
-        chosen = next((row.candidate for row in rows if row.rejection is None), None)
+    fitting_rows = [pool_names[row.candidate.name] for row in rows if row.rejection is None]
+    chosen, because = _choose(evaluation, fitting_rows, only_these=bool(names))
+    if names and chosen is None and verdict.code is VerdictCode.FITS:
+        verdict = _fits_only_elsewhere(rows, unknown_names)
+    diagnosis = evaluation.diagnosis()
     return results.ScoreResult(
-        snapshot, item.pool, evaluation.diagnosis(), chosen, rows, unknown_names, verdict, item=stored
+        snapshot, item.pool, diagnosis, chosen, rows, unknown_names, verdict, item=stored, chosen_because=because
     )
+
+
+def _choose(evaluation: Evaluation, best_first: Sequence[int], *, only_these: bool) -> tuple[CandidateRef | None, str]:
+    """Return the chosen candidate, and why it is not the first of the feasible rows that the result shows."""
+    if not best_first:
+        return None, ""
+    cycle = evaluation.cycle
+    top_row = best_first[0]
+    row = evaluation.row
+    if only_these and row not in best_first:
+        # Callers pass `chosen` to Reserve, so it must not be a candidate that they have left out.
+        row = choose_final_row(cycle, top_row, np.sort(best_first))
+    return candidate_at(cycle, row), why_overridden(cycle, top_row, row)
+
+
+def _fits_only_elsewhere(rows: Sequence[results.ScoredCandidate], unknown_names: Sequence[str]) -> Verdict:
+    """Return the verdict if no named candidate fits. Its code is still about the whole pool."""
+    counts = Counter(row.rejection.reason for row in rows if row.rejection is not None)
+    counts["not in the pool"] = len(unknown_names)
+    reasons = ", ".join(f"{count} {reason}" for reason, count in counts.most_common() if count)
+    return Verdict(VerdictCode.FITS, NO_NAMED_CANDIDATE_FITS, f"none of the named candidates fits: {reasons}")
 
 
 def _with_uid(asked: ItemRef, uid: str) -> ExistingItem | None:

@@ -81,10 +81,7 @@ class Reserver:
         `diagnosis` comes from the cycle that chose the row. It is None if the caller named the candidate.
         """
         item = cycle.item
-        code = cycle.filter_one(row)
-        if code != FEASIBLE:
-            self._telemetry.metrics.reservation_conflicts["reserve"].inc()
-            error = conflict(item, cycle.view.columns.names[row], rejection_at(cycle, row, code))
+        if error := self.conflict_at(cycle, row):
             return CycleResult(CONFLICT, error)
 
         is_from_driver = bool(request.attempt_id)
@@ -108,6 +105,14 @@ class Reserver:
         )
         reservation.decision_id = decision_id
         return CycleResult(Done.RESERVED, reservation)
+
+    def conflict_at(self, cycle: Cycle, row: int) -> PlacementError | None:
+        """Count and return the conflict if a filter rejects `row`."""
+        code = cycle.filter_one(row)
+        if code == FEASIBLE:
+            return None
+        self._telemetry.metrics.reservation_conflicts["reserve"].inc()
+        return conflict(cycle.item, cycle.view.columns.names[row], rejection_at(cycle, row, code))
 
     def _record_decision(self, cycle: Cycle, row: int, owner: str, diagnosis: results.Diagnosis | None) -> str:
         """Store the decision for watchers and replays, and return its ID."""
@@ -136,7 +141,8 @@ class Reserver:
             self._reservations.drop(held, invalid.end)
             self._telemetry.metrics.reservation_conflicts["reserve"].inc()
             raise invalid.error
-        self._reservations.restart_ttl(held, request.hold, self._reader.clock.monotonic())
+        if not request.attempt_id:  # a driver's reservation has no TTL
+            self._reservations.restart_ttl(held, request.hold, self._reader.clock.monotonic())
         return held
 
 

@@ -48,16 +48,20 @@ _WAIT_SCOPES: Final = {
 }
 
 
-def filter_request(request: pb.FilterRequest, *, deadline: float | None) -> FilterRequest:
-    """Decode a Filter."""
+def filter_request(request: pb.FilterRequest, *, deadline: float | None, identity: str = "") -> FilterRequest:
+    """Decode a Filter. The caller's `identity` matters only in an attempt."""
     check = Violations()
     decoded = FilterRequest(
-        item=parts.item_ref(request.item, "item", check),
+        item=parts.item_ref(request.item, "item", check, uid_required=bool(request.attempt_id)),
         read=parts.read_options(request.read, deadline, check),
         all_plugins=request.all_plugins,
         page_size=fields.row_count(request.page_size, "page_size", check, default=DEFAULT_ROWS),
         page_token=parts.page_token(request.page_token, check),
+        attempt_id=fields.bounded(request.attempt_id, "attempt_id", check),
+        owner=parts.owner_of(identity, "", check) if request.attempt_id else "",
     )
+    if request.attempt_id and request.page_token:
+        check.add("page_token", "must be empty if attempt_id is set: ask for further pages without attempt_id")
     return check.result_or_raise(decoded)
 
 
@@ -118,8 +122,11 @@ def reserve_request(request: pb.ReserveRequest, *, identity: str, deadline: floa
     owner = parts.owner_of(identity, request.owner_token, check)
     hold = parts.hold_seconds(request.hold, check)
     profile = fields.bounded(request.profile, "profile", check)
+    attempt_id = fields.bounded(request.attempt_id, "attempt_id", check)
     check.raise_if_any()
-    return ReserveRequest(existing(item), candidate, owner, hold=hold, profile=profile, deadline=deadline)
+    return ReserveRequest(
+        existing(item), candidate, owner, hold=hold, profile=profile, deadline=deadline, attempt_id=attempt_id
+    )
 
 
 def renew_request(request: pb.RenewReservationRequest | pb.GetReservationRequest, *, identity: str) -> RenewRequest:

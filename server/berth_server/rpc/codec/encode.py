@@ -36,7 +36,9 @@ def int32(value: int) -> int:
 
 def filter_response(result: results.FilterResult, *, brief: bool = False) -> placement_pb.FilterResponse:
     """Encode one page of filter results."""
-    response = placement_pb.FilterResponse(next_page_token=result.next_page_token, missing_right=result.missing_right)
+    response = placement_pb.FilterResponse(
+        next_page_token=result.next_page_token, missing_right=result.missing_right, attempt_id=result.attempt_id
+    )
     _put_item(response.item, result.item)
     if brief:
         _put_brief(response, result, map(_line_of_filtered, result.rows))
@@ -54,13 +56,18 @@ def filter_response(result: results.FilterResult, *, brief: bool = False) -> pla
 def score_response(result: results.ScoreResult, *, brief: bool = False) -> placement_pb.ScoreResponse:
     """Encode a ranking."""
     response = placement_pb.ScoreResponse(
-        unknown_candidates=result.unknown_candidates, missing_right=result.missing_right
+        unknown_candidates=result.unknown_candidates,
+        missing_right=result.missing_right,
+        chosen_because=result.chosen_because,
     )
     _put_item(response.item, result.item)
     if result.chosen is not None:
         put_candidate(response.chosen, result.chosen)
     if brief:
-        _put_brief(response, result, map(_line_of_scored, result.rows))
+        lines = [_line_of_scored(row) for row in result.rows]
+        if result.chosen_because:
+            lines[0] += f" (not chosen: {result.chosen_because})"
+        _put_brief(response, result, lines)
         response.uids.update({row.candidate.name: row.candidate.uid for row in result.rows})
         return response
 
@@ -85,7 +92,7 @@ def _put_brief(
 ) -> None:
     """Fill a brief answer. It keeps whatever says that the item may not be placed."""
     response.brief.extend(map(shown, lines))
-    if result.verdict.code is not VerdictCode.FITS:
+    if result.verdict.code is not VerdictCode.FITS or result.verdict.reason:
         put_verdict(response.verdict, result.verdict)
     for caveat in result.diagnosis.caveats:
         response.diagnosis.caveats.append(caveat_text(caveat))

@@ -58,7 +58,9 @@ class Call:
     @property
     def is_read(self) -> bool:
         """Whether the call takes turns with the other reads, as its unary RPC does."""
-        return reserves_nothing(self.message.plan) if self.verb == PLAN else self.verb in ("filter", "score")
+        if self.verb == "filter":
+            return not self.message.filter.attempt_id
+        return reserves_nothing(self.message.plan) if self.verb == PLAN else self.verb == "score"
 
     def time_out(self) -> None:
         """End the call at its deadline. A call that already has an error, such as an invalid field, reports that."""

@@ -15,7 +15,7 @@ from typing import Final
 
 from berth.v1 import queue_service_pb2 as pb
 from berth.v1 import resources_pb2
-from berth.v1.placement_service_pb2 import BindRequest, PlanRequest
+from berth.v1.placement_service_pb2 import BindRequest, FilterRequest, PlanRequest, ReserveRequest
 from berth_server.api.ports import Service
 from berth_server.api.results import PoppedItem
 from berth_server.objects.frozen import Frozen
@@ -24,7 +24,7 @@ from berth_server.rpc.codec.queue import MAX_LEASE
 from berth_server.rpc.stream.call import Call
 
 QUEUE_ORDER: Final = "queue order"
-"""Shared by all plans with an attempt ID, so that they run in the order in which the client popped them."""
+"""Shared by each Plan, Filter and Reserve with an attempt ID, so that they run in the order of the client's Pop."""
 _UNKNOWN: Final = ""
 """Stands for an identifier that a call does not give, as an unset string does in protobuf. It is ignored."""
 
@@ -100,23 +100,22 @@ class CallOrdering:
 
     def _identifiers_in_call(self, verb: str, call: pb.DriveCall) -> list[str]:
         match verb:
-            case "plan":
-                return self._identifiers_in_plan(call.plan)
+            case "plan" | "filter" | "reserve":
+                return self._identifiers_in_cycle(getattr(call, verb))
             case "bind":
                 return self._identifiers_in_bind(call.bind)
             case "done":
                 return self._identifiers_of_attempt(call.done.attempt_id)
             case "release":
                 return self._identifiers_of_reservation(call.release.reservation_id)
-            case "reserve" | "filter" | "score":
-                request = getattr(call, verb)
-                return _identifiers_of_item(request.item)
+            case "score":
+                return _identifiers_of_item(call.score.item)
         return []
 
-    def _identifiers_in_plan(self, plan: PlanRequest) -> list[str]:
-        identifiers = _identifiers_of_item(plan.item)
-        if plan.attempt_id:
-            identifiers += self._identifiers_of_attempt(plan.attempt_id)
+    def _identifiers_in_cycle(self, request: PlanRequest | FilterRequest | ReserveRequest) -> list[str]:
+        identifiers = _identifiers_of_item(request.item)
+        if request.attempt_id:
+            identifiers += self._identifiers_of_attempt(request.attempt_id)
             identifiers.append(QUEUE_ORDER)
         return identifiers
 

@@ -73,7 +73,7 @@ def _queue_verbs(service: Service, clock: Clock) -> Mapping[str, Verb[Any, Any]]
 def _placement_verbs(service: Service, identity: str) -> Mapping[str, Verb[Any, Any]]:
     verbs: dict[str, Verb[Any, Any]] = {}
     verbs["filter"] = Verb(
-        decode=lambda call, deadline: decode.filter_request(call.filter, deadline=deadline),
+        decode=lambda call, deadline: decode.filter_request(call.filter, identity=identity, deadline=deadline),
         execute=service.filter,
         encode=lambda answer, result: answer.filter.CopyFrom(encode.filter_response(result)),
     )

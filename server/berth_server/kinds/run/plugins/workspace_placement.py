@@ -52,6 +52,7 @@ class WorkspacePlacement(Filter):
     """
 
     NAME: ClassVar[str] = "WorkspacePlacement"
+    RELUCTANT_BECAUSE = "has more workspaces, whose Runs a session would keep waiting"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"unbound": ("auto", "ignore", "wait")}
     ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = (
