@@ -89,6 +89,7 @@ class Harness:
         recorder: Recorder | None = None,
         reservations: ReservationsConfig | None = None,
         queue: QueueConfig | None = None,
+        driver: type[Driver] = Driver,
     ) -> None:
         self.clock = clock or FakeClock(wall=wall)
         self.kinds = kinds
@@ -123,7 +124,7 @@ class Harness:
             )
         )
         self.inspector = Inspector(self.service, config or Config(), None, RECORDS)
-        self.driver = Driver(self.service, self.log, monotonic=self.clock.monotonic)
+        self.driver = driver(self.service, self.log, monotonic=self.clock.monotonic)
         self.seen: dict[str, dict[Named, Resource]] = {kind: {} for kind in kinds.followed}
         self._told: dict[str, int] = {}
 

@@ -3,7 +3,8 @@
 Each scheduler is a process with its defaults, and gets a new API server. The Runs of a burst exist before the scheduler
 starts, and one watch times them from the first assignment to the last. All Runtime Pods send heartbeats.
 
-In the case `stream`, Runs arrive at random, and their waits are compared.
+In the case `stream`, Runs arrive at random, and their waits are compared. The case `four-calls` compares the separate
+driver with and without `--four-calls`, on the burst of `one-pool`.
 """
 
 import argparse
@@ -29,6 +30,8 @@ from testkit.cluster.kruntimes import add_pod, beating, in_parallel, run_manifes
 from testkit.cluster.observer import changes
 from testkit.cluster.processes import Cluster
 from testkit.cluster.rate import AT_ONCE, PODS, RUNS, assign
+from testkit.e2e.process import COMMAND
+from testkit.programs.ports import free_port
 
 BARE: Final = "bare loop"
 """This program itself, which writes the assignments without watching anything."""
@@ -46,6 +49,10 @@ STREAM_WARM_UP: Final = 200
 """The first Runs of a stream, which do not count."""
 STREAM_GOAL: Final = 1.7
 """Berth's longest median wait in a stream, as a multiple of the least scheduler's."""
+FOUR_CALLS: Final = "four-calls"
+DRIVER_FLAGS: Final = {"separate driver": (), "separate driver with four calls": ("--four-calls",)}
+FOUR_CALLS_GOAL: Final = 0.5
+"""The least rate with `--four-calls`, as a multiple of the rate without."""
 
 
 @dataclass(frozen=True)
@@ -113,7 +120,7 @@ class Assignments:
 
 
 async def _race(case: Case, who: str, cluster: Cluster) -> list[Figure]:
-    """Time one burst. `who` is BARE, LEAST, BERTH, or the program of kruntimes' scheduler."""
+    """Time one burst. `who` is BARE, LEAST, BERTH, a key of DRIVER_FLAGS, or the program of kruntimes' scheduler."""
     async with admin(cluster) as api:
         namespaces = [await api.new_namespace() for _ in range(case.namespaces)]
         runs = await in_parallel(
@@ -132,7 +139,7 @@ async def _race(case: Case, who: str, cluster: Cluster) -> list[Figure]:
                 pids = _start(who, cluster, stack)
                 if who == BARE:
                     await in_parallel((assign(api, run) for run in runs), AT_ONCE)
-                figures = [await _rate(seen, must_finish=who == BERTH)]
+                figures = [await _rate(seen, must_finish=who in (BERTH, *DRIVER_FLAGS))]
                 if pids:
                     mebibytes = schedulers.peak_bytes(pids) / 2**20
                     figures.append(Figure("memory", mebibytes, f"{mebibytes:.0f} MiB"))
@@ -178,6 +185,12 @@ def _start(who: str, cluster: Cluster, stack: ExitStack) -> Sequence[int]:
         return ()
     if who == BERTH:
         return stack.enter_context(schedulers.berth(cluster, {"kinds": {}, "groups": {}}))
+    if who in DRIVER_FLAGS:
+        address = f"127.0.0.1:{free_port()}"
+        server = schedulers.berth(cluster, {"kinds": {}, "groups": {}}, "--driver=off", listen=address)
+        command = [COMMAND, "drive", f"--target={address}", *DRIVER_FLAGS[who]]
+        driver = schedulers.running(command, cluster.folder / "driver.log")
+        return [*stack.enter_context(server), stack.enter_context(driver)]
     if who == LEAST:
         command = [sys.executable, "-m", "benchmarks.real_cluster.least_scheduler", str(cluster.kubeconfig())]
         return [stack.enter_context(schedulers.running(command, cluster.folder / "least.log"))]
@@ -216,7 +229,7 @@ def _measure(name: str, who: str) -> float:
 
 def main() -> int:
     """Return 1 if Berth misses a goal."""
-    names = [*CASES, STREAM]
+    names = [*CASES, STREAM, FOUR_CALLS]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("cases", nargs="*", help=f"some of {', '.join(names)}")
     parser.add_argument("--kruntimes", metavar="PROGRAM", help="also race this scheduler of kruntimes")
@@ -225,10 +238,18 @@ def main() -> int:
         parser.error(f"there is no case {min(unknown)}: choose from {', '.join(names)}")
 
     chosen = arguments.cases or names
-    bursts = [name for name in chosen if name != STREAM]
+    bursts = [name for name in chosen if name in CASES]
     are_bursts_fast = not bursts or _race_bursts(bursts, arguments.kruntimes)
     is_stream_fast = STREAM not in chosen or _race_stream()
-    return int(not (are_bursts_fast and is_stream_fast))
+    are_four_calls_fast = FOUR_CALLS not in chosen or _race_drivers()
+    return int(not (are_bursts_fast and is_stream_fast and are_four_calls_fast))
+
+
+def _race_drivers() -> bool:
+    with_plan, with_four_calls = (_measure("one-pool", who) for who in DRIVER_FLAGS)
+    ratio = with_four_calls / with_plan
+    print(f"  The four calls are {ratio:.2f} times as fast as Plan, and the goal is {FOUR_CALLS_GOAL}")
+    return ratio >= FOUR_CALLS_GOAL
 
 
 def _race_stream() -> bool:

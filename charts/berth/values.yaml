@@ -34,6 +34,8 @@ nodeNames: []
 role: scheduler
 # -- `in-process` schedules the queue in the server, and `remote` in a Deployment of `replicaCount` drivers. `off` leaves that to your own.
 driver: in-process
+# -- Let a remote driver call Filter, Score and Reserve in place of the faster Plan.
+driverFourCalls: false
 # -- Resources of a remote driver; those of the server if empty.
 driverResources: {}
 # -- Write Kubernetes Events.

@@ -7,6 +7,7 @@ from random import Random
 
 from berth_server.api.requests import WaitRequest
 from berth_server.config.file import QueueConfig
+from berth_server.driver.loop import Driver
 from berth_server.objects.item import PLACED_BY
 from testkit.builders import KINDS, avoids, joins, runtime_pod, term, workspace
 from testkit.busy.model import CHECK_SECONDS, LONGEST_RUN, MAX_RESERVATIONS, RESERVE_AFTER, Pod, Pool, Run
@@ -22,9 +23,9 @@ CLASSES = {0: None, 10: "high", -10: "low"}
 SHAPES = ("plain", "gpu", "session", "slots", "much memory", "workspace", "pair", "apart", "typo", "orphan")
 
 
-async def play(seed) -> Counter:
+async def play(seed, driver=Driver) -> Counter:
     """Play one world, and count what has happened. Raises AssertionError at the first violation."""
-    world = World(Random(seed))
+    world = World(Random(seed), driver)
     await world.start()
     restart_at = world.rng.randrange(int(SECONDS / TICK))
     try:
@@ -39,7 +40,7 @@ async def play(seed) -> Counter:
 
 
 class World:
-    def __init__(self, rng):
+    def __init__(self, rng, driver=Driver):
         self.rng = rng
         self.now = 0
         self.counts = Counter()
@@ -49,7 +50,12 @@ class World:
         self.direct_caller = ""
         self.numbers = count()
         has_shares = rng.random() < 0.6
-        self.options = {"kinds": BY_TEAM if has_shares else KINDS, "queue": CONFIG, "metrics": new_metrics()}
+        self.options = {
+            "kinds": BY_TEAM if has_shares else KINDS,
+            "queue": CONFIG,
+            "metrics": new_metrics(),
+            "driver": driver,
+        }
         self.harness = Harness(priority_class("high", 10), priority_class("low", -10), **self.options)
         self.pools = {
             f"pool{index}": Pool(f"pool{index}", teams, has_shares=has_shares)

@@ -4,6 +4,8 @@ from collections import Counter
 
 import pytest
 
+from berth_server.driver.four_calls import FourCallDriver
+from berth_server.driver.loop import Driver
 from testkit.busy.world import SHAPES, play
 
 NEVER_FIT = ("typo", "orphan")
@@ -19,10 +21,11 @@ WANT_EVENTS = (
 
 @pytest.mark.slow
 @pytest.mark.parametrize("part", range(4))
-async def test_each_place_goes_to_the_first_run_that_fits(seed, part):
+@pytest.mark.parametrize("driver", [Driver, FourCallDriver], ids=["plan", "four-calls"])
+async def test_each_place_goes_to_the_first_run_that_fits(seed, part, driver):
     counts = Counter()
     for number in range(5):
-        counts += await play(1000 * seed + 5 * part + number)
+        counts += await play(1000 * seed + 5 * part + number, driver)
     assert [event for event in WANT_EVENTS if not counts[event]] == []
     assert counts["placed"] > 500
     assert counts["cycles"] <= 10 * counts["placed"]

@@ -23,6 +23,14 @@ rules:
   - apiGroups: [placement.berth.dev]
     resources: [reservations, bindings]
     verbs: [create]
+  {{- if .Values.driverFourCalls }}
+  - apiGroups: [placement.berth.dev]
+    resources: [placements]
+    verbs: [get]
+  - apiGroups: [placement.berth.dev]
+    resources: [candidates]
+    verbs: [list]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -76,6 +84,9 @@ spec:
             - --target={{ include "berth.fullname" . }}.{{ include "berth.namespace" . }}.svc:{{ int .Values.service.port }}
             - --tls-ca-file=/etc/berth/ca.crt
             - --token-file=/etc/berth/token
+            {{- if .Values.driverFourCalls }}
+            - --four-calls
+            {{- end }}
             - --log-format={{ .Values.logFormat }}
             {{- if ne (.Values.logLevel | default "info") "info" }}
             - --log-level={{ .Values.logLevel }}

@@ -8,6 +8,9 @@
 {{- if and .Values.askers (or (not (include "berth.viewer" .)) .Values.tls.clientCertificates) -}}
 {{- fail "askers: they call with a token and the viewer's role: keep rbac.create, rbac.viewer, auth kubernetes, and TLS without tls.clientCertificates" -}}
 {{- end -}}
+{{- if and .Values.driverFourCalls (ne .Values.driver "remote") -}}
+{{- fail "driverFourCalls is for the separate driver: set driver to remote" -}}
+{{- end -}}
 {{- if eq .Values.driver "remote" -}}
 {{- if or (eq .Values.role "reader") (eq .Values.tls.mode "disabled") .Values.tls.clientCertificates -}}
 {{- fail "driver: remote calls the Service with a token: it needs role scheduler, and TLS without tls.clientCertificates" -}}

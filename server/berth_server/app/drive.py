@@ -15,11 +15,12 @@ from berth_server.api.errors import PlacementError
 from berth_server.app.stopping import listen_for_signals
 from berth_server.config.drive import DriveSettings
 from berth_server.config.faults import ConfigError
+from berth_server.driver.four_calls import FourCallDriver
 from berth_server.driver.loop import Driver
 from berth_server.objects.clock import SystemClock
 from berth_server.observability.log_setup import start_log
 from berth_server.observability.logging import Log
-from berth_server.rpc.remote import RemotePlacing
+from berth_server.rpc.remote import RemotePlacing, ServerTooOldError
 
 SETTLE_SECONDS: Final = 25.0
 """How long shutdown waits for pending binds. It is shorter than a Pod's default termination grace period of 30 s."""
@@ -40,15 +41,19 @@ async def _drive(settings: DriveSettings, log: Log) -> bool:
     stopping = listen_for_signals()
     async with berth.StreamClient(settings.target, credentials=_read_credentials(settings)) as client:
         # `lease` is how long this driver may work on a popped item before the server queues the item again.
-        placing = RemotePlacing(client, SystemClock(), log, lease=settings.lease)
+        placing = RemotePlacing(client, SystemClock(), log, lease=settings.lease, four_calls=settings.four_calls)
+        driver_type = FourCallDriver if settings.four_calls else Driver
         # A random owner name keeps our reservations apart from those of other drivers with the same credentials.
-        driver = Driver(placing, log, owner=f"driver-{secrets.token_hex(4)}", pipelined=True)
+        driver = driver_type(placing, log, owner=f"driver-{secrets.token_hex(4)}", pipelined=True)
         log.info("driving", target=settings.target)
 
         try:
             await _run_until(stopping, driver)
         except PlacementError as error:
             log.error("the server refuses this driver", reason=error.reason.value, message=error.message)  # noqa: TRY400
+            return False
+        except ServerTooOldError:
+            log.error("--four-calls needs a server of version 0.7 or later: upgrade the server, or leave the flag out")  # noqa: TRY400
             return False
         await _wait_for_binds_in_flight(driver)
     log.info("stopped")

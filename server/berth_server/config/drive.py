@@ -9,7 +9,7 @@ from typing import Any, Final, Literal
 from berth_server.config.addresses import parse_listen_address
 from berth_server.config.faults import ConfigError
 from berth_server.config.options import choice, given_values, option, parse_values
-from berth_server.config.settings import LOG_FORMAT_HELP, LogLevel, log_level_option
+from berth_server.config.settings import LOG_FORMAT_HELP, LogLevel, log_level_option, parse_bool
 
 MAX_LEASE: Final = 300.0
 """The most seconds that `--lease` may give a driver between Pop and Done. It is unrelated to the leader's Lease."""
@@ -47,6 +47,9 @@ class DriveSettings:
         _parse_lease,
         "SECONDS",
         "Time allowed to schedule a Run or Pod before the server requeues it (default 30).",
+    )
+    four_calls: bool = option(
+        False, parse_bool, "", "Call Filter, Score and Reserve in place of the faster Plan.", is_flag=True
     )
     log_format: Literal["json", "text"] | None = choice(None, "json|text", LOG_FORMAT_HELP)
     log_level: LogLevel = log_level_option()

@@ -27,7 +27,8 @@ _MAX_NAME: Final = 253
 _BOOLEAN_WORDS: Final = {"true": True, "1": True, "false": False, "0": False}
 
 
-def _parse_bool(raw: Any) -> bool:
+def parse_bool(raw: Any) -> bool:
+    """Accept a boolean, or a word for one."""
     if isinstance(raw, bool):
         return raw
     if not isinstance(raw, str) or raw.lower() not in _BOOLEAN_WORDS:
@@ -39,7 +40,7 @@ def _parse_on_off(raw: Any) -> bool:
     """Accept `on` and `off`, and the booleans that YAML reads them as."""
     if raw in ("on", _OFF):
         return bool(raw == "on")
-    return _parse_bool(raw)
+    return parse_bool(raw)
 
 
 def _parse_listen_addresses(raw: Any) -> tuple[ListenAddress, ...]:
@@ -83,7 +84,7 @@ def _parse_as_of(raw: Any) -> datetime | Literal["now"]:
 def _parse_play(raw: Any) -> float | None:
     """Return how many seconds a Run lasts, or None if `--play` is off. A bare `--play` arrives as "true"."""
     if isinstance(raw, bool) or (isinstance(raw, str) and raw.lower() in _BOOLEAN_WORDS):
-        return DEFAULT_PLAY if _parse_bool(raw) else None
+        return DEFAULT_PLAY if parse_bool(raw) else None
     return _parse_positive_duration(parse_text(raw))
 
 
@@ -174,7 +175,7 @@ class Settings:
     log_format: Literal["json", "text"] | None = choice(None, "json|text", LOG_FORMAT_HELP)
     log_level: LogLevel = log_level_option()
     reflection: bool = option(
-        True, _parse_bool, "true|false", "Serve gRPC reflection, which grpcurl uses (default true)."
+        True, parse_bool, "true|false", "Serve gRPC reflection, which grpcurl uses (default true)."
     )
     kubeconfig: str = option(
         "", parse_text, "FILE", "The kubeconfig file (default: $KUBECONFIG, in-cluster credentials, ~/.kube/config)."
@@ -232,10 +233,10 @@ class Settings:
         "", parse_text, "NAME", "The profile whose custom plugins the extender runs (default: the first)."
     )
     show: bool = option(
-        False, _parse_bool, "", "Print placements and pending work at startup.", in_file=False, is_flag=True
+        False, parse_bool, "", "Print placements and pending work at startup.", in_file=False, is_flag=True
     )
     welcome: bool = option(
-        False, _parse_bool, "", "Print what waits and commands to try; log only warnings.", in_file=False, is_flag=True
+        False, parse_bool, "", "Print what waits and commands to try; log only warnings.", in_file=False, is_flag=True
     )
 
     @property

@@ -1,4 +1,4 @@
-"""Logs the errors that the driver gets from Plan, Bind and Done.
+"""Logs the errors that the driver gets from the calls of an attempt.
 
 The errors are worded for an outside caller, and several are a normal part of scheduling. So the driver leaves some out,
 and rewords others.

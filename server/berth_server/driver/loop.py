@@ -127,6 +127,10 @@ class Driver:
                 await self._place_group(popped)
             else:
                 await self._place_item(popped)
+        except PlacementError as error:
+            log_placement_error(self._log, popped, error)
+        except Exception:  # noqa: BLE001 -- a bug: this attempt ends as an error, the others go on
+            self._log.exception("placing a group failed" if popped.is_group else "plan failed", **log_fields(popped))
         finally:
             await self._done(popped)
 
@@ -142,27 +146,22 @@ class Driver:
         lock = self._plan_order.shared_lock() if may_overlap else self._plan_order.exclusive_lock()
         async with lock:
             await self._yield_if_batch_is_slow()
-            reservation_id = await self._plan(popped)
-        if reservation_id is not None:
-            await self._bind(popped, reservation_id)
+            plan = await self._service.plan(PlanRequest(popped.item, self._owner, attempt_id=popped.attempt_id))
+        if plan.reservation_id:
+            await self._bind(popped, plan.reservation_id)
 
     async def _place_group(self, popped: PoppedItem) -> None:
         """Reserve a group tree, all or nothing, and then bind it."""
         group = GroupRef(popped.item.kind, popped.item.namespace, popped.item.name, popped.item.uid)
-        try:
-            async with self._plan_order.exclusive_lock():
-                await self._yield_if_batch_is_slow()
-                request = ReserveGroupRequest(group, self._owner, attempt_id=popped.attempt_id)
-                result = await self._service.reserve_group(request)
+        async with self._plan_order.exclusive_lock():
+            await self._yield_if_batch_is_slow()
+            request = ReserveGroupRequest(group, self._owner, attempt_id=popped.attempt_id)
+            result = await self._service.reserve_group(request)
 
-            has_reserved_members = result.held > 0
-            if has_reserved_members:
-                self._writing_since[popped.attempt_id] = self._monotonic()
-                await self._service.bind_group(BindGroupRequest(group, self._owner, popped.attempt_id))
-        except PlacementError as error:
-            log_placement_error(self._log, popped, error)
-        except Exception:  # noqa: BLE001 -- a bug: this attempt ends as an error, the others go on
-            self._log.exception("placing a group failed", **log_fields(popped))
+        has_reserved_members = result.held > 0
+        if has_reserved_members:
+            self._writing_since[popped.attempt_id] = self._monotonic()
+            await self._service.bind_group(BindGroupRequest(group, self._owner, popped.attempt_id))
 
     async def _yield_if_batch_is_slow(self) -> None:
         """Yield to the event loop once the batch has used up TIME_SLICE_SECONDS.
@@ -172,19 +171,6 @@ class Driver:
         """
         if not self._pipelined and self._monotonic() >= self._time_slice_end:
             await asyncio.sleep(0)
-
-    async def _plan(self, popped: PoppedItem) -> str | None:
-        """Plan the item, and return the id of its reservation, or None if it got none."""
-        request = PlanRequest(popped.item, self._owner, attempt_id=popped.attempt_id)
-        try:
-            result = await self._service.plan(request)
-        except PlacementError as error:
-            log_placement_error(self._log, popped, error)
-            return None
-        except Exception:  # noqa: BLE001 -- a bug: this attempt ends as an error, the others go on
-            self._log.exception("plan failed", **log_fields(popped))
-            return None
-        return result.reservation_id or None
 
     async def _bind(self, popped: PoppedItem, reservation_id: str) -> None:
         self._writing_since[popped.attempt_id] = self._monotonic()

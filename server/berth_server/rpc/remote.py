@@ -6,7 +6,8 @@ the item when its lease expires.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import Final
 
@@ -23,12 +24,16 @@ from berth_server.api.requests import (
     BindGroupRequest,
     BindRequest,
     ExistingItem,
+    FilterRequest,
     GroupRef,
     PlanRequest,
     ReserveGroupRequest,
+    ReserveRequest,
+    ScoreRequest,
     existing,
 )
 from berth_server.api.results import PoppedItem
+from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.clock import Clock
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
@@ -44,8 +49,20 @@ _PERMANENT: Final = {Reason.UNAUTHENTICATED, Reason.PERMISSION_DENIED, Reason.IN
 """Errors that a retry cannot fix."""
 
 
+class ServerTooOldError(Exception):
+    """The server ignores the `attempt_id` of Filter and Reserve, so a driver with these calls would break the order."""
+
+
+class _Filtered(Frozen):
+    feasible: int
+
+
+class _Scored(Frozen):
+    chosen: CandidateRef | None
+
+
 class _Decided(Frozen):
-    """The part of a Plan's result that the driver reads. Implements `ports.Decided`."""
+    """The part of a Plan's or Reserve's result that the driver reads. Implements `ports.Decided`."""
 
     reservation_id: str
 
@@ -53,13 +70,18 @@ class _Decided(Frozen):
 class RemotePlacing(Placing):
     """Implements `ports.Placing` over an open client. Belongs to one event loop."""
 
-    def __init__(self, client: berth.Client, clock: Clock, log: Log, *, lease: float) -> None:
-        """`lease` is the number of seconds after which the server requeues an item that was popped but not finished."""
+    def __init__(self, client: berth.Client, clock: Clock, log: Log, *, lease: float, four_calls: bool = False) -> None:
+        """`lease` is the number of seconds after which the server requeues an item that was popped but not finished.
+
+        With `four_calls`, `pop` raises ServerTooOldError for a server that does not support them.
+        """
         self._client = client
         self._clock = clock
         self._log = log
         self._lease = lease
         self._error_due = 0.0
+        self._must_check_server = four_calls
+        self._is_server_too_old = False
 
     @override
     async def pop(self, *, max_items: int, wait: float) -> Sequence[PoppedItem]:
@@ -67,6 +89,7 @@ class RemotePlacing(Placing):
         earlier_failures = 0
         while True:
             try:
+                await self._check_server()
                 popped = await self._client.pop(max_items=max_items, wait=wait, lease=self._lease)
             except berth.BerthError as error:
                 await self._back_off_or_raise(error, earlier_failures)
@@ -77,6 +100,13 @@ class RemotePlacing(Placing):
                     self._log.info("the server answers again")
                 lease_until = self._clock.monotonic() + self._lease
                 return [_decode_popped(item, lease_until) for item in popped]
+
+    async def _check_server(self) -> None:
+        if self._must_check_server:
+            self._is_server_too_old = not (await self._client.server_info()).four_calls
+            self._must_check_server = False
+        if self._is_server_too_old:
+            raise ServerTooOldError
 
     async def _back_off_or_raise(self, error: berth.BerthError, earlier_failures: int) -> None:
         """Pause after a failed Pop. Raises PlacementError if a retry cannot help."""
@@ -96,12 +126,38 @@ class RemotePlacing(Placing):
         await asyncio.sleep(_RETRY_PAUSES[pause_index])
 
     @override
+    async def filter(self, request: FilterRequest) -> _Filtered:
+        item = _encode_item(existing(request.item))
+        try:
+            answer = await self._client.filter(item, page_size=request.page_size, attempt_id=request.attempt_id)
+        except berth.BerthError as error:
+            # After a rollback, an older server may have taken the place of the one that was checked.
+            self._is_server_too_old |= error.code is grpc.StatusCode.UNIMPLEMENTED
+            raise _as_placement_error(error) from None
+        return _Filtered(answer.diagnosis.feasible)
+
+    @override
+    async def score(self, request: ScoreRequest) -> _Scored:
+        with _placement_errors():
+            answer = await self._client.score(_encode_item(existing(request.item)), limit=request.limit)
+        if answer.missing_right:
+            raise PlacementError(Reason.PERMISSION_DENIED, f"--four-calls needs the right to {answer.missing_right}.")
+        return _Scored(CandidateRef(answer.chosen.name, answer.chosen.uid) if answer.HasField("chosen") else None)
+
+    @override
+    async def reserve(self, request: ReserveRequest) -> _Decided:
+        candidate = pb.CandidateRef(name=request.candidate.name, uid=request.candidate.uid)
+        with _placement_errors():
+            answer = await self._client.reserve(
+                _encode_item(request.item), candidate, attempt_id=request.attempt_id, owner_token=request.owner
+            )
+        return _Decided(answer.reservation.id)
+
+    @override
     async def plan(self, request: PlanRequest) -> _Decided:
         item = _encode_item(existing(request.item))  # a driver plans only items of the cluster, never manifests
-        try:
+        with _placement_errors():
             answer = await self._client.plan(item, attempt_id=request.attempt_id, owner_token=request.owner)
-        except berth.BerthError as error:
-            raise _as_placement_error(error) from None
         # At most one of the two is set. The ID is empty if the item does not fit.
         return _Decided(answer.reserved.id or answer.already_reserved.id)
 
@@ -115,13 +171,11 @@ class RemotePlacing(Placing):
 
     @override
     async def reserve_group(self, request: ReserveGroupRequest) -> GroupDecided:
-        try:
+        with _placement_errors():
             # `brief` leaves out the explanation, which the driver does not read.
             return await self._client.reserve_group(
                 _encode_group(request.what), attempt_id=request.attempt_id, owner_token=request.owner, brief=True
             )
-        except berth.BerthError as error:
-            raise _as_placement_error(error) from None
 
     @override
     async def bind_group(self, request: BindGroupRequest) -> object:
@@ -132,10 +186,8 @@ class RemotePlacing(Placing):
 
     @override
     async def done(self, attempt_id: str) -> None:
-        try:
+        with _placement_errors():
             await self._client.done(attempt_id)
-        except berth.BerthError as error:
-            raise _as_placement_error(error) from None
 
 
 async def _bind_until_answered(bind: Callable[[], Awaitable[object]]) -> object:
@@ -192,6 +244,14 @@ def _encode_group(root: GroupRef | ExistingItem) -> GroupLike:
     if root.kind == POD_GROUP:
         return berth.pod_group(root.name, namespace=root.namespace, uid=root.uid)
     return berth.composite_pod_group(root.name, namespace=root.namespace, uid=root.uid)
+
+
+@contextmanager
+def _placement_errors() -> Iterator[None]:
+    try:
+        yield
+    except berth.BerthError as error:
+        raise _as_placement_error(error) from None
 
 
 def _as_placement_error(error: berth.BerthError) -> PlacementError:
