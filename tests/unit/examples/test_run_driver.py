@@ -9,10 +9,9 @@ from testkit.paths import QUICKSTART, ROOT
 
 
 def outcomes(client):
-    """Return the phase and the Pod of each Run, except the gang in the namespace lab."""
-    return {
-        run.key.name: (run.phase, run.assigned.name) for run in client.each(listing.runs) if run.key.namespace != "lab"
-    }
+    """Return the phase and the place of each Run and Pod."""
+    items = [*client.each(listing.runs), *client.each(listing.pods)]
+    return {(item.key.namespace, item.key.name): (item.phase, item.assigned.name) for item in items}
 
 
 @pytest.mark.costly
@@ -28,9 +27,10 @@ def test_it_places_as_the_built_in_driver_does(capsys):
             pass
         assert outcomes(cluster.client) == want
 
-    # It prints only what it has placed by the four calls.
-    placed = [name for name, (_, pod) in want.items() if pod != before[name][1]]
-    assert len(capsys.readouterr().out.splitlines()) == len(placed) > 30
+    placed = {f"{key[0]}/{key[1]} -> {pod}" for key, (_, pod) in want.items() if pod != before[key][1]}
+    printed = set(capsys.readouterr().out.splitlines())
+    assert len(printed) > 30
+    assert printed == placed
 
 
 def test_it_is_short():
