@@ -6,6 +6,7 @@ runs, but not the thread. So even a new client would get no answer, and no timeo
 
 import os
 import threading
+from contextlib import suppress
 from typing import Final
 
 _FIX: Final = "start processes with spawn, and open a client in each"
@@ -34,5 +35,19 @@ def _note_poller() -> None:
         _processes_with_poller.discard(os.getpid())
 
 
+def _note_poller_of_parent() -> None:
+    """Catch up on a fork before this module was imported, as when only another library used gRPC in the parent.
+
+    `threading` has no public record of the threads that a fork has cut off. Such a thread has started and is not
+    alive, but still has the target that it would have dropped at its end.
+    """
+    with suppress(RuntimeError):  # another thread has changed the set
+        for thread in list(getattr(threading, "_dangling", ())):
+            has_stopped = thread.ident is not None and thread not in threading.enumerate()
+            if thread.name.endswith(_POLLER) and has_stopped and hasattr(thread, "_target"):
+                _processes_with_poller.add(os.getppid())
+
+
 if hasattr(os, "register_at_fork"):  # Windows has no fork
     os.register_at_fork(before=_note_poller)
+    _note_poller_of_parent()

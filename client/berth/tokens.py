@@ -1,6 +1,9 @@
 """Builds gRPC credentials from files: a CA, a client certificate, and a token that the kubelet renews."""
 
+import errno
+import os
 import ssl
+import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -16,6 +19,10 @@ from berth.pem import trust_ca
 
 READ_AGAIN_SECONDS: Final = 60.0
 """How often the token file is reread. The kubelet renews a token at least two minutes before it expires."""
+_WRITER_SECONDS: Final = 10.0
+"""How long the first read of a named pipe waits for a program to open it for writing."""
+_NEXT_WRITER_SECONDS: Final = 0.5
+"""The same for a later read of a token, during which a call waits."""
 
 
 class _Token(grpc.AuthMetadataPlugin):
@@ -25,6 +32,7 @@ class _Token(grpc.AuthMetadataPlugin):
         self._path = path
         self._now = now
         self._token = ""
+        self._is_pipe = False
         self._read_at = -READ_AGAIN_SECONDS  # so long ago that the first call reads the file
 
     def __call__(
@@ -43,11 +51,22 @@ class _Token(grpc.AuthMetadataPlugin):
         """Return the token, and read the file again if the last read was a minute ago or more. Raises OSError."""
         if self._now() - self._read_at >= READ_AGAIN_SECONDS:
             # Update the time only after a successful read, so that the next call retries a failed read.
-            self._token = read_utf8(self._path).decode(errors="replace").strip()
+            self._token = self._read()
             if not self._token:  # as while a sidecar writes the file
                 raise OSError(f"the token file {self._path} is empty")
             self._read_at = self._now()
         return self._token
+
+    def _read(self) -> str:
+        if self._is_pipe and self._token:
+            # Most pipes are written once, but an agent may serve a new token to each reader.
+            with suppress(OSError):
+                if self._path.is_fifo() and not self._path.is_symlink():  # /dev/fd/63 may be another pipe by now
+                    return _read_pipe(self._path, _NEXT_WRITER_SECONDS).decode(errors="replace").strip()
+            return self._token
+        self._is_pipe = self._path.is_fifo()
+        content = _read_pipe(self._path, _WRITER_SECONDS) if self._is_pipe else read_utf8(self._path)
+        return content.decode(errors="replace").strip()
 
 
 def with_token_file(
@@ -79,7 +98,7 @@ def tls_credentials(
     that can't be read, and ValueError for a certificate without a key or the reverse.
 
     A client reads the PEM files again whenever it has to connect, so they may be replaced while it runs. A replaced
-    certificate and key must be ASCII or UTF-8, because OpenSSL checks them.
+    certificate and key must be ASCII or UTF-8, because OpenSSL checks them. PEM from a pipe is read only once.
     """
     if bool(cert_file) != bool(key_file):
         raise ValueError("a client certificate needs both cert_file and key_file")
@@ -94,6 +113,11 @@ class _PemFiles:
         self._ca_file = ca_file
         self._cert_file = cert_file
         self._key_file = key_file
+        paths = dict.fromkeys(Path(path) for path in (ca_file, key_file, cert_file) if path)
+        self._read_once = {path: _read_pipe(path, _WRITER_SECONDS) for path in paths if path.is_fifo()}
+        pair = {Path(cert_file), Path(key_file)}
+        if pair & self._read_once.keys():  # OpenSSL would have to open both to check that a new one fits the other
+            self._read_once |= {path: read_utf8(path) for path in pair - self._read_once.keys()}
         self._content = self._read()
         self._credentials = grpc.ssl_channel_credentials(*self._content)
 
@@ -108,12 +132,33 @@ class _PemFiles:
         return self._credentials
 
     def _read(self) -> list[bytes | None]:
-        return [read_utf8(path) if path else None for path in (self._ca_file, self._key_file, self._cert_file)]
+        paths = (self._ca_file, self._key_file, self._cert_file)
+        return [self._read_once.get(Path(path)) or read_utf8(path) if path else None for path in paths]
 
     def _validate(self, ca: bytes | None) -> None:
         """Raises OSError. gRPC accepts any content, and then fails every handshake."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         if ca is not None:
             trust_ca(context, ca)
-        if self._cert_file:
+        if self._cert_file and Path(self._cert_file) not in self._read_once:
             context.load_cert_chain(self._cert_file, self._key_file, password="")  # never prompt for one
+
+
+def _read_pipe(path: Path, writer_seconds: float) -> bytes:
+    """Return what a program writes to the pipe. Raises OSError if no program opens it for writing in time."""
+    is_read = threading.Event()
+
+    def end_wait() -> None:
+        # A reader sees the end when the last writer closes the pipe. So this does not cut a slow writer short.
+        while not is_read.wait(writer_seconds):
+            with suppress(OSError):
+                os.close(os.open(path, os.O_WRONLY | os.O_NONBLOCK))
+
+    threading.Thread(target=end_wait, daemon=True).start()
+    try:
+        content = read_utf8(path)
+    finally:
+        is_read.set()
+    if not content.strip():
+        raise OSError(errno.EPIPE, "Nothing was written to this pipe; write it once for each reader", str(path))
+    return content

@@ -1,14 +1,16 @@
 """A client copes with replaced certificates, a proxy in the environment, and forks."""
 
 import json
+import os
 import subprocess
 import sys
+import threading
 
 import pytest
 import trustme
 
 import berth
-from berth import channel, in_cluster
+from berth import channel, in_cluster, tokens
 from berth.testing import Cluster
 from berth_server.api.errors import PlacementError, Reason
 from testkit.rpc.rig import ANY_PORT, serving
@@ -93,6 +95,55 @@ async def test_a_client_in_a_pod_follows_the_published_ca(tmp_path, monkeypatch)
                 assert (await client.score("train")).chosen.name == "py-1"
 
 
+def write_to_pipe(path, content):
+    threading.Thread(target=path.write_bytes, args=[content], daemon=True).start()
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("piped", ["trusted", "me.crt", "me.key", "token", "trusted me.crt me.key token"])
+async def test_a_pipe_needs_to_be_written_only_once(tmp_path, piped, monkeypatch):
+    monkeypatch.setattr(tokens, "READ_AGAIN_SECONDS", 0)
+    files = TlsFolder(tmp_path)
+    certificates = issue(files)
+    for path in map(tmp_path.joinpath, piped.split()):
+        content = path.read_bytes()
+        path.unlink()
+        os.mkfifo(path)
+        write_to_pipe(path, content)
+    credentials = credentials_in(tmp_path)
+    async with (
+        serving(certificates=certificates) as rig,
+        berth.Client(str(rig.server.addresses[0]), credentials=credentials) as client,
+    ):
+        assert (await client.score("train")).chosen.name == "py-1"
+
+    before = credentials.current()  # the other files may still be replaced
+    renewed = files.callers.issue_cert("me")
+    if "trusted" not in piped:
+        files.put("trusted", trustme.CA().cert_pem.bytes())
+    elif "me" not in piped:
+        files.put("me.crt", renewed.cert_chain_pems[0].bytes())
+        files.put("me.key", renewed.private_key_pem.bytes())
+    assert (credentials.current() is before) == (" " in piped)
+
+
+def test_a_pipe_may_serve_a_new_token(tmp_path, monkeypatch):
+    monkeypatch.setattr(tokens, "READ_AGAIN_SECONDS", 0)
+    monkeypatch.setattr(tokens, "_NEXT_WRITER_SECONDS", 60)
+    os.mkfifo(tmp_path / "token")
+    token = tokens._Token(tmp_path / "token", lambda: 0)
+    for text in ("first", "second"):
+        write_to_pipe(tmp_path / "token", text.encode())
+        assert token.fresh() == text
+
+
+def test_a_pipe_without_a_writer_is_an_error(tmp_path, monkeypatch):
+    monkeypatch.setattr(tokens, "_WRITER_SECONDS", 0.01)
+    os.mkfifo(tmp_path / "ca")
+    with pytest.raises(OSError, match=r"Nothing was written to this pipe.*/ca"):
+        berth.tls_credentials(tmp_path / "ca")
+
+
 LOCAL = ["127.0.0.1:1", "127.3.2.1:1", "[::1]:1", "LOCALHOST:1", "dns:///localhost:1", "ipv4:127.0.0.1:1", "localhost"]
 
 
@@ -105,17 +156,17 @@ def test_only_loopback_ignores_a_proxy_and_every_idle_connection_is_checked(targ
 
 
 FORKING = """
-import gc, os, signal, sys
-import berth
+import asyncio, gc, os, signal, sys
+import grpc
 
-client = berth.SyncClient(sys.argv[1])
-if sys.argv[2] != "unused":
-    client.__enter__().server_info()
-if sys.argv[2] == "closed":
-    client.close()
-    gc.collect()
+async def connect():
+    return grpc.aio.insecure_channel(sys.argv[1])
+
+{parent}
+gc.collect()
 if os.fork() == 0:
     signal.alarm(30)
+    import berth
     try:
         with berth.SyncClient(sys.argv[1]) as own:
             own.server_info()
@@ -124,13 +175,25 @@ if os.fork() == 0:
         print(error, flush=True)
     os._exit(0)
 os.wait()
-client.close()
+os._exit(0)
 """
+OWN = "import berth; client = berth.SyncClient(sys.argv[1])"
+FOREIGN = "other = asyncio.run(connect())"
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize(("parent", "want"), [("unused", "works"), ("closed", "works"), ("open", "before fork()")])
+@pytest.mark.parametrize(
+    ("parent", "want"),
+    [
+        pytest.param(OWN, "works", id="unused"),
+        pytest.param(f"{OWN}; client.__enter__().server_info(); client.close()", "works", id="closed"),
+        pytest.param(f"{OWN}; client.__enter__().server_info()", "before fork()", id="open"),
+        pytest.param(f"import berth; {FOREIGN}", "before fork()", id="another library's"),
+        pytest.param(FOREIGN, "before fork()", id="only the child imports berth"),
+        pytest.param(f"{FOREIGN}; asyncio.run(other.close()); del other", "works", id="another library's is closed"),
+    ],
+)
 def test_a_new_client_in_a_forked_child_never_hangs(parent, want):
     with Cluster() as cluster:
-        command = [sys.executable, "-c", FORKING, cluster.target, parent]
+        command = [sys.executable, "-c", FORKING.format(parent=parent), cluster.target]
         assert want in subprocess.run(command, capture_output=True, text=True, check=True).stdout  # noqa: S603

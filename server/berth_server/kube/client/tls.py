@@ -8,6 +8,8 @@ import tempfile
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from berth.pem import trust_ca
+
 
 class TlsError(ValueError):
     """The certificates are unusable. The message is part of a sentence for the operator."""
@@ -45,9 +47,8 @@ class Tls:
 
 def _trust(context: ssl.SSLContext, authority: bytes) -> None:
     try:
-        # `cadata` must be ASCII text to be read as PEM. Other characters can occur only in comments.
-        context.load_verify_locations(cadata=authority.decode("ascii", errors="ignore"))
-    except (ssl.SSLError, ValueError) as error:
+        trust_ca(context, authority)
+    except ssl.SSLError as error:
         raise TlsError(f"the certificate authority is not a PEM certificate ({_reason(error)})") from None
 
 
