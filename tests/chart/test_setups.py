@@ -31,3 +31,23 @@ def test_rights_and_warning(chart, name):
     notes = chart.run(["install", "berth", str(CHART), *flags]).split("\nNOTES:\n")[1]
     assert ("WARNING: on Nodes that they share" in notes) == bool(want_remedy)
     assert want_remedy in notes
+
+
+@pytest.mark.parametrize(
+    ("setting", "want_warning"),
+    [
+        ("rescuePolicy.enabled=false", True),
+        ("rescuePolicy=null", True),
+        ("rescuePolicy.enabled=true", False),
+        ("kinds.run.mode=auto", False),
+        ("kinds.run.mode=off", False),
+        ("role=reader", False),
+        ("config.rescueScheduled=false", False),
+        ("extraArgs={--rescue-scheduled,off}", False),
+        ("extraEnv[0].name=BERTH_RESCUE_SCHEDULED,extraEnv[0].value=off", False),
+        ("config.rescueScheduled=false,extraArgs={--rescue-scheduled=on}", True),
+    ],
+)
+def test_the_notes_warn_of_rescues_without_the_policy(chart, setting, want_warning):
+    flags = ["--dry-run=client", "--kubeconfig", os.devnull, "--set=kinds.run.mode=schedule", f"--set={setting}"]
+    assert ("no policy protects rescued Runs" in chart.run(["install", "berth", str(CHART), *flags])) == want_warning

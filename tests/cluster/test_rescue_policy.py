@@ -14,6 +14,7 @@ from berth_server.config.settings import Settings
 from berth_server.kinds.run.item import item_of
 from berth_server.kinds.run.writes import RunWrites
 from testkit.builders import candidate, decoded
+from testkit.chart.rendering import CHART
 from testkit.cluster.api import admin, connected
 from testkit.cluster.kruntimes import run_manifest
 from testkit.cluster.processes import CRDS, running
@@ -120,6 +121,34 @@ async def test_doctor_states_the_risk_only_without_the_policy(cluster, shared_cl
     assert await rescue_findings(cluster) == ["OK"]
     assert await rescue_findings(shared_cluster) == ["WARNING"]
     assert await rescue_findings(shared_cluster, rescue_scheduled=False) == []
+
+
+async def test_doctor_names_the_right_without_which_it_cannot_look(shared_cluster):
+    accounts = "/api/v1/namespaces/kube-public/serviceaccounts"
+    shared_cluster.call("POST", accounts, {"metadata": {"name": "any"}})
+    shared_cluster.tokens["rightless"] = token(shared_cluster, "kube-public")
+    findings = examine(Settings(kubeconfig=str(shared_cluster.kubeconfig("rightless"))), Config())
+    (said,) = [str(finding) async for finding in findings if finding.check == "rescue"]
+    assert "may not list validatingadmissionpolicybindings" in said
+    assert "found no policy" not in said
+
+
+def test_the_notes_warn_where_kruntimes_is_installed(shared_cluster, chart):
+    flags = ["--dry-run=server", "--kubeconfig", str(shared_cluster.kubeconfig())]
+    assert "no policy protects rescued Runs" in chart.run(["install", "unprotected", str(CHART), *flags])
+
+
+@pytest.mark.parametrize(
+    ("kind", "plural"),
+    [
+        pytest.param("ValidatingAdmissionPolicy", "validatingadmissionpolicies", id="policy"),
+        pytest.param("ValidatingAdmissionPolicyBinding", "validatingadmissionpolicybindings", id="binding"),
+    ],
+)
+def test_the_api_server_defaults_no_field(cluster, chart, kind, plural):
+    rendered = chart.render(VALUES)[kind]
+    stored = cluster.call("GET", f"/apis/{rendered['apiVersion']}/{plural}/{rendered['metadata']['name']}")
+    assert stored["spec"] == rendered["spec"]
 
 
 @pytest.mark.parametrize(

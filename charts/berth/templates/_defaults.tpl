@@ -41,9 +41,7 @@ may not create FlowSchemas has turned off that of the Lease, so `auto` follows t
 
 {{- define "berth.podMode" -}}
 {{- $mode := .Values.kinds.pod.mode | default "auto" -}}
-{{- $apis := .Capabilities.APIVersions -}}
-{{- /* `helm template --api-versions` takes either form. */ -}}
-{{- $served := or ($apis.Has "kruntimes.io/v1alpha1/Run") ($apis.Has "kruntimes.io/v1alpha1") -}}
+{{- $served := include "berth.runsAreServed" . -}}
 {{- if ne $mode "auto" -}}
 {{- $mode -}}
 {{- else if and $served (ne (include "berth.runMode" .) "off") (not (include "berth.extender" . | fromJson)) (not .Values.schedulerConfig) -}}
@@ -94,4 +92,24 @@ read
 {{- if and (.Values.rescuePolicy).enabled $served -}}
 true
 {{- end -}}
+{{- end -}}
+
+{{/* Not empty if Berth takes unclaimed Runs back. A flag overrides the environment, and that overrides the file. */}}
+{{- define "berth.rescuesRuns" -}}
+{{- $setting := dig "rescueScheduled" "on" (.Values.config | default dict) -}}
+{{- range .Values.extraEnv -}}
+{{- if eq .name "BERTH_RESCUE_SCHEDULED" }}{{ $setting = .value }}{{ end -}}
+{{- end -}}
+{{- range regexFindAll "--rescue-scheduled[= ]\\w+" (join " " .Values.extraArgs) -1 -}}
+{{- $setting = regexFind "\\w+$" . -}}
+{{- end -}}
+{{- $mode := include "berth.runMode" . -}}
+{{- $hasRuns := or (eq $mode "schedule") (and (ne $mode "off") (include "berth.runsAreServed" .)) -}}
+{{- if and $hasRuns (eq .Values.role "scheduler") (not (has (toString $setting) (list "off" "false"))) }}true{{ end -}}
+{{- end -}}
+
+{{/* Not empty if kruntimes is installed. `helm template --api-versions` takes either form. */}}
+{{- define "berth.runsAreServed" -}}
+{{- $apis := .Capabilities.APIVersions -}}
+{{- if or ($apis.Has "kruntimes.io/v1alpha1/Run") ($apis.Has "kruntimes.io/v1alpha1") }}true{{ end -}}
 {{- end -}}

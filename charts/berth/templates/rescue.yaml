@@ -10,8 +10,12 @@ metadata:
 spec:
   failurePolicy: Ignore
   matchConstraints:
+    # The API server's defaults are spelled out, so that the stored policy does not differ from this one.
+    matchPolicy: Equivalent
+    namespaceSelector: {}
+    objectSelector: {}
     resourceRules:
-      - {apiGroups: [kruntimes.io], apiVersions: ["*"], resources: [runs, runs/status], operations: [UPDATE]}
+      - {apiGroups: [kruntimes.io], apiVersions: ["*"], resources: [runs, runs/status], operations: [UPDATE], scope: "*"}
   matchConditions:
     - name: was-taken-back
       expression: oldObject.?status.?conditions.orValue([]).exists(c, c.type == "TakenBack")

@@ -165,14 +165,19 @@ async def _check_objects(
 
 
 async def _check_rescue_policy(checkup: Checkup) -> Finding:
-    """The chart grants the right to look for the policy only together with the policy."""
-    bindings = []
-    if await checkup.may(NeededRight("list", _POLICY_BINDINGS)):
+    risk = "a frozen runtimed that returns can fail them, or execute them twice"
+    unknown = f"could not look for the policy for rescued Runs, without which {risk}"
+    if not await checkup.may(NeededRight("list", _POLICY_BINDINGS)):
+        fix = "Grant that right. The chart's rescuePolicy.enabled does so, and installs the policy."
+        return Finding("rescue", State.WARNING, f"may not list {_POLICY_BINDINGS.plural}, so {unknown}", fix)
+    try:
         bindings = [each async for each in checkup.objects(_POLICY_BINDINGS, labelSelector="berth.dev/rescue=true")]
+    except KubeError as error:
+        return Finding("rescue", State.WARNING, f"{unknown}: {error}", "Run doctor again.")
     if bindings:
         return Finding("rescue", State.OK, "a policy keeps Runtime Pods from the Runs that Berth has taken back")
-    risk = "found no policy for rescued Runs: a frozen runtimed that returns can fail them, or execute them twice"
-    return Finding("rescue", State.WARNING, risk, "Set the chart's rescuePolicy.enabled, or --rescue-scheduled off.")
+    fix = "Set the chart's rescuePolicy.enabled, or --rescue-scheduled off."
+    return Finding("rescue", State.WARNING, f"found no policy for rescued Runs: {risk}", fix)
 
 
 # --- served resources and rights ----------------------------------------------------------------------------------
