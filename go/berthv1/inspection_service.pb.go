@@ -1672,7 +1672,8 @@ type RuntimeBacklog struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The Runs that wait for a Runtime Pod.
 	Waiting int32 `protobuf:"varint,1,opt,name=waiting,proto3" json:"waiting,omitempty"`
-	// The age of the oldest of them, or 0.
+	// The age of the oldest of them, or 0. A blocked Run counts too if it waits for a slot on the Pod of its workspace
+	// or affinity.
 	OldestWait *durationpb.Duration `protobuf:"bytes,2,opt,name=oldest_wait,json=oldestWait,proto3" json:"oldest_wait,omitempty"`
 	// How many more Pods would start them all.
 	LackingPods int32 `protobuf:"varint,3,opt,name=lacking_pods,json=lackingPods,proto3" json:"lacking_pods,omitempty"`

@@ -1,5 +1,6 @@
-"""Lets promtool evaluate the chart's alerts, on made-up series or on the scrapes of a real server."""
+"""Lets promtool evaluate the chart's alerts and the manual's queries, on made-up series or on real scrapes."""
 
+import re
 import subprocess
 from pathlib import Path
 from typing import Final
@@ -7,7 +8,7 @@ from urllib.request import ProxyHandler, build_opener
 
 import yaml
 
-from testkit.chart.rendering import Chart, Json
+from testkit.chart.rendering import CHART, Chart, Json
 from testkit.programs.needs import tool
 
 RELEASE: Final = 'job="berth-metrics",namespace="placing"'
@@ -45,19 +46,32 @@ def judged(
         {"labels": f'ALERTS{{alertname="{name}",alertstate="firing",severity="{severities[name]}"}}', "value": 1}
         for name in sorted(firing)
     ]
+    _promtool(folder, "check", "rules", "rules.yaml")
+    assert_result(folder, series, f'ALERTS{{alertstate="firing",{among}}}', want, "rules.yaml")
+
+
+def scaling_queries() -> list[str]:
+    """Return the manual's query for growing a pool, and that for idle pools."""
+    page = (CHART.parents[1] / "docs/reference/observability.md").read_text()
+    return re.findall(r"```promql\n(.*?)\n```", page.partition("### Scale a Runtime")[2], re.DOTALL)[:2]
+
+
+def assert_result(folder: Path, series: Json, query: str, want: list[Json], *rule_files: str) -> None:
+    """Assert that the query has these samples after an hour of the series."""
     test = {
         "interval": "1m",
         "input_series": [{"series": _of_release(name), "values": values} for name, values in series.items()],
-        "promql_expr_test": [
-            {"expr": f'ALERTS{{alertstate="firing",{among}}}', "eval_time": "59m", "exp_samples": want}
-        ],
+        "promql_expr_test": [{"expr": query, "eval_time": "59m", "exp_samples": want}],
     }
     file = folder / "tests.yaml"
-    file.write_text(yaml.safe_dump({"rule_files": ["rules.yaml"], "evaluation_interval": "1m", "tests": [test]}))
-    promtool = tool("promtool", "run make promtool")
-    for command in ([promtool, "check", "rules", "rules.yaml"], [promtool, "test", "rules", "tests.yaml"]):
-        done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
-        assert not done.returncode, done.stdout + done.stderr
+    file.write_text(yaml.safe_dump({"rule_files": rule_files, "evaluation_interval": "1m", "tests": [test]}))
+    _promtool(folder, "test", "rules", "tests.yaml")
+
+
+def _promtool(folder: Path, *arguments: str) -> None:
+    command = [tool("promtool", "run make promtool"), *arguments]
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
+    assert not done.returncode, done.stdout + done.stderr
 
 
 def _of_release(series: str) -> str:

@@ -1035,7 +1035,9 @@ class RuntimeBacklog(_message.Message):
     """True if `lacking_pods` comes from a quick packing of the requests, and not from a simulation."""
     @_builtins.property
     def oldest_wait(self) -> _duration_pb2.Duration:
-        """The age of the oldest of them, or 0."""
+        """The age of the oldest of them, or 0. A blocked Run counts too if it waits for a slot on the Pod of its workspace
+        or affinity.
+        """
 
     @_builtins.property
     def pod_capacity(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:

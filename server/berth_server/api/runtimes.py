@@ -14,6 +14,8 @@ class RuntimeBacklog(Frozen):
     estimated: bool
     pod_capacity: Mapping[str, int]
     blocked: Mapping[str, int]
+    pods_to_add: int = 0
+    """Only for the gauges: those of the lacking Pods that an autoscaler can add without overshooting."""
 
 
 class RuntimeShare(Frozen):
@@ -39,3 +41,7 @@ class RuntimeSummary(Frozen):
     backlog: RuntimeBacklog | None = None
     shares: Sequence[RuntimeShare] = ()
     share_count: int = 0
+    available_pods: int = 0
+    """Only for the gauges, as is `busy_pods`."""
+    busy_pods: int = 0
+    """The Pods in any state that have a Run or a workspace."""

@@ -111,6 +111,18 @@ class PoolGrowth(Protocol):
         """Return a reason if no new candidate would take the item, or else ""."""
         ...
 
+    def waits_for_own_candidate(self, item: Item) -> bool:
+        """Whether the item is tied to existing candidates, one of which could hold it once other items have ended."""
+        ...
+
+    def has_model(self) -> bool:
+        """Whether the pool has a candidate to copy. If not, `model` is a guess."""
+        ...
+
+    def keeps_data(self, candidate: Candidate) -> bool:
+        """Whether something would be lost with the candidate even if no item is on it."""
+        ...
+
     def model(self, largest_requests: Mapping[str, int]) -> Candidate:
         """Return what a new candidate is taken to be, if it must have at least these amounts."""
         ...

@@ -365,6 +365,10 @@ class Metrics:
             "berth_pool_lacking_pods_estimated",
             "1 if berth_pool_lacking_pods is an estimate, and 0 if it is simulated.",
         )
+        self.pool_wanted = gauge(
+            "berth_pool_wanted_pods", "The replicas to which a runtime should grow, if it has fewer."
+        )
+        self.pool_busy = gauge("berth_pool_busy_pods", "Runtime Pods, ready or not, that have a Run or a workspace.")
         self.pool_blocked = gauge(
             "berth_pool_blocked_runs", "Pending Runs of a runtime that no further Runtime Pod would help."
         )

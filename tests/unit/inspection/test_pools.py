@@ -1,6 +1,7 @@
 """The summary of a pool: its Pods' states, its teams, its backlog, and what a caller may see of them."""
 
 import re
+import tracemalloc
 
 import pytest
 
@@ -15,7 +16,7 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.related import Related
 from berth_server.objects.steps import ShortSteps
 from berth_server.state.pauses import PAUSE, PodPause
-from testkit.builders import NOW, RUN_POOL, ago, joins, run, runtime_pod, term, workspace
+from testkit.builders import NOW, RUN_POOL, ago, avoids, joins, run, runtime_pod, term, workspace
 from testkit.fakes.rights import Granting
 from testkit.groups.group_objects import member_run, pod_group
 from testkit.harness import Harness
@@ -94,7 +95,83 @@ async def test_runs_that_no_pod_would_help_are_counted_apart(objects, want_waiti
     backlog = (await only_pool(await started(*objects))).backlog
     assert (backlog.waiting, backlog.lacking_pods) == (want_waiting, want_lacking)
     assert backlog.blocked == ({want_blocked: 1} if want_blocked else {})
-    assert backlog.oldest_wait == (60 if want_waiting else 0)
+    assert backlog.oldest_wait == (60 if want_waiting or want_blocked == "UnsatisfiedRunAffinity" else 0)
+
+
+BESIDE_BUSY = joins(term(app="busy"))
+
+
+@pytest.mark.parametrize(
+    ("others", "spec", "want_wait"),
+    [
+        pytest.param([workspace()], {"workspace": "w"}, 900, id="a workspace"),
+        pytest.param([], {"affinity": BESIDE_BUSY}, 900, id="an affinity"),
+        pytest.param([workspace()], {"workspace": "w", "affinity": BESIDE_BUSY}, 900, id="both"),
+        pytest.param([workspace()], {"workspace": "w", "mode": {"session": {}}}, 900, id="a session"),
+        pytest.param(
+            [run(labels={"app": "busy"}, requests={"x": 1})], {"affinity": BESIDE_BUSY}, 900, id="a second target"
+        ),
+        pytest.param([runtime_pod("p2", ready="False"), workspace(bound="p2")], {"workspace": "w"}, 900, id="unready"),
+        pytest.param(
+            [runtime_pod("p2", capacity={"runs": 0}), workspace(bound="p2")], {"workspace": "w"}, 900, id="drained"
+        ),
+        pytest.param([runtime_pod("p2", phase="Failed"), workspace(bound="p2")], {"workspace": "w"}, 0, id="ended"),
+        pytest.param([workspace(bound="p2")], {"workspace": "w"}, 0, id="gone"),
+        pytest.param([workspace(phase="Lost")], {"workspace": "w", "affinity": BESIDE_BUSY}, 0, id="lost"),
+        pytest.param([workspace()], {"workspace": "w", "requests": {"gpu": 2}}, 0, id="too large"),
+        pytest.param([], {"affinity": joins(term(app="none"))}, 0, id="no target"),
+        pytest.param(
+            [runtime_pod("p2"), workspace(bound="p2")], {"workspace": "w", "affinity": BESIDE_BUSY}, 0, id="two Pods"
+        ),
+    ],
+)
+@pytest.mark.usefixtures("is_estimated")
+async def test_a_tied_run_waits_if_a_free_slot_would_start_it(others, spec, want_wait):
+    row = await only_pool(await started(*FULL, *others, team_run("step", "t", age=900, **spec)))
+    (share,) = (share for share in row.shares if share.name == "t")
+    assert (row.backlog.oldest_wait, share.oldest_wait) == (want_wait, want_wait)
+
+
+@pytest.mark.parametrize("order", ["ab", "ba"], ids=["the first repels", "the second repels"])
+@pytest.mark.usefixtures("is_estimated")
+async def test_anti_affinity_counts_in_both_directions(order):
+    specs = {"a": {"affinity": avoids(term(app="b"))}, "b": {"labels": {"app": "b"}}}
+    runs = [run(f"r{number}", **specs[name]) for number, name in enumerate(order)]
+    assert (await only_pool(await started(*FULL, *runs))).backlog.lacking_pods == 2
+
+
+ODD = [{f"part-{number}-{part}": 1 for part in range(30)} for number in range(240)]
+WIDE = runtime_pod("wide", ready="False", capacity={name: 1 for requests in ODD for name in requests})
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(
+    ("pods", "requests"),
+    [([], ODD), ([WIDE], ODD), ([*FULL, WIDE], [{}] * 240)],
+    ids=["of the Runs", "of the copied Pod", "of another Pod"],
+)
+async def test_thousands_of_resource_names_cost_little_memory(pods, requests):
+    harness = await started(*pods, *(run(f"r{number}", requests=each) for number, each in enumerate(requests)))
+    tracemalloc.start()
+    try:
+        backlog = (await only_pool(harness)).backlog
+        _size, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 10 * 2**20
+    assert (backlog.lacking_pods * backlog.pod_capacity["runs"], backlog.estimated) == (240, True)
+    assert len(backlog.pod_capacity) <= 100
+
+
+@pytest.mark.usefixtures("is_estimated")
+async def test_runs_that_start_during_a_survey_do_not_count_twice():
+    other_pool = runtime_pod("p2", runtime="sh"), run(runtime="sh")
+    harness = await started(POD, *other_pool, *(run(f"r{number}") for number in range(8)))
+    ongoing = survey.PoolSurvey(harness.service, NOW)
+    await ongoing.summarize(list(await ongoing.find_pools() - {RUN_POOL}))
+    await harness.drive()
+    (row,) = await ongoing.summarize([RUN_POOL])
+    assert (row.backlog.lacking_pods, row.backlog.blocked) == (1, {})
 
 
 @pytest.mark.parametrize(
@@ -146,7 +223,7 @@ async def test_kept_slots_are_free_once_their_recipient_has_a_new_pod(recipients
 async def test_the_pools_beyond_the_limit_of_work_are_estimated(monkeypatch):
     monkeypatch.setattr(survey, "_WORK_FOR_SIMULATIONS", 10_000)
     unequal = [run(f"r{number}", requests={"memory": 1 + number}) for number in range(8)]
-    harness = await started(*FULL, *unequal, run(runtime="sh"))
+    harness = await started(*FULL, *unequal, runtime_pod("p2", runtime="sh", ready="False"), run(runtime="sh"))
     rows = (await harness.inspector.list_runtimes(ListQuery())).rows
     assert [(row.backlog.lacking_pods, row.backlog.estimated) for row in rows] == [(2, True), (1, False)]
 

@@ -49,6 +49,8 @@ WANT_FAMILIES = {
     "berth_pool_waiting_runs": "gauge",
     "berth_pool_lacking_pods": "gauge",
     "berth_pool_lacking_pods_estimated": "gauge",
+    "berth_pool_wanted_pods": "gauge",
+    "berth_pool_busy_pods": "gauge",
     "berth_pool_blocked_runs": "gauge",
     "berth_pool_oldest_wait_seconds": "gauge",
     "berth_pools_omitted": "gauge",

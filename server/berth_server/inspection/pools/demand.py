@@ -5,6 +5,7 @@ at every Pending Run each few seconds, so it starts no cycle.
 """
 
 from collections.abc import Sequence
+from typing import Final
 
 from berth_server.inspection.remedies.backlog import Backlogs
 from berth_server.objects.candidate import Candidate, PoolKey
@@ -12,6 +13,9 @@ from berth_server.objects.item import PLACED_BY, Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, why_left_to_caller
+
+_REJECTED_BY_NEW_PODS: Final = "RejectedByNewPods"
+_REASONS_OF_TIES: Final = ("WorkspacePinned", "UnsatisfiedRunAffinity", _REJECTED_BY_NEW_PODS)
 
 
 class PoolDemand:
@@ -26,6 +30,8 @@ class PoolDemand:
         self.waiting: list[Item] = []
         self.blocked: list[tuple[Item, str]] = []
         """Each Run with its reason."""
+        self.oldest_tied: dict[str | None, Item] = {}
+        """For each share, the oldest blocked Run that waits for a slot on the Pod of its workspace or affinity."""
         self._reader = reader
         self._pending = pending
         self._largest_requests: dict[str, int] = {}
@@ -59,7 +65,14 @@ class PoolDemand:
             if self.growth.follows(run, started):
                 self.waiting.append(run)
             else:
-                self.blocked.append((run, "RejectedByNewPods"))
+                self.blocked.append((run, _REJECTED_BY_NEW_PODS))
+
+    async def find_oldest_tied(self, pause: ShortSteps) -> None:
+        """Fill `oldest_tied`, once `blocked` is complete."""
+        tied = [run for run, reason in self.blocked if reason in _REASONS_OF_TIES and run.arrival]
+        async for run in pause.each(sorted(tied, key=lambda run: run.arrival)):
+            if run.share not in self.oldest_tied and self.growth.waits_for_own_candidate(run):
+                self.oldest_tied[run.share] = run
 
     def new_pod(self) -> Candidate:
         """Return the model of the new Pods, which can hold each waiting Run."""

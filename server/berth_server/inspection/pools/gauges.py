@@ -36,6 +36,7 @@ async def refresh(service: PlacementService, max_pools: int) -> None:
     shown = {(pool.namespace, pool.name): pool for pool in pools[:max_pools]}
     slots = {labels: pool.resources.get(SLOTS, (0, 0)) for labels, pool in shown.items()}
     backlogs = {labels: pool.backlog for labels, pool in shown.items() if pool.backlog}
+    wanted = {labels: shown[labels].available_pods + each.pods_to_add for labels, each in backlogs.items()}
 
     metrics = service.metrics
     metrics.pool_slots.set_all({labels: capacity for labels, (capacity, _used) in slots.items()})
@@ -45,4 +46,6 @@ async def refresh(service: PlacementService, max_pools: int) -> None:
     metrics.pool_lacking.set_all({labels: each.lacking_pods for labels, each in backlogs.items()})
     metrics.pool_estimated.set_all({labels: each.estimated for labels, each in backlogs.items()})
     metrics.pool_blocked.set_all({labels: sum(each.blocked.values()) for labels, each in backlogs.items()})
+    metrics.pool_wanted.set_all(wanted)
+    metrics.pool_busy.set_all({labels: pool.busy_pods for labels, pool in shown.items()})
     metrics.pools_omitted.set(len(pools) - len(shown))

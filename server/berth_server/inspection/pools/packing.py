@@ -5,6 +5,7 @@ This respects requests, sessions and required anti-affinity, and ignores all oth
 """
 
 from collections.abc import Sequence
+from itertools import takewhile
 from typing import Final
 
 from berth_server.objects.candidate import Candidate
@@ -23,12 +24,14 @@ async def estimate_lacking_pods(
     """Return how many copies of `new_pod` the Runs need besides `pods`."""
     paused = reader.state.indexes.get(Pauses).of(new_pod.pool)
     unused_pods = []
+    placed_uids = set()  # the scheduler goes on, and may have placed some of `runs` by now
     async for listed in pause.each(pods):
         pod = reader.state.candidates.get(listed.uid)
         if pod is not None and pod.uid not in paused and not reader.state.availability(pod):
             packed = _PackedPod(pod)
             for run in reader.state.items_placed_on(pod.uid):
                 packed.add(run)
+                placed_uids.add(run.uid)
             if packed.free[SLOTS] > 0:
                 unused_pods.append(packed)
     unused_pods.sort(key=lambda pod: pod.free[SLOTS])
@@ -38,6 +41,8 @@ async def estimate_lacking_pods(
     for run in runs:
         if pause.is_used_up():
             await pause()
+        if run.uid in placed_uids:
+            continue
         index = _find_place(open_pods, run) if open_pods else None
         if index is None:
             unused_index = _find_place(unused_pods, run) if unused_pods else None
@@ -50,6 +55,23 @@ async def estimate_lacking_pods(
     return added
 
 
+async def without_late_large_runs(runs: Sequence[Item], pod: Candidate, pause: ShortSteps) -> Sequence[Item]:
+    """Leave out the sessions and the Runs of over half a Pod that wait behind a smaller Run."""
+    capacity = pod.capacity or {}
+
+    def is_small(run: Item) -> bool:
+        for resource, units in run.requests:
+            if 2 * units > capacity.get(resource, 0):
+                return False
+        return not run.is_exclusive
+
+    small = await pause.filtered(runs, is_small)
+    if len(small) in (0, len(runs)):
+        return runs
+    in_order = sorted(runs, key=lambda run: (-run.priority, run.arrival))
+    return [*takewhile(lambda run: not is_small(run), in_order), *small]
+
+
 def _find_place(pods: Sequence["_PackedPod"], run: Item) -> int | None:
     for index in range(-min(len(pods), _TRIED_PODS), 0):
         if pods[index].takes(run):
@@ -58,16 +80,18 @@ def _find_place(pods: Sequence["_PackedPod"], run: Item) -> int | None:
 
 
 class _PackedPod:
-    __slots__ = ("_has_effects", "_runs", "free")
+    __slots__ = ("_capacity", "_has_effects", "_runs", "free")
 
     def __init__(self, pod: Candidate) -> None:
-        self.free = dict(pod.capacity or {SLOTS: 0})
+        self._capacity = pod.capacity or {SLOTS: 0}
+        self.free = {SLOTS: self._capacity[SLOTS]}
+        """Only of the resources in use, because a Pod may offer thousands."""
         self._runs: list[Item] = []
         self._has_effects = False
 
     def takes(self, run: Item) -> bool:
         for resource, units in run.requests:
-            if self.free.get(resource, 0) < units:
+            if self.free.get(resource, self._capacity.get(resource, 0)) < units:
                 return False
         if run.effects or self._has_effects:
             for other in self._runs:
@@ -78,7 +102,7 @@ class _PackedPod:
     def add(self, run: Item) -> None:
         self._runs.append(run)
         for resource, units in run.requests:
-            self.free[resource] = self.free.get(resource, 0) - units
+            self.free[resource] = self.free.get(resource, self._capacity.get(resource, 0)) - units
         if run.effects:
             self._has_effects = True
             if run.is_exclusive:

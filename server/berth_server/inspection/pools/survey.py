@@ -5,6 +5,7 @@ The survey works in short steps, so its numbers may be a moment apart.
 
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
+from itertools import islice
 from operator import attrgetter
 from typing import Final
 
@@ -12,7 +13,7 @@ from berth_server.api.requests import ReadOptions
 from berth_server.api.runtimes import RuntimeBacklog, RuntimeShare, RuntimeSummary
 from berth_server.framework.eligibility import Fate
 from berth_server.inspection.pools.demand import PoolDemand
-from berth_server.inspection.pools.packing import estimate_lacking_pods
+from berth_server.inspection.pools.packing import estimate_lacking_pods, without_late_large_runs
 from berth_server.inspection.pools.pod_state import state_of
 from berth_server.inspection.remedies.backlog import Backlogs
 from berth_server.inspection.remedies.runs import RunRemedyFinder
@@ -28,6 +29,8 @@ _MAX_SIMULATED_RUNS: Final = 500
 _WORK_FOR_SIMULATIONS: Final = 1_000_000
 """For all pools together: about 500 cycles, or under a second. Equal Runs share a cycle."""
 _MAX_SHARES: Final = 100
+_MAX_RESOURCES_OF_NEW_POD: Final = 100
+"""In a summary. A guessed Pod has every resource that any waiting Run names."""
 
 
 class PoolSurvey:
@@ -75,7 +78,7 @@ class PoolSurvey:
         use = _PoolUse()
         async for listed in self._pause.each(demand.pods):
             if pod := self._state.candidates.get(listed.uid):
-                self._count_pod(use, pod)
+                self._count_pod(use, pod, keeps_data=demand.growth.keeps_data(pod))
 
         await demand.sort(self._backlogs, self._pause)
         backlog = await self._backlog_of(demand, simulate=simulate) if self._include_backlog else None
@@ -89,12 +92,16 @@ class PoolSurvey:
             backlog=backlog,
             shares=shares[:_MAX_SHARES],
             share_count=len(shares),
+            available_pods=use.available_pods,
+            busy_pods=use.busy_pods,
         )
 
-    def _count_pod(self, use: "_PoolUse", pod: Candidate) -> None:
+    def _count_pod(self, use: "_PoolUse", pod: Candidate, *, keeps_data: bool) -> None:
         use.pod_states[state_of(self._reader, pod, self._now).name] += 1
         offered = {} if pod.is_draining else pod.capacity or {}
         runs = self._state.items_placed_on(pod.uid)
+        if (runs or keeps_data) and not pod.final_phase:
+            use.busy_pods += 1
         for run in runs:
             if run.share is not None:
                 use.placed_by_share[run.share] += 1
@@ -103,6 +110,7 @@ class PoolSurvey:
         if self._state.availability(pod):
             return
 
+        use.available_pods += 1
         has_session = self._reader.kinds[pod.pool.kind].eligibility.fate_on(pod, self._state) is Fate.SESSION
         used = offered if has_session and offered else self._state.occupancy.ledger.use(pod.uid)
         for resource in pod.capacity or ():
@@ -112,19 +120,43 @@ class PoolSurvey:
     async def _backlog_of(self, demand: PoolDemand, *, simulate: bool) -> RuntimeBacklog:
         new_pod = demand.new_pod()
         lacking = None if demand.waiting else 0
-        if demand.waiting and simulate:
+        if demand.waiting and simulate and demand.growth.has_model():
             lacking = await self._simulate(demand, new_pod)
         is_estimated = lacking is None
+        packed = 0 if lacking == 0 else await self._pack(demand, new_pod, demand.waiting)
         if lacking is None:
-            lacking = await estimate_lacking_pods(self._reader, demand.pods, new_pod, demand.waiting, self._pause)
+            lacking = packed
+
+        pods_to_add = lacking
+        if lacking > 1 and (is_estimated or lacking > packed):
+            pods_to_add = await self._first_step(demand, new_pod, packed)
+        capacity = (new_pod.capacity or {}) if lacking else {}
+        await demand.find_oldest_tied(self._pause)
         return RuntimeBacklog(
             waiting=len(demand.waiting),
-            oldest_wait=self._oldest_wait(demand.waiting),
+            oldest_wait=self._oldest_wait([*demand.waiting, *demand.oldest_tied.values()]),
             lacking_pods=lacking,
             estimated=is_estimated,
-            pod_capacity=(new_pod.capacity or {}) if lacking else {},
+            pod_capacity=dict(islice(capacity.items(), _MAX_RESOURCES_OF_NEW_POD)),
             blocked=Counter(reason for _run, reason in demand.blocked),
+            pods_to_add=pods_to_add,
         )
+
+    async def _first_step(self, demand: PoolDemand, new_pod: Candidate, packed: int) -> int:
+        """Return how many Pods to add now, if adding all at once might waste some.
+
+        Small Runs spread over all new Pods, and leave none empty for the sessions behind them. So the small Runs get
+        their Pods first.
+        """
+        if not demand.growth.has_model():
+            return 1  # that Pod will show its capacity
+        first_runs = await without_late_large_runs(demand.waiting, new_pod, self._pause)
+        if len(first_runs) < len(demand.waiting) and (count := await self._pack(demand, new_pod, first_runs)):
+            return count
+        return max(packed, 1)  # the packing ignores some rules
+
+    async def _pack(self, demand: PoolDemand, new_pod: Candidate, runs: Sequence[Item]) -> int:
+        return await estimate_lacking_pods(self._reader, demand.pods, new_pod, runs, self._pause)
 
     async def _simulate(self, demand: PoolDemand, new_pod: Candidate) -> int | None:
         """Return the number of lacking Pods as `berth why` finds it, or None if it must be estimated."""
@@ -148,7 +180,9 @@ class PoolSurvey:
             used = {resource: min(units, MAX_UNITS) for resource, units in use.used_by_share[name].items()}
             runs = waiting[name]
             placed = use.placed_by_share[name]
-            shares.append(RuntimeShare(name, placed, used, len(runs), self._oldest_wait(runs), blocked[name]))
+            tied = demand.oldest_tied.get(name)
+            oldest_wait = self._oldest_wait([*runs, tied] if tied else runs)
+            shares.append(RuntimeShare(name, placed, used, len(runs), oldest_wait, blocked[name]))
         return sorted(shares, key=lambda share: (-use.largest_fraction(share.used), -share.waiting, share.name))
 
     def _oldest_wait(self, runs: Sequence[Item]) -> float:
@@ -161,6 +195,8 @@ class _PoolUse:
 
     def __init__(self) -> None:
         self.pod_states: Counter[str] = Counter()
+        self.available_pods = 0
+        self.busy_pods = 0
         self.capacity: dict[str, int] = defaultdict(int)
         self.used: dict[str, int] = defaultdict(int)
         self.placed_by_share: dict[str, int] = defaultdict(int)

@@ -78,6 +78,8 @@ class RunRemedyFinder:
             return None
         goal = Goal(runs[0], ExistingItem(runs[0].kind, runs[0].namespace, runs[0].name))
         async with self._prover(goal, backlog[0], backlog[1:]) as prover:
+            if any(prover.fork.occupancy.where(run.uid) for run in runs):
+                return None  # a Run was placed since the backlog was listed, and would count twice
             count, started = await prover.find_size(more_pods, at_least=0)
         return PoolSize(count, {run.uid for run in runs} - {member.item.uid for member in started})
 
@@ -198,8 +200,10 @@ class _RunProver:
     @asynccontextmanager
     async def _changed_by(self, proposal: Proposal) -> AsyncIterator[None]:
         """Give the fork the proposal's Pods and workspaces during the block."""
-        self.effort.spend(search.WORK_PER_COPIED_OBJECT * len(proposal.candidates))
         fork = self.fork
+        # Each Pod gets a cell for every resource of its pool, and users can name any number of resources.
+        resource_count = len(fork.view(self.goal.item).columns.resources.keys() | proposal.remedy.requests.keys())
+        self.effort.spend((search.WORK_PER_COPIED_OBJECT + resource_count) * len(proposal.candidates))
         pause = ShortSteps(self.reader.clock)
         originals = {pod.uid: fork.candidates.get(pod.uid) for pod in proposal.candidates}
         roll_back = fork.checkpoint()  # this covers the workspaces, but no candidate that is set

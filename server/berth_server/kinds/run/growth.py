@@ -8,12 +8,15 @@ from functools import cached_property, partial
 from typing_extensions import override
 
 from berth_server.framework.advice import MAX_ADDED, Ladder, PoolGrowth, Proposal
+from berth_server.framework.contracts import NO_ROW
 from berth_server.framework.profile import Profile
 from berth_server.kinds.run.candidate import DEFAULT_RUNS
 from berth_server.kinds.run.messages import Availability
 from berth_server.kinds.run.objects import RUNS, TOPOLOGY_KEY
-from berth_server.kinds.run.plugins.workspace_placement import WorkspacePlacement
+from berth_server.kinds.run.plugins.run_affinity import find_affinity_targets
+from berth_server.kinds.run.plugins.workspace_placement import WorkspacePlacement, row_of_workspace
 from berth_server.kinds.run.spec import parsed
+from berth_server.kinds.run.workspace import BoundWorkspaces
 from berth_server.objects.advice import Remedy, RemedyKind
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.item import Item
@@ -68,6 +71,26 @@ class RunPoolGrowth(PoolGrowth):
     @cached_property
     def _pending_labels(self) -> set[tuple[str, str]]:
         return {label for run in self._pending for label in run.labels.items()}
+
+    @override
+    def waits_for_own_candidate(self, item: Item) -> bool:
+        view = self._state.view(item)
+        ties = [set(rows.tolist()) for rows in find_affinity_targets(item, view).values()]
+        workspace_row = row_of_workspace(item, view)
+        if workspace_row is not None:
+            ties.append({workspace_row} - {NO_ROW})
+        rows = set.intersection(*ties) if ties else ()
+        pods = (self._state.candidates[view.columns.uids[row]] for row in rows)
+        return any(not pod.final_phase and (pod.is_draining or could_hold(pod, item)) for pod in pods)
+
+    @override
+    def has_model(self) -> bool:
+        return bool(self._models)
+
+    @override
+    def keeps_data(self, candidate: Candidate) -> bool:
+        workspaces = self._state.indexes.get(BoundWorkspaces).on_pod
+        return any(workspaces[candidate.namespace, candidate.name, uid] for uid in ("", candidate.uid))
 
     @override
     def model(self, largest_requests: Mapping[str, int]) -> Candidate:

@@ -132,6 +132,12 @@ def has_bound_workspace(item: Item, view: View) -> bool:
     return filtered is not None and filtered.code == _PINNED
 
 
+def row_of_workspace(item: Item, view: View) -> int | None:
+    """Return the row of the Run's workspace, NO_ROW if it allows no Pod, or None if it is not bound."""
+    filtered = _filter_by_workspace(item, view)
+    return None if filtered is None or filtered.code in (_NOT_FOUND, _PENDING) else filtered.allowed_row
+
+
 def _filter_by_workspace(item: Item, view: View) -> _Filtered | None:
     spec = parsed(item)
     name = spec.workspace_name
