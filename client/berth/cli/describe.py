@@ -15,7 +15,7 @@ import click
 from berth.amounts import listed, rounded
 from berth.cli.arguments import options
 from berth.cli.connection.session import Session, now
-from berth.cli.failures import CliError, ServerError
+from berth.cli.failures import CliError, ServerError, skip_if_unavailable
 from berth.cli.get import columns
 from berth.cli.get.columns import age, group_state
 from berth.cli.output.printing import print_lines
@@ -182,7 +182,8 @@ async def _describe_runtime(client: "Client", namespace: str, name: str) -> list
     runtime = page.runtimes[0]
     pods = [pod async for pod in listing.candidates(client, namespace=namespace, runtime=name)]
 
-    lines = _format_fields(_fields_of_runtime(runtime))
+    kept = await _kept_slots(client, namespace, pods)
+    lines = _format_fields([*_fields_of_runtime(runtime), *(("Kept slots", text) for text in kept)])
     if runtime.shares:
         lines += ["", *_table_of_teams(runtime.shares).lines()]
     if left_out := runtime.share_count - len(runtime.shares):
@@ -192,6 +193,21 @@ async def _describe_runtime(client: "Client", namespace: str, name: str) -> list
         lines += ["", *Table(("POD", "STATUS", "USE"), rows).lines()]
     if steps := [f"{pod.candidate.name}: {pod.next_step}" for pod in pods if pod.next_step]:
         lines += ["", *steps]
+    return lines
+
+
+async def _kept_slots(client: "Client", namespace: str, pods: Sequence["inspection_pb.CandidateSummary"]) -> list[str]:
+    """Return a line for each Pod and each waiting Run or group for which slots are kept there."""
+    from berth import listing  # noqa: PLC0415 - used when a server is called
+    from berth.v1.resources_pb2 import RESERVATION_STATE_STANDING  # noqa: PLC0415 - likewise
+
+    uids = {pod.candidate.uid for pod in pods}
+    lines: list[str] = []
+    with skip_if_unavailable(lines, "reservations"):
+        async for row in listing.reservations(client, namespace=namespace):
+            if row.state == RESERVATION_STATE_STANDING and row.candidate.uid in uids:
+                recipient = f"{row.kind.lower()}/{row.item.name}"
+                lines.append(f"{row.requests['runs']} on {row.candidate.name} for {recipient}")
     return lines
 
 

@@ -5,7 +5,8 @@ import json
 import pytest
 
 from testkit.builders import ago, run, runtime_pod, workspace
-from testkit.cli import Cluster, ask_about
+from testkit.cli import Cluster, ask_about, berth
+from testkit.e2e.process import serving
 from testkit.queueing.shares import priority_class, team_run
 
 pytestmark = pytest.mark.costly
@@ -66,6 +67,16 @@ def test_the_answer(tmp_path, objects, command, want):
 @pytest.mark.parametrize(("others", "want"), [([], False), ([run("b")], True)], ids=["alone", "with a rival"])
 def test_a_remedy_without_the_configuration_states_its_order(tmp_path, others, want):
     assert ("assumes no fair shares" in Cluster(tmp_path, *FULL, run(), *others).ask("why", "a").output) == want
+
+
+def test_a_runtime_shows_its_own_kept_slots(tmp_path):
+    pod = runtime_pod(capacity={"runs": 4})
+    large = team_run("large", age=900, requests={"runs": 4}, status={"message": "no room"})
+    cluster = Cluster(tmp_path, pod, runtime_pod("p2", runtime="go"), run("busy", on=pod), large)
+    with serving(cluster=cluster.path) as (_process, target):
+        own, other = (berth("describe", "runtime", name, "-n", "ns", "--server", target) for name in ("py", "go"))
+    assert "Kept slots: 4 on p1 for run/large" in " ".join(own.output.split())
+    assert (other.exit_code, "Kept" in other.output) == (0, False)
 
 
 def test_the_names_and_the_rest_add_up(tmp_path, monkeypatch):
