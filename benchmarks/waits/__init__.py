@@ -1,0 +1,8 @@
+"""How long jobs wait, when days of work are played through the real service and driver on a virtual clock.
+
+- `__main__`: the command, and its table.
+- `work`: jobs and their cluster, and the generated cases.
+- `trace`: reads the jobs of a real cluster.
+- `replay`: plays the work on Berth.
+- `models`: plays it on plain schedulers, for comparison.
+"""

@@ -1,0 +1,132 @@
+"""Prints how long jobs of each size wait under Berth, beside first fit and a plain model with one reservation."""
+
+import argparse
+import asyncio
+import json
+import sys
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from random import Random
+from statistics import fmean
+from typing import Final
+
+import yaml
+
+from benchmarks.waits.models import first_fit, keep_one
+from benchmarks.waits.replay import replay
+from benchmarks.waits.trace import TraceError, read_trace
+from benchmarks.waits.work import CASES, HOUR, Job, Starts, Work
+from berth_server.config.file import Config
+from berth_server.config.loading import ConfigError, load_config, parse_config
+
+TRAINING_VALUES: Final = Path(__file__).parents[2] / "examples/helm/training.yaml"
+_Scheduler = Callable[[Work], Starts]
+
+
+def main(argv: Sequence[str] | None = None) -> None:
+    """Play the trace, or else the generated cases."""
+    arguments = _parse_arguments(argv)
+    try:
+        config = load_config(arguments.config) if arguments.config else None
+        cases = _cases(arguments)
+    except (ConfigError, TraceError) as error:
+        sys.exit(f"error: {error}")
+    for name, works in cases.items():
+        _print_table(name, works, _schedulers(works[0], config, arguments.check_every))
+
+
+def _parse_arguments(argv: Sequence[str] | None) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.waits", description=__doc__)
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument("--only", action="append", choices=CASES, help="play only this generated case")
+    source.add_argument("--trace", type=Path, help="a CSV file with job_id,submission_time,duration,num_gpu")
+    parser.add_argument("--nodes", type=_positive, help="how many Nodes of 8 GPUs the trace has")
+    parser.add_argument("--config", type=Path, help="a configuration file, to compare with the defaults")
+    parser.add_argument("--seeds", type=_positive, default=1, help="how often each case is generated")
+    parser.add_argument("--check-every", type=_positive, help="seconds between two checks of standing reservations")
+    return parser.parse_args(argv)
+
+
+def _positive(text: str) -> int:
+    if not text.isdecimal() or not int(text):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a whole number of at least 1")
+    return int(text)
+
+
+def _cases(arguments: argparse.Namespace) -> dict[str, list[Work]]:
+    if arguments.trace is None:
+        seeds = range(1, arguments.seeds + 1)
+        return {name: [CASES[name](Random(seed)) for seed in seeds] for name in arguments.only or CASES}
+    work, left_out = read_trace(arguments.trace, arguments.nodes)
+    if left_out:
+        print(f"Jobs left out as too large: {left_out}. NODES sets the size of the cluster.")
+    return {"trace": [work]}
+
+
+def _schedulers(work: Work, own_config: Config | None, check_seconds: int | None) -> dict[str, _Scheduler]:
+    configs = {"Berth's defaults": parse_config("")}
+    if own_config is not None:
+        configs["Berth with CONFIG"] = own_config
+    elif not work.is_of_runs:
+        configs["Berth for training"] = parse_config(json.dumps(yaml.safe_load(TRAINING_VALUES.read_text())["config"]))
+    # A server checks every 5 s, which would make weeks of work take hours.
+    seconds = check_seconds or (30 if work.is_of_runs else 450)
+    on_berth = {name: partial(_play_on_berth, config, seconds) for name, config in configs.items()}
+    return {"first fit": first_fit, "one reservation": keep_one, **on_berth}
+
+
+def _play_on_berth(config: Config, check_seconds: int, work: Work) -> Starts:
+    return asyncio.run(replay(work, config, check_seconds))
+
+
+def _print_table(name: str, works: Sequence[Work], schedulers: Mapping[str, _Scheduler]) -> None:
+    first = works[0]
+    jobs = sum(len(work.jobs) for work in works)
+    hosts = "Runtime Pods" if first.is_of_runs else "Nodes"
+    unit = "seconds" if first.is_of_runs else "hours"
+    print(f"\n{name}: {jobs} jobs on {len(first.hosts)} {hosts}. Mean (and longest) wait in {unit}:")
+    columns = sorted({_column_of(job, work) for work in works for job in work.jobs})
+    print(" " * 18, *(f"{title:>18}" for _position, title in columns), "   use  unstarted")
+
+    for scheduler, play in schedulers.items():
+        results = [(work, play(work)) for work in works]
+        waits = defaultdict(list)
+        for work, starts in results:
+            for job in work.jobs:
+                waits[_column_of(job, work)].append(starts.get(job, work.end) - job.submitted)
+        cells = [f"{_format_waits(waits[column], first):>18}" for column in columns]
+        use = fmean(share_in_use(work, starts) for work, starts in results)
+        unstarted = jobs - sum(len(starts) for _work, starts in results)
+        print(f"{scheduler:18}", *cells, f"{use:6.1%} {unstarted:10}", flush=True)
+
+
+def _column_of(job: Job, work: Work) -> tuple[tuple[str, int, int], str]:
+    """Return the position and the title of the job's column."""
+    size = (job.units == work.units) + (job.members > 1)
+    title = ("small", "whole Pod" if work.is_of_runs else "whole Node", "gang")[size]
+    if job.priority:
+        title = f"urgent {title}"
+    if work.hosts[0] != work.hosts[-1]:
+        title = f"{job.node_pool}: {title}"
+    return (job.node_pool, job.priority, size), title
+
+
+def _format_waits(waits: Sequence[float], work: Work) -> str:
+    if work.is_of_runs:
+        return f"{fmean(waits):.0f} ({max(waits):.0f})"
+    return f"{fmean(waits) / HOUR:.2f} ({max(waits) / HOUR:.0f})"
+
+
+def share_in_use(work: Work, starts: Starts) -> float:
+    """Return the mean share of the units that were in use, up to the last submission."""
+    span = max(work.jobs[-1].submitted, 1)
+    used = sum(
+        job.members * job.units * min(job.seconds, span - start) for job, start in starts.items() if start < span
+    )
+    return used / (span * len(work.hosts) * work.units)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,154 @@
+"""Plays work through the real service and driver. The clock jumps from one submission, end or check to the next."""
+
+import heapq
+import math
+from collections import deque
+from collections.abc import Iterator
+from typing import Final
+
+from benchmarks.waits.work import Job, Starts, Work
+from berth_server.config.file import Config
+from berth_server.framework.kinds import Kinds
+from berth_server.kinds.run.kind import run_kind
+from berth_server.kinds.run.objects import PRIORITY_LABEL
+from berth_server.placement.context.updates import Update
+from testkit.builders import Json, ago, run, runtime_pod
+from testkit.groups.group_objects import pod_group, stage
+from testkit.harness import Harness
+from testkit.pods import node_json, pod_json
+from testkit.queueing.shares import priority_class
+
+_GPU: Final = "nvidia.com/gpu"
+_NODE_POOL: Final = "example.com/pool"
+_LONGEST_BACKOFF: Final = 30
+
+
+async def replay(work: Work, config: Config, check_seconds: float) -> Starts:
+    """Return when Berth starts each job. It checks its reservations every `check_seconds`, and evicts nothing."""
+    if work.is_of_runs:
+        pods = [runtime_pod(f"p{number:02}", capacity={"runs": work.units}) for number in range(len(work.hosts))]
+        kinds = Kinds([run_kind(share_by="team" if config.share_by else "")])
+        harness = Harness(*pods, priority_class("urgent", 1), kinds=kinds, config=config, queue=config.queue)
+        await harness.start()
+    else:
+        harness = await stage(*_nodes(work), config=config, queue=config.queue)
+    harness.service.queueing.work.has_driver = True
+    try:
+        return await _Replay(work, harness, config).play(check_seconds)
+    finally:
+        harness.kill()
+
+
+class _Replay:
+    """Stands in for the users who submit jobs, and for the hosts that run them."""
+
+    def __init__(self, work: Work, harness: Harness, config: Config) -> None:
+        self._work = work
+        self._harness = harness
+        self._config = config
+        self._kind = "Run" if work.is_of_runs else "Pod"
+        self._now = 0.0
+        self._coming = deque(enumerate(work.jobs))
+        self._starts: Starts = {}
+        self._ends: list[tuple[float, int]] = [(math.inf, 0)]
+        """A heap of the running jobs' ends and numbers."""
+        self._waiting_members: dict[str, int] = {}
+        """The number of its job, by the member's name."""
+        self._just_bound: list[str] = []
+        harness.service.ingest.subscribe(self._note_bind)
+
+    async def play(self, check_seconds: float) -> Starts:
+        harness = self._harness
+        next_check = 0.0
+        next_retry = math.inf
+        while (self._coming or self._waiting_members) and self._now < self._work.end:
+            await self._advance(min(next_check, next_retry) if self._waiting_members else math.inf)
+            has_ends = await self._finish_jobs()
+            next_retry = self._now + _LONGEST_BACKOFF if has_ends else math.inf
+            self._submit_jobs()
+            harness.pump()
+            await harness.drive()
+            if self._now >= next_check:
+                next_check = self._now + check_seconds
+                await harness.service.standing.check(self._config.queue)
+                await harness.drive()
+            await self._start_bound_members()
+        return self._starts
+
+    async def _advance(self, latest: float) -> None:
+        next_end, _number = self._ends[0]
+        then = min(latest, next_end)
+        if self._coming:
+            _number, next_job = self._coming[0]
+            then = min(then, next_job.submitted)
+        self._harness.clock.advance(then - self._now)
+        self._now = then
+        await self._harness.rest()
+
+    async def _finish_jobs(self) -> bool:
+        running_before = len(self._ends)
+        while self._ends[0] <= (self._now, math.inf):
+            _end, number = heapq.heappop(self._ends)
+            job = self._work.jobs[number]
+            for index in range(job.members):
+                await self._harness.delete(self._kind, f"j{number}-{index}")
+            if job.members > 1:
+                await self._harness.delete("PodGroup", f"j{number}")
+        return len(self._ends) < running_before
+
+    def _submit_jobs(self) -> None:
+        while self._coming:
+            number, job = self._coming[0]
+            if job.submitted > self._now:
+                return
+            self._coming.popleft()
+            name = f"j{number}"
+            if job.members > 1:
+                self._harness.put(pod_group(name, job.members, age=-self._now, workload=name, priority=job.priority))
+            for index in range(job.members):
+                member = _run(job, f"{name}-{index}") if self._work.is_of_runs else _pod(job, name, index)
+                member["metadata"]["creationTimestamp"] = ago(-self._now)
+                self._harness.put(member)
+                self._waiting_members[f"{name}-{index}"] = number
+
+    def _note_bind(self, change: Update) -> None:
+        if change.before and change.after and change.after.assigned and not change.before.assigned:
+            self._just_bound.append(change.after.name)
+
+    async def _start_bound_members(self) -> None:
+        while self._just_bound:
+            name = self._just_bound.pop()
+            await self._harness.set_status(self._kind, name, phase="Running", startTime=ago(-self._now))
+            number = self._waiting_members.pop(name)
+            job = self._work.jobs[number]
+            if job not in self._starts:
+                self._starts[job] = self._now
+                heapq.heappush(self._ends, (self._now + job.seconds, number))
+
+
+def _nodes(work: Work) -> Iterator[Json]:
+    for number, node_pool in enumerate(work.hosts):
+        # The label `dedicated` lets the configuration of the set-up "Dedicated Nodes" use every Node.
+        node = node_json(f"n{number:03}", cpu="96", labels={_NODE_POOL: node_pool, "dedicated": "berth"})
+        node["status"]["allocatable"] |= {_GPU: str(work.units), "memory": "768Gi"}
+        yield node
+
+
+def _pod(job: Job, name: str, index: int) -> Json:
+    """Build a Pod of an Indexed Job. Only its GPUs are scarce."""
+    labels = {"batch.kubernetes.io/job-name": name, "batch.kubernetes.io/job-completion-index": str(index)}
+    pod = pod_json(f"{name}-{index}", labels=labels, priority=job.priority, nodeSelector={_NODE_POOL: job.node_pool})
+    owner = {"apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": name, "controller": True}
+    pod["metadata"]["ownerReferences"] = [owner]
+    [container] = pod["spec"]["containers"]
+    requests = {"cpu": str(10 * job.units), "memory": f"{80 * job.units}Gi", _GPU: str(job.units)}
+    container["resources"]["requests"] = requests
+    if job.members > 1:
+        pod["spec"]["schedulingGroup"] = {"podGroupName": name}
+    return pod
+
+
+def _run(job: Job, name: str) -> Json:
+    labels = {"team": job.team} | ({PRIORITY_LABEL: "urgent"} if job.priority else {})
+    slots = 1 if job.mode == "session" else job.units
+    return run(name, labels=labels, requests={"runs": slots}, mode={job.mode: {}})

@@ -1,0 +1,98 @@
+"""The benchmark of waits, and the values for training that it measures."""
+
+import json
+from collections import Counter
+from dataclasses import replace
+from random import Random
+
+import pytest
+import yaml
+
+from benchmarks.waits.__main__ import TRAINING_VALUES, main
+from benchmarks.waits.models import first_fit, keep_one
+from benchmarks.waits.replay import replay
+from benchmarks.waits.work import CASES, HOUR, Job, Work
+from berth_server.config.loading import parse_config
+from testkit.groups.group_objects import stage
+from testkit.groups.steering import GPU, PREFERENCES, SERVICE, WEB, added, arrive
+from testkit.pods import pod_json
+
+HEADER = "job_id,submission_time,duration,num_gpu\n"
+TRAINING = parse_config(json.dumps(yaml.safe_load(TRAINING_VALUES.read_text())["config"]))
+
+
+@pytest.mark.costly
+@pytest.mark.one_in(4)
+@pytest.mark.parametrize("case", CASES)
+async def test_without_reservations_berth_is_first_fit(case):
+    work = CASES[case](Random(1))
+    work = replace(work, jobs=work.jobs[:60])
+    starts = await replay(work, parse_config("queue: {reserveAfter: 0s}"), check_seconds=HOUR)
+    assert starts == pytest.approx(first_fit(work), abs=30)
+
+
+@pytest.mark.costly
+async def test_the_values_for_training_start_a_gang_among_long_jobs_as_soon_as_the_model_does():
+    gang = Job(3.5 * HOUR, HOUR, units=8, members=2)
+    jobs = [gang, *(Job(hour * HOUR, 3.9 * HOUR, units=4) for hour in range(12))]
+    work = Work(sorted(jobs, key=lambda job: job.submitted), "aa")
+    starts = await replay(work, TRAINING, check_seconds=450)
+    assert (starts[gang], keep_one(work)[gang], first_fit(work)[gang]) == (6.9 * HOUR, 6.9 * HOUR, 14.9 * HOUR)
+
+
+@pytest.mark.parametrize(
+    ("others", "fields", "requests", "want_counts"),
+    [
+        pytest.param([], {}, {GPU: "1"}, {"c": 3}, id="GPUs are packed"),
+        pytest.param([], {}, {}, {"c": 3}, id="so are Pods without them, and not by the Node's name"),
+        pytest.param([SERVICE], {}, {}, {"a": 1, "b": 1, "c": 1}, id="the replicas of a Service stay apart"),
+        pytest.param([SERVICE], {}, {GPU: "1"}, {"a": 1, "b": 1, "c": 1}, id="also with GPUs"),
+        pytest.param([], PREFERENCES["apart"], {}, {"a": 1, "b": 1, "c": 1}, id="a preference wins"),
+    ],
+)
+async def test_what_the_values_for_training_pack(others, fields, requests, want_counts):
+    zone = {"topology.kubernetes.io/zone": "z"}
+    nodes = [added(name, cpu="32", offers={GPU: "8"}, labels=zone) for name in "abc"]
+    pods = [pod_json(name, labels=WEB, **fields) for name in "xyz"]
+    for pod in pods:
+        pod["spec"]["containers"][0]["resources"]["requests"] |= requests
+    harness = await stage(*nodes, *others, pod_json("busy", on="c", cpu="24"), config=TRAINING)
+    placed = await arrive(harness, *pods)
+    assert Counter(placed[name] for name in "xyz") == want_counts
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("separator", [",", ";"])
+def test_a_trace_is_played_with_a_configuration(tmp_path, capsys, separator):
+    trace = tmp_path / "jobs.csv"
+    trace.write_text((HEADER + "b,4600,60,16\n\na,1000,7200,8\nc,1000,60,64\n").replace(",", separator), "utf-8-sig")
+    config = tmp_path / "config.yaml"
+    config.write_text("queue: {giveUpAfter: 1h}")
+    main([f"--trace={trace}", f"--config={config}", "--nodes=2"])
+    output = " ".join(capsys.readouterr().out.split())
+    assert "left out as too large: 1" in output
+    for scheduler in ("first fit", "one reservation", "Berth's defaults", "Berth with CONFIG"):
+        assert f"{scheduler} 0.00 (0) 1.00 (1) 50.0% 0" in output
+
+
+@pytest.mark.parametrize(
+    ("text", "want"),
+    [
+        pytest.param("", "needs one column submission_time", id="empty"),
+        pytest.param(HEADER, "has no jobs", id="only a header"),
+        pytest.param(HEADER + "a,0,1,1\nb,0,1h,1", "line 3: duration is '1h'; give seconds", id="no number"),
+        pytest.param(HEADER + "a,nan,1,1", "line 2: submission_time is 'nan'", id="nan"),
+        pytest.param(HEADER + "a,0,-1,1", "line 2: duration is '-1'", id="negative"),
+        pytest.param(HEADER + "a,0,1,0.5", "line 2: num_gpu is '0.5'; give a whole number", id="half a GPU"),
+        pytest.param(HEADER + "a,0,1", "line 2: num_gpu is ''", id="a short row"),
+        pytest.param(HEADER + "a,0,1,200,8", "line 2 has more values", id="a long row"),
+        pytest.param(HEADER + '"a,0,1,1', "line 2: unexpected end of data", id="an open quote"),
+        pytest.param(HEADER + "a,0,1,1\nb,1e12,1,1", "give it in seconds", id="milliseconds"),
+        pytest.param(HEADER + "a,0,1,999", "set NODES", id="nothing fits"),
+    ],
+)
+def test_a_bad_trace_gets_one_error(tmp_path, text, want):
+    trace = tmp_path / "jobs.csv"
+    trace.write_text(text)
+    with pytest.raises(SystemExit, match=f"jobs.csv.*{want}"):
+        main([f"--trace={trace}"])
