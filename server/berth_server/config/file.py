@@ -172,7 +172,7 @@ class QueueConfig(Frozen):
     reserve_after: Annotated[float, duration(zero="never")] = 300.0
     """How long an item or group waits before its standing reservation blocks others. 0 also turns steering off."""
     max_reservations: Annotated[int, Meta(ge=1, le=64)] = 4
-    """The most standing reservations for Nodes or for one Runtime, with those that only steer. New Nodes need none."""
+    """The most standing reservations on the candidates that a waiting item could use, with those that only steer."""
     give_up_after: Annotated[float, duration()] = 1800.0
     """How long a standing reservation may last without progress, and how long a Node counts as new for steering."""
 

@@ -83,7 +83,9 @@ class Inspector(Inspection):
         queue = QueueView(reader, service.queue, queue_source)
         self._simulator = Simulator(reader, self._preemption_planner)
         notes = RunNotes(reader, queue, config.share_by)
-        self._explainer = Explainer(reader, service.reservations, queue, notes, service.why_paused, self._as_of_micros)
+        self._explainer = Explainer(
+            reader, service.reservations, queue, notes, service.why_paused, service.why_given_up, self._as_of_micros
+        )
         self._reports = ReportStep(reader, lookup, self._as_of_micros)
         self._pending_explainer = PendingExplainer(service, self._explainer, self._reports)
         self._lister = StateLister(service, self._pending_explainer, self._explainer.now)

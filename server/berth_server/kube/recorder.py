@@ -85,6 +85,7 @@ _REASONS: Final = {
     "Preempted": _Reason("Preempting", "Normal", _Queue.DISRUPTIONS),
     "GroupBelowMinCount": _Reason("Scheduling", "Warning", _Queue.DISRUPTIONS),
     "FailedScheduling": _Reason("Scheduling", "Warning", _Queue.WARNINGS),
+    "ReservationGivenUp": _Reason("Scheduling", "Warning", _Queue.WARNINGS),
     "RuntimePodPaused": _Reason("Scheduling", "Warning", _Queue.WARNINGS),
     "UnknownPriorityClass": _Reason("Scheduling", "Warning", _Queue.WARNINGS),
     "Scheduled": _Reason("Binding", "Normal", _Queue.BINDS),

@@ -96,7 +96,7 @@ class Item:
     max_run_time: float | None = None
     """The seconds after which the item is stopped, or None if it declares no limit."""
     started: int | None = None
-    """When the item started, in wall microseconds, or None if it has not. A Run has it only with `max_run_time`."""
+    """When the item started, in wall microseconds, or None if it has not."""
     owners: tuple[str, ...] = ()
     """The `Kind/name` of the workloads that the item belongs to, top first: a Deployment, then its ReplicaSet."""
     owner_uid: str = ""

@@ -318,6 +318,10 @@ class PlacementService(Service):
         health = self._scheduler.binding.health
         return health.reason() if item is None else health.reason_for(item)
 
+    def why_given_up(self, entry_uid: str) -> str:
+        """Return a sentence if room that was kept for a waiting entry was given up, or ""."""
+        return "" if self._scheduler is None else self.standing.why_given_up(entry_uid)
+
     def queue_counts(self) -> dict[str, int]:
         """Return how many entries are in each state of the queue."""
         return {} if self._scheduler is None else self._scheduler.queueing.work.counts()

@@ -244,9 +244,9 @@ async def test_the_forecast_of_a_drain_steers_only_the_pods_of_berth(scheduler, 
 
 async def test_soft_reservations_share_the_limit_and_make_room_for_a_hard_one():
     config = QueueConfig(reserve_after=1.0, max_reservations=2)
-    harness = await waiting(empty("new"), *busy("old"), *gang("g"), *gang("h"), *gang("i"), config=config)
+    harness = await waiting(empty("new"), *busy("old", cpu=4), *gang("g"), *gang("h"), *gang("i"), config=config)
     assert owners(await checked(harness, config)) == {"g": "soft", "h": "soft"}
-    await arrive(harness, pod_json("large", cpu="3", priority=-1, nodeSelector={HOST: "old"}))
+    await arrive(harness, pod_json("large", cpu="4", priority=-1, nodeSelector={HOST: "old"}))
     assert owners(await checked(harness, config)) == {"g": "soft", "large": "hard"}
     assert harness.metric("berth_standing_reservation_changes_total", change="created") == 1
 

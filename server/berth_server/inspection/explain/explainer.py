@@ -66,6 +66,7 @@ class Explainer:
         queue: QueueView,
         run_notes: RunNotes,
         why_paused: Callable[[Item], str],
+        why_given_up: Callable[[str], str],
         as_of: int | None,
     ) -> None:
         """`as_of` is the frozen time, in wall microseconds, of a cluster that was loaded from files."""
@@ -74,6 +75,7 @@ class Explainer:
         self._run_notes = run_notes
         self._reservations = reservations
         self._why_paused = why_paused
+        self._why_given_up = why_given_up
         self._as_of = as_of
 
     def now(self) -> int:
@@ -157,6 +159,8 @@ class Explainer:
         # Reservations are timed by the running clock, also in a copy of a cluster.
         age_of_copy = max(self._reader.clock.wall() - self._reader.now(), 0)
         notes = [*self._run_notes.on_order(item), *standing_notes(self._reader.state, item, now + age_of_copy)]
+        if given_up := self._why_given_up(self.queue.entry_uid_of(item)):
+            notes.append(given_up)
         notes += self._run_notes.on_claim(evaluation, now)
 
         if isinstance(plan.result, Unschedulable):

@@ -203,6 +203,8 @@ def _repeats_answer(event: Event, answer: ExplainResult, pod: Item) -> bool:
     """Whether the answer already says what the Event does."""
     if _is_refusal_by_scheduler(event, pod) and _explains_refusal(answer, pod):
         return True
+    if event.text in answer.notes:
+        return True
     return answer.cause is not None and _repeats_cause(event, answer.cause)
 
 

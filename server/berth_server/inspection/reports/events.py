@@ -33,7 +33,13 @@ _SANDBOX: Final = "FailedCreatePodSandBox"
 _OF_CONTAINERS: Final = (_PULLING, "Pulled", "Created", "Started")
 _OF_VOLUMES: Final = ("FailedAttachVolume", "FailedMount", "FailedMapVolume")
 _BEFORE_CONTAINERS: Final = (*_OF_VOLUMES, "NetworkNotReady", "FailedPrepareDynamicResources", _SANDBOX)
-_BEFORE_BINDING: Final = (FAILED_SCHEDULING, "FailedBinding", "FailedResourceClaimCreation", "ProvisioningFailed")
+_BEFORE_BINDING: Final = (
+    FAILED_SCHEDULING,
+    "FailedBinding",
+    "FailedResourceClaimCreation",
+    "ProvisioningFailed",
+    "ReservationGivenUp",
+)
 _ENDED_BY: Final[dict[str, tuple[str, ...]]] = {
     "FailedAttachVolume": ("SuccessfulAttachVolume",),
     "ProvisioningFailed": ("ProvisioningSucceeded",),

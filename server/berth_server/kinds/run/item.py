@@ -115,7 +115,7 @@ def item_of(run: Run, *, monotonic: float, before: Item | None = None, share_by:
         generation=metadata.generation,
         workflow=metadata.workflow,
         max_run_time=spec.timeout_seconds,
-        started=_start_of(status, spec),
+        started=_start_of(status),
         priority_class=priority_class,
         has_priority_annotation=PRIORITY_LABEL in annotations,
         share=labels.get(share_by, "") if share_by else None,
@@ -134,9 +134,9 @@ def _spec_of(run: Run, before: Item | None) -> ParsedSpec:
     return parse_spec(spec) if may_have_been_pruned else known
 
 
-def _start_of(status: RunStatus, spec: ParsedSpec) -> int | None:
-    """Only a Run with a timeout needs its start. Until the Run is running, startTime is that of an earlier attempt."""
-    if spec.timeout_seconds and status.phase in ("Running", "Ready", "Finalizing"):
+def _start_of(status: RunStatus) -> int | None:
+    """Until the Run is running, startTime is that of an earlier attempt."""
+    if status.phase in ("Running", "Ready", "Finalizing"):
         return micros(status.start_time)
     return None
 

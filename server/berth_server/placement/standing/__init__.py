@@ -23,8 +23,9 @@ Who gets one, and for how long:
 Where it goes:
 
 - `planner`: chooses the candidates on which a recipient will fit soonest.
-- `reach`: which candidates an item could use at all.
+- `reach`: which candidates an item could use at all, and so who its rivals are.
 - `gathering`: finds where a part of a gang fits now.
+- `exchange`: moves a gang's plan to such places.
 - `forecast`: predicts when the running items end.
 - `waiting_gangs`: records what each gang needs, so that new Nodes are used last without any planning.
 

@@ -2,11 +2,11 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from itertools import islice
 from math import inf
 from typing import Final
 
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.standing.exchange import has_unplanned_place, with_free_places
 from berth_server.placement.standing.forecast import OutdatedError
 from berth_server.placement.standing.gathering import gather_places
 from berth_server.placement.standing.planner import StandingPlan, StandingPlanner
@@ -55,7 +55,11 @@ class StandingCreator:
         checks_for_all = len(ranked) // TRIES_A_CHECK
         hopeless_seconds = HOPELESS_SECONDS + PERIOD_SECONDS * checks_for_all
 
-        for entry in islice(self._rules.within_limit(ranked, is_soft=is_soft), TRIES_A_CHECK):
+        tries = 0
+        async for entry in self._rules.within_limit(ranked, planner.pause, is_soft=is_soft):
+            if tries == TRIES_A_CHECK:
+                return
+            tries += 1
             recipient = await self._recipients.of_entry(entry, planner.pause)
             if recipient is None:
                 self._rules.pass_over(entry, hopeless_seconds, is_soft=is_soft)
@@ -106,10 +110,16 @@ class StandingCreator:
         plan = await planner.soonest_plan(recipient, closed, is_soft=is_soft)
         if plan is not None and max_delay is not None:
             plan = await _emptiest_plan(recipient, planner, closed, plan, max_delay, is_soft=is_soft)
-        return await self._try_to_reserve_by_plan(recipient, plan, planner, is_soft=is_soft)
+        return await self._try_to_reserve_by_plan(recipient, plan, closed, planner, is_soft=is_soft)
 
     async def _try_to_reserve_by_plan(
-        self, recipient: Recipient, found_plan: StandingPlan | None, planner: StandingPlanner, *, is_soft: bool
+        self,
+        recipient: Recipient,
+        found_plan: StandingPlan | None,
+        closed: frozenset[str],
+        planner: StandingPlanner,
+        *,
+        is_soft: bool,
     ) -> bool:
         """Make the reservation if the recipient still waits. Return whether the recipient qualifies.
 
@@ -122,6 +132,10 @@ class StandingCreator:
             return False
 
         plan = found_plan or StandingPlan()
+        if not is_soft and has_unplanned_place(plan, gathered):
+            plan = await with_free_places(self._reader, planner, recipient, plan, closed)
+        if not is_soft and not self._rules.leaves_pool_open(recipient.entry, plan.kept):
+            return False
         outlook = await planner.outlook_of(plan)
         # The cluster may have changed during the pauses above.
         is_current = plan.has_all_candidates(self._reader.state) and self._recipients.still_waits(recipient)

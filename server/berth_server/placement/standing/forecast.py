@@ -144,6 +144,13 @@ class Forecast:
         distinct_times: list[float] = np.unique(np.concatenate(times_by_pool)).tolist()
         return distinct_times
 
+    def use_at(self, time: float, columns: Columns) -> Int64s:
+        """Return what `columns.used` will be at `time`. Raises OutdatedError."""
+        ends = self._pools.get(columns.key)
+        if ends is None or ends.columns is not columns:
+            raise OutdatedError
+        return ends.use_without(ends.times <= time)
+
     async def blockers(self, is_blocker: IsBlocker, pause: Pause) -> Blockers:
         """Find the items for which `is_blocker` is true. Pools without any are left out."""
         by_pool = {}
@@ -275,11 +282,16 @@ def _guess_ends(items: Iterable[Item], now: int) -> Iterator[tuple[float, Item]]
     # Of n items with random run times, the first ends after 1/n of the mean, the second 1/(n-1) later, and so on. An
     # item's age stands in for the mean, and the youngest ends first. So two items that are 10 minutes old end in 5 and
     # in 15 minutes.
-    youngest_first = sorted(without_deadline, key=lambda item: -item.arrival)
+    youngest_first = sorted(without_deadline, key=_start_of, reverse=True)
     still_running = len(youngest_first)
     multiple_of_age = 0.0
     for item in youngest_first:
         multiple_of_age += 1 / still_running
         still_running -= 1
-        age = max(now - item.arrival, 0)
+        age = max(now - _start_of(item), 0)
         yield multiple_of_age * age / SECOND, item
+
+
+def _start_of(item: Item) -> int:
+    """The time in the queue says nothing about the run time, so the arrival counts only if no start is reported."""
+    return item.arrival if item.started is None else item.started

@@ -187,7 +187,7 @@ class LargeRuns:
         while entry := self._first_entitled(pool, lowest_priority, later):
             if self._queue.awaits_plan(entry.uid):
                 break  # it may fit, and so may the entries before it
-            if not self._rules.is_within_limit(self._ranked(entry), is_soft=False):
+            if not self._is_within_limits(self._ranked(entry)):
                 break
             self._forget(pool, entry.uid)
             sort = entry.priority, self._due.what_it_waits_for(entry)
@@ -274,7 +274,7 @@ class LargeRuns:
             if not is_early:
                 self._records.store(replace(existing, is_early=False, order=ranked.order))
             return not is_early
-        if not self._rules.is_within_limit(ranked, is_soft=False):
+        if not self._is_within_limits(ranked):
             return False
 
         recipient = await self._recipients.of_entry(ranked, pause)
@@ -306,6 +306,9 @@ class LargeRuns:
             if len(prospects) > TRIES_A_CHECK:
                 return pods
         return pods.intersection(uid for each in prospects for uid in compress(each.columns.uids, each.is_usable))
+
+    def _is_within_limits(self, ranked: QueueEntry) -> bool:
+        return self._rules.leaves_pool_open(ranked) and self._rules.is_within_limit(ranked, is_soft=False)
 
     def _ranked(self, entry: QueueEntry) -> QueueEntry:
         return self._rules.ranked_entry(entry, is_soft=False)

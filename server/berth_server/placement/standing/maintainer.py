@@ -12,16 +12,22 @@ the plan and the timing. A new reservation of the same recipient gets a new prog
 identity of that object tells whether the reservation is still the same.
 """
 
+from collections.abc import Sequence
 from dataclasses import replace
 
+from berth_server.groups.algorithm.context import Pause
+from berth_server.groups.model.outcome import Placed
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.standing.concerns import Concerns
+from berth_server.placement.standing.exchange import has_unplanned_place, with_free_places
+from berth_server.placement.standing.forecast import OutdatedError
 from berth_server.placement.standing.gathering import gather_places
 from berth_server.placement.standing.planner import StandingPlan, StandingPlanner
 from berth_server.placement.standing.progress import REVIEW_SECONDS, StandingProgress
 from berth_server.placement.standing.recipients import Recipient, Recipients
-from berth_server.placement.standing.records import StandingRecords, build_standing
+from berth_server.placement.standing.records import StandingRecords, build_standing, uid_pairs
 from berth_server.placement.standing.rules import StandingRules
+from berth_server.placement.writes.requests import ref_of
 from berth_server.state.kept_places import Standing
 
 
@@ -35,7 +41,7 @@ class StandingMaintainer:
         self._clock = context.reader.clock
         self._state = context.state
         self._queue = context.queue
-        self._log = context.telemetry.log
+        self._telemetry = context.telemetry
         self._recipients = recipients
         self._rules = rules
         self._records = records
@@ -51,9 +57,17 @@ class StandingMaintainer:
         for uid in recipient_uids:
             given_up = await self._maintain(uid, planner)
             if given_up is not None and not given_up.is_soft:
-                self._log.warning("a standing reservation made no progress", owner=given_up.title)
+                self._report_given_up(given_up)
                 given_up_priorities.append(given_up.priority)
         return given_up_priorities
+
+    def _report_given_up(self, standing: Standing) -> None:
+        """Each member gets the Event too, because a gang need not have an object of its own."""
+        self._telemetry.log.warning("a standing reservation made no progress", owner=standing.title)
+        note = self._rules.why_given_up(standing.uid)
+        for uid in sorted({standing.uid, *standing.members}):
+            if subject := self._state.items.get(uid) or self._state.groups.get(uid):
+                self._telemetry.recorder.record(ref_of(subject), "ReservationGivenUp", note)
 
     async def _maintain(self, uid: str, planner: StandingPlanner) -> Standing | None:
         """Update or end the reservation of one recipient. Return the reservation if it was given up."""
@@ -129,9 +143,11 @@ class StandingMaintainer:
         await self._concerns.watch(recipient, excluded_candidates, planner.pause)
         alternative = await planner.soonest_plan(recipient, excluded_candidates, is_soft=progress.is_soft)
         current_plan = await planner.revalidate(progress.plan, recipient, is_soft=progress.is_soft)
-        is_moving = await self._should_move(recipient, current_plan, alternative, planner)
-        plan = alternative if is_moving else current_plan
+        is_alternative_better = await self._should_move(recipient, current_plan, alternative, planner)
+        plan = alternative if is_alternative_better else current_plan
         gathered = await gather_places(self._reader, recipient, planner.pause)
+        if plan is not None and not progress.is_soft and has_unplanned_place(plan, gathered):
+            plan = await with_free_places(self._reader, planner, recipient, plan, excluded_candidates)
         self._concerns.note_planned(recipient)
 
         old = self._standing_unless_replaced(uid, progress)
@@ -146,9 +162,9 @@ class StandingMaintainer:
         # The record is stored at once, so that the state never differs from the plan.
         progress.plan = plan or StandingPlan()
         new = build_standing(recipient, progress.plan, gathered, created_at=old.created_at, is_soft=progress.is_soft)
-        if is_moving:
-            self._note_move(progress)
+        if plan is not current_plan:
             self._records.store(new)
+            self._note_move(new, progress)
         else:
             self._records.store(replace(new, expected_start=old.expected_start, window=old.window))
         return True
@@ -178,7 +194,29 @@ class StandingMaintainer:
             return False
         return alternative.has_all_candidates(self._state) and self._recipients.still_waits(recipient)
 
-    def _note_move(self, progress: StandingProgress) -> None:
+    async def keep_free_places(self, recipient: Recipient, gathered: Sequence[Placed], pause: Pause) -> None:
+        """Move a gang's hard reservation to the places where its members fit right now. See `exchange`."""
+        uid = recipient.entry.uid
+        progress = self._records.progress_of(uid)
+        if progress is None or progress.is_soft or not has_unplanned_place(progress.plan, gathered):
+            return
+        old_plan = progress.plan
+        planner = StandingPlanner(self._reader, pause)
+        closed = await self._rules.closed_candidates(recipient, planner, is_soft=False)
+        try:
+            plan = await with_free_places(self._reader, planner, recipient, old_plan, closed)
+            outlook = await planner.outlook_of(plan)
+        except OutdatedError:
+            return  # the next check reviews the reservation
+        old = self._standing_unless_replaced(uid, progress)
+        if old is None or plan is old_plan or progress.plan is not old_plan:
+            return
+        progress.plan = plan
+        self._records.store_with_outlook(replace(old, kept=plan.kept, assignments=uid_pairs(plan.members)), outlook)
+        self._note_move(old, progress)
+
+    def _note_move(self, standing: Standing, progress: StandingProgress) -> None:
+        self._records.end_beyond_limit(standing.pools)  # it may have other rivals now
         progress.note_move(self._clock.monotonic())
         if not progress.is_soft:
             self._records.note_capacity_released("moved")

@@ -47,11 +47,13 @@ from berth_server.placement.standing.forecast import (
     OutdatedError,
     declared_end,
 )
-from berth_server.placement.standing.recipients import Recipient
+from berth_server.placement.standing.reach import counted_requests, reached_rows
+from berth_server.placement.standing.recipients import Recipient, fewest_needed
 from berth_server.state.cluster import ClusterState
 from berth_server.state.shortfall import shortfall_of
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View
+from berth_server.state.wanted import requested_amounts
 
 _BISECTIONS: Final = 10
 """The limit on the steps of a bisection. With more than about 1,000 times, the plan may not be the very earliest."""
@@ -144,7 +146,7 @@ class StandingPlanner:
         search = _PlanSearch(self._reader, self.pause, forecast, recipient, closed, blockers={})
         time, placements = await search.earliest_placements()
         if placements:
-            return self._plan_of(placements, time=time)
+            return self.plan_of(placements, time=time)
 
         # If not, does it fit once the blockers are gone, too?
         blockers = await forecast.blockers(is_blocker, self.pause)
@@ -152,9 +154,9 @@ class StandingPlanner:
             return None
         search = _PlanSearch(self._reader, self.pause, forecast, recipient, closed, blockers)
         time, placements = await search.earliest_placements()
-        return self._plan_of(placements, is_blocker, time) if placements else None
+        return self.plan_of(placements, is_blocker, time) if placements else None
 
-    def _plan_of(self, placements: _Placements, is_blocker: IsBlocker | None = None, time: float = inf) -> StandingPlan:
+    def plan_of(self, placements: _Placements, is_blocker: IsBlocker | None = None, time: float = inf) -> StandingPlan:
         """Return the plan, with the sum of what the members need on each candidate."""
         sums: dict[str, Counter[str]] = {}
         for _region, member in placements:
@@ -187,18 +189,19 @@ class StandingPlanner:
         """Check an existing plan: its members must pass the filters on their candidates once the running items end.
 
         Return the plan with `is_blocker` brought up to date, or None if it fails, or if a member has changed or gone.
-        Call `soonest_plan` for the recipient first, which makes the forecast. Raises OutdatedError.
+        Raises OutdatedError.
         """
         if not plan.placed or _has_changed_member(plan, recipient):
             return None
+        await self._forecast.add({item.pool for item in recipient.members}, self._reader.now(), self.pause)
         is_blocker = await self._blocker_test_for(recipient)
         forecast = self._forecast_for(is_soft=is_soft)
         try:
             if await self._fits_in_the_end(plan, forecast, blockers={}):
-                return self._plan_of(plan.placed)
+                return self.plan_of(plan.placed)
             blockers = await forecast.blockers(is_blocker, self.pause)
             if await self._fits_in_the_end(plan, forecast, blockers):
-                return self._plan_of(plan.placed, is_blocker)
+                return self.plan_of(plan.placed, is_blocker)
         except PluginError:
             return None
         return None
@@ -241,13 +244,17 @@ class _PlanSearch(Frozen):
 
     async def earliest_placements(self) -> tuple[float, _Placements]:
         """Return the earliest time at which the recipient fits, and where the members go: nowhere if it never fits."""
+        times = [_BEFORE_ANY_END, *self.forecast.times()]
+        high = len(times) - 1
+        # Usually only capacity decides, and one evaluation is enough.
+        low = await self._first_with_enough_capacity(times)
+        if 0 < low < high and (placements := await self._placements_at(times[low])):
+            return times[low], placements
+
         best = await self._placements_at(_AFTER_ALL_ENDS)
         if not best:
             return inf, best
 
-        times = [_BEFORE_ANY_END, *self.forecast.times()]
-        low = 0
-        high = len(times) - 1
         for _ in range(_BISECTIONS):
             if low == high:
                 break
@@ -259,6 +266,33 @@ class _PlanSearch(Frozen):
             else:
                 low = middle + 1
         return times[high], best
+
+    async def _first_with_enough_capacity(self, times: Sequence[float]) -> int:
+        """Return the position of the first time that a count of the most numerous members does not rule out."""
+        members = self.recipient.members
+        alike = max(classify_by_spec(members), key=len)
+        needed = len(alike) - (len(members) - fewest_needed(self.recipient.tree))
+        cycle = self.reader.new_cycle(alike[0])
+        columns = cycle.view.columns
+        is_open = reached_rows(cycle)
+        is_open[[columns.row_of_uid[uid] for uid in self.closed if uid in columns.row_of_uid]] = False
+        if not is_open.any():
+            return 0
+        amounts = requested_amounts(columns, counted_requests(cycle))
+        capacity = columns.capacity - cycle.view.kept()
+
+        low = 0
+        high = len(times) - 1
+        while low < high:
+            await self.pause()
+            middle = (low + high) // 2
+            free = np.maximum(capacity - self.forecast.use_at(times[middle], columns), 0)
+            places = (free // np.maximum(amounts, 1)).min(axis=0, where=amounts > 0, initial=len(alike))
+            if places[is_open].sum() >= needed:
+                high = middle
+            else:
+                low = middle + 1
+        return low
 
     async def _placements_at(self, time: float) -> _Placements:
         """Return where the members go at this time of the forecast, or nothing if the recipient does not fit."""

@@ -1,11 +1,13 @@
 """Finds the *reach* of a waiting item: the candidates that it could use once the items on them have ended.
 
-For example, a Pod that selects one type of GPU reaches the Nodes of that type. A reach may have too many candidates,
-but never too few.
+For example, a Pod that selects one type of GPU reaches the Nodes of that type. Only the reservations on those
+Nodes are its *rivals*, and count towards its `maxReservations`.
 """
 
-from collections.abc import Iterable
+from collections.abc import Hashable, Iterable, Sequence
 from itertools import compress
+from math import inf
+from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -13,9 +15,100 @@ from numpy.typing import NDArray
 from berth_server.framework.contracts import FEASIBLE, PluginError
 from berth_server.framework.cycle import ALL, Cycle
 from berth_server.framework.cycle_state import guarded
+from berth_server.groups.algorithm.likeness import classify_by_spec
+from berth_server.groups.model.assembly import members_below
 from berth_server.kinds.pod.devices.extended import delegated_resources
-from berth_server.objects.item import Item
+from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.objects.item import Item, Requests, is_waiting
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.prospect import RunProspect
+from berth_server.state.kept_places import Standing
+
+_MAX_EXAMPLES: Final = 8
+"""So many different workers stand for a tree, because the test of the limit cannot pause."""
+
+
+class Reaches:
+    """Knows the reach of the waiting entries, and so which reservations are their rivals.
+
+    Thousands of entries may ask in each check. So a reach is kept for `seconds`, unless the candidates change.
+    """
+
+    def __init__(self, reader: Reader, seconds: float) -> None:
+        self._seconds = seconds
+        self._reader = reader
+        self._state = reader.state
+        self._known: dict[Hashable, _Known] = {}
+        """By the UID of a tree, or the template of an item."""
+        self._distinct: dict[Hashable, frozenset[str]] = {}
+        """Entries that reach the same rows share one set."""
+        self._expires_at = -inf
+
+    def is_rival(self, standing: Standing, entry_uid: str) -> bool:
+        """Whether a reservation is on a candidate that the entry could use."""
+        reach = self.of_entry(entry_uid)
+        own_reach = self.of_entry(standing.uid)
+        if not reach or not own_reach or reach is own_reach:
+            return True  # an entry that fits nowhere is not worth a reservation beyond the limit
+        return any(uid in reach and uid in own_reach for _member, uid in (*standing.assignments, *standing.gathered))
+
+    def of_entry(self, uid: str) -> frozenset[str]:
+        """Return the UIDs of the candidates that an item reaches, or the workers of a tree."""
+        item = self._state.items.get(uid)
+        key = uid if item is None else (item.pool, item.namespace, item.template)
+        known = self._known.get(key)
+        if known is None or known.generations != self._generations_of(known.examples):
+            examples = self._workers_of(uid) if item is None else [item]
+            known = _Known(examples, self._generations_of(examples), self._shared_reach_of(examples))
+            self._known[key] = known
+        return known.reach
+
+    def forget_expired(self) -> None:
+        """Forget all reaches from time to time, because members, claims and devices change too."""
+        now = self._reader.clock.monotonic()
+        if now >= self._expires_at:
+            self._expires_at = now + self._seconds
+            self._known.clear()
+            self._distinct.clear()
+
+    def _workers_of(self, root_uid: str) -> list[Item]:
+        """Return examples of the members that need devices, or else of the most numerous.
+
+        A launcher fits anywhere, and would make the gangs of all node pools rivals.
+        """
+        root = self._state.groups.get(root_uid)
+        members = [self._state.items[uid] for uid in sorted(members_below(self._state, root))] if root else []
+        classes = classify_by_spec([member for member in members if is_waiting(member)])
+        most = max(map(len, classes), default=0)
+        with_devices = [alike[0] for alike in classes if _needs_devices(alike[0])]
+        examples = with_devices or [alike[0] for alike in classes if len(alike) == most]
+        return examples[:_MAX_EXAMPLES]
+
+    def _generations_of(self, items: Iterable[Item]) -> Hashable:
+        pools = (self._state.pools.get(item.pool) for item in items)
+        return tuple((pool.columns().epoch, pool.facet_generation) for pool in pools if pool)
+
+    def _shared_reach_of(self, items: Sequence[Item]) -> frozenset[str]:
+        cycles = map(self._reader.new_cycle, items)
+        masks = [(cycle.view.columns, self._usable_rows(cycle)) for cycle in cycles]
+        key = frozenset((columns.epoch, mask.tobytes()) for columns, mask in masks)
+        if key not in self._distinct:
+            self._distinct[key] = frozenset(uid for columns, mask in masks for uid in compress(columns.uids, mask))
+        return self._distinct[key]
+
+    def _usable_rows(self, cycle: Cycle) -> NDArray[np.bool_]:
+        return RunProspect(self._reader, cycle.item).is_usable if cycle.item.pool.is_of_runs else reached_rows(cycle)
+
+
+class _Known(NamedTuple):
+    examples: Sequence[Item]
+    """They must stay alive, because a template compares identities."""
+    generations: Hashable
+    reach: frozenset[str]
+
+
+def _needs_devices(item: Item) -> bool:
+    return not item.pool.is_of_runs and bool(needs_of(item).extended or needs_of(item).resource_claims)
 
 
 def reached_candidates(reader: Reader, items: Iterable[Item]) -> frozenset[str]:
@@ -32,11 +125,9 @@ def reached_rows(cycle: Cycle) -> NDArray[np.bool_]:
     item = cycle.item
     view = cycle.view
     is_reached = np.ones(len(view.columns), np.bool_)
-    by_devices = () if item.pool.is_of_runs else delegated_resources(item, view)
-    for resource, amount in cycle.profile.checked_requests(item):
-        if resource not in by_devices:
-            index = view.columns.resources.get(resource)
-            is_reached &= index is not None and view.columns.capacity[index] >= amount
+    for resource, amount in counted_requests(cycle):
+        index = view.columns.resources.get(resource)
+        is_reached &= index is not None and view.columns.capacity[index] >= amount
     try:
         for plugin in cycle.profile.filters:
             is_fixed = plugin.NAME in cycle.profile.fixed
@@ -46,3 +137,10 @@ def reached_rows(cycle: Cycle) -> NDArray[np.bool_]:
     except PluginError:
         pass  # the item's own attempt reports that
     return is_reached
+
+
+def counted_requests(cycle: Cycle) -> Requests:
+    """Return the requests that only the capacity of a candidate can meet, and no device."""
+    item = cycle.item
+    by_devices = () if item.pool.is_of_runs else delegated_resources(item, cycle.view)
+    return tuple((name, amount) for name, amount in cycle.profile.checked_requests(item) if name not in by_devices)

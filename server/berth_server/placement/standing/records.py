@@ -16,6 +16,7 @@ from math import inf
 
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.seats import seat_of
+from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.standing.planner import NO_OUTLOOK, Outlook, StandingPlan
@@ -60,8 +61,7 @@ class StandingRecords:
         )
         standing = build_standing(recipient, plan, gathered, created_at=self._clock.wall(), is_soft=is_soft)
         self.store_with_outlook(standing, outlook)
-        for displaced in self._rules.beyond_limit(standing.pools):
-            self.end(displaced, "displaced")
+        self.end_beyond_limit(standing.pools)
 
         if not is_soft:
             self._telemetry.metrics.standing_changes["created"].inc()
@@ -104,7 +104,7 @@ class StandingRecords:
         if progress is not None and progress.is_soft and has_more_places:
             progress.counted_until = self._clock.monotonic()  # the time without progress starts again
         self.reset_backoff_for_new_node(standing, gathered)
-        self.store(replace(standing, gathered=_uid_pairs(gathered)))
+        self.store(replace(standing, gathered=uid_pairs(gathered)))
 
     def reset_backoff_for_new_node(self, standing: Standing, gathered: Sequence[Placed]) -> None:
         """Start a gang's backoff afresh if a new Node has given it more places than `standing` has.
@@ -131,6 +131,11 @@ class StandingRecords:
         self._progress_by_recipient.pop(standing.uid, None)
         if not standing.is_soft:
             self.note_capacity_released(outcome)
+
+    def end_beyond_limit(self, pools: Iterable[PoolKey]) -> None:
+        """End the reservations that a new or moved one has pushed beyond a limit."""
+        for displaced in self._rules.beyond_limit(pools):
+            self.end(displaced, "displaced")
 
     def forget_ended(self) -> None:
         """Account for the reservations that the state has ended, because a member was placed or deleted."""
@@ -176,13 +181,13 @@ def build_standing(
         members=frozenset(item.uid for item in recipient.members),
         kept=plan.kept,
         created_at=created_at,
-        assignments=_uid_pairs(plan.members),
+        assignments=uid_pairs(plan.members),
         is_soft=is_soft,
-        gathered=_uid_pairs(gathered),
+        gathered=uid_pairs(gathered),
         is_early=recipient.is_early,
     )
 
 
-def _uid_pairs(members: Iterable[Placed]) -> tuple[tuple[str, str], ...]:
+def uid_pairs(members: Iterable[Placed]) -> tuple[tuple[str, str], ...]:
     """Return (UID of the member, UID of its candidate) for each placement."""
     return tuple((member.item.uid, member.candidate) for member in members)

@@ -8,21 +8,29 @@ Earlier failures count against an entry, separately for each form:
 - An entry whose reservation was given up goes to the back of the line.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
+from berth.durations import span
+from berth_server.groups.algorithm.context import Pause
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND
+from berth_server.objects.item import SLOTS, Requests
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.standing.planner import StandingPlanner
-from berth_server.placement.standing.progress import Patience
+from berth_server.placement.standing.progress import REVIEW_SECONDS, Patience
+from berth_server.placement.standing.reach import Reaches
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.queue.entry import QueueEntry
 from berth_server.state.kept_places import Standing
 
 PERIOD_SECONDS: Final = 5.0
 """How often `StandingKeeper.check` must be called."""
+MAX_IN_A_POOL: Final = 64
+"""Bounds the reservations that are no rivals, because each costs time. It is the highest `maxReservations`."""
+_GATHERING_SHARE: Final = 1 / 4
+"""On how many of a pool's Runtime Pods large Runs may gather slots at once."""
 
 
 class StandingRules:
@@ -39,6 +47,7 @@ class StandingRules:
         self._clock = context.reader.clock
         self._kept_places = context.state.kept_places
         self._queue = context.queue
+        self._reaches = Reaches(context.reader, REVIEW_SECONDS)
         self._passed_over_until: dict[tuple[str, bool], float] = {}
         """Until when an entry that got no reservation is passed over, by (UID, is_soft). In monotonic seconds."""
         self._given_up_at: dict[tuple[str, bool], int] = {}
@@ -81,32 +90,6 @@ class StandingRules:
             return True
         return is_due and await planner.soonest_plan(recipient, frozenset(), is_soft=False) is None
 
-    def is_within_limit(self, entry: QueueEntry, *, is_soft: bool, has_gathered: bool = False) -> bool:
-        """Whether a reservation for the entry would be among the first `maxReservations` of each of its pools."""
-        rank = _Rank(is_soft, is_soft and not has_gathered, entry.order)
-        for pool in entry.all_pools:
-            ahead = [each for each in self._standings_in(pool) if each.uid != entry.uid and _rank_of(each) < rank]
-            if len(ahead) >= self.config.max_reservations:
-                return False
-        return True
-
-    def within_limit(self, entries: Iterable[QueueEntry], *, is_soft: bool) -> Iterator[QueueEntry]:
-        """Of entries in queue order, yield those that are within the limit when their turn comes."""
-        full: set[tuple[PoolKey, ...]] = set()
-        for entry in entries:
-            if entry.all_pools not in full and self.is_within_limit(entry, is_soft=is_soft):
-                yield entry
-            else:
-                full.add(entry.all_pools)
-
-    def beyond_limit(self, pools: Iterable[PoolKey]) -> Iterator[Standing]:
-        """Yield the reservations that are not among the first `maxReservations` of one of these pools."""
-        for pool in pools:
-            yield from sorted(self._standings_in(pool), key=_rank_of)[self.config.max_reservations :]
-
-    def _standings_in(self, pool: PoolKey) -> list[Standing]:
-        return [standing for standing in self._kept_places.all_standings if pool in standing.pools]
-
     def latest_due_arrival(self) -> int:
         """Return when, in wall microseconds, an entry must have arrived to have waited for `reserveAfter`."""
         return self._reader.time_before(self.config.reserve_after)
@@ -147,6 +130,74 @@ class StandingRules:
         others = [each for each in self._kept_places.standings_in(entry.pool) if each.uid != entry.uid]
         return kept_in_vain.union(*(each.kept for each in others if each.is_early and each.priority == entry.priority))
 
+    # --- how many there may be --------------------------------------------------------------------------------------
+
+    def is_within_limit(self, entry: QueueEntry, *, is_soft: bool, has_gathered: bool = False) -> bool:
+        """Whether a reservation for the entry would be among the first `maxReservations` of its rivals."""
+        rank = _Rank(is_soft, is_soft and not has_gathered, entry.order)
+        return not any(self._has_too_many(entry.uid, self._ahead_of(entry, rank, pool)) for pool in entry.all_pools)
+
+    async def within_limit(
+        self, entries: Iterable[QueueEntry], pause: Pause, *, is_soft: bool
+    ) -> AsyncIterator[QueueEntry]:
+        """Of entries in queue order, yield those that are within the limit when their turn comes."""
+        full: set[tuple[tuple[PoolKey, ...], frozenset[str]]] = set()
+        for entry in entries:
+            await pause()
+            if full and (entry.all_pools, self._reaches.of_entry(entry.uid)) in full:
+                continue
+            if self.is_within_limit(entry, is_soft=is_soft):
+                yield entry
+            else:
+                full.add((entry.all_pools, self._reaches.of_entry(entry.uid)))
+
+    def leaves_pool_open(self, entry: QueueEntry, kept: Mapping[str, Requests] | None = None) -> bool:
+        """Whether a hard reservation of `kept` would leave most Runtime Pods open. By default it keeps one more Pod."""
+        if kept is None:
+            kept = {"": ((SLOTS, 2),) if entry.is_group or self._needs_several_slots(entry.uid) else ()}
+        rank = _Rank(is_soft=False, has_only_soft_plan=False, order=entry.order)
+        return not any(self._closes_pool(pool, kept, self._ahead_of(entry, rank, pool)) for pool in entry.all_pools)
+
+    def beyond_limit(self, pools: Iterable[PoolKey]) -> Iterator[Standing]:
+        """Yield the reservations that must end, so that the others are within the limits in each of these pools."""
+        for pool in pools:
+            staying: list[Standing] = []
+            for standing in sorted(self._standings_in(pool), key=_rank_of):
+                closes_pool = not standing.is_soft and self._closes_pool(pool, standing.kept, staying)
+                if closes_pool or self._has_too_many(standing.uid, staying):
+                    yield standing
+                else:
+                    staying.append(standing)
+
+    def _has_too_many(self, uid: str, ahead: Sequence[Standing]) -> bool:
+        if len(ahead) < self.config.max_reservations:
+            return False
+        if len(ahead) >= MAX_IN_A_POOL:
+            return True
+        return sum(self._reaches.is_rival(standing, uid) for standing in ahead) >= self.config.max_reservations
+
+    def _closes_pool(self, key: PoolKey, kept: Mapping[str, Requests], ahead: Sequence[Standing]) -> bool:
+        """Whether slots would be gathered on over a quarter of the Runtime Pods. The first in line may do that."""
+        pool = self._reader.state.pools.get(key)
+        if pool is None or not key.is_of_runs or not _gathers_slots(kept):
+            return False
+        gathering = [standing for standing in ahead if _gathers_slots(standing.kept)]
+        pods = {uid for standing in gathering for uid in standing.kept}
+        return bool(pods) and len(pods | kept.keys()) > len(pool) * _GATHERING_SHARE
+
+    def _needs_several_slots(self, uid: str) -> bool:
+        item = self._reader.state.items.get(uid)
+        if item is None or not item.is_exclusive:
+            return item is not None and _gathers_slots({"": item.requests})
+        columns = self._reader.state.view(item).columns
+        return SLOTS in columns.resources and bool((columns.capacity[columns.resources[SLOTS]] > 1).any())
+
+    def _ahead_of(self, entry: QueueEntry, rank: "_Rank", pool: PoolKey) -> list[Standing]:
+        return [each for each in self._standings_in(pool) if each.uid != entry.uid and _rank_of(each) < rank]
+
+    def _standings_in(self, pool: PoolKey) -> list[Standing]:
+        return [standing for standing in self._kept_places.all_standings if pool in standing.pools]
+
     # --- earlier failures -------------------------------------------------------------------------------------------
 
     def pass_over(self, entry: QueueEntry, seconds: float, *, is_soft: bool) -> None:
@@ -161,9 +212,20 @@ class StandingRules:
         """Send the recipient of this reservation to the back of the line."""
         self._given_up_at[standing.uid, standing.is_soft] = self._clock.wall()
 
+    def why_given_up(self, uid: str) -> str:
+        """Return a sentence if a hard reservation of this item or root group was given up during its wait, or ""."""
+        subject = self._reader.state.items.get(uid) or self._reader.state.groups.get(uid)
+        if subject is None or (uid, False) not in self._given_up_at:
+            return ""
+        return (
+            f"Room that was kept for {subject.title} was given up, because no more of it was freed for "
+            f"{span(self.config.give_up_after)}. If jobs run longer than that, raise queue.giveUpAfter."
+        )
+
     def forget_expired(self) -> None:
         """Forget the failures whose time is over, and the given-up reservations of entries that have left the queue."""
         now = self._clock.monotonic()
+        self._reaches.forget_expired()
         has_candidate_opened = self.patience.expire(now, self.config.give_up_after)
         if has_candidate_opened:
             self.retry_passed_over()
@@ -184,3 +246,8 @@ class _Rank(NamedTuple):
 
 def _rank_of(standing: Standing) -> _Rank:
     return _Rank(standing.is_soft, standing.is_soft and not standing.gathered, standing.order)
+
+
+def _gathers_slots(kept: Mapping[str, Requests]) -> bool:
+    """A Run that waits with one slot, as for a GPU, leaves the other slots open."""
+    return sum(dict(requests).get(SLOTS, 0) for requests in kept.values()) > 1

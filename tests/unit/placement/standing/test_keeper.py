@@ -2,9 +2,12 @@
 
 from dataclasses import replace
 from itertools import count
+from types import SimpleNamespace
 
 import pytest
 
+from berth_server.api.explanation import ExplainRequest
+from berth_server.api.requests import ExistingItem
 from berth_server.config.file import QueueConfig
 from berth_server.groups.model.tree import Composite, Leaf
 from berth_server.objects.clock import SECOND
@@ -42,7 +45,8 @@ def nodes(*names, cpu="4"):
 
 def on(node, limit=None, *, name="", age=60, **fields):
     """Build a running Pod that ends within `limit` seconds from now, if that is given."""
-    pod = pod_json(name or f"on-{node}", on=node, activeDeadlineSeconds=limit, status={"startTime": ago(0)}, **fields)
+    status = {"startTime": ago(0 if limit else age)}
+    pod = pod_json(name or f"on-{node}", on=node, activeDeadlineSeconds=limit, status=status, **fields)
     pod["metadata"]["creationTimestamp"] = ago(age)
     return pod
 
@@ -168,6 +172,115 @@ async def test_each_end_is_counted_once(happen, seconds, want):
     assert (places(harness), changes(harness)) == ({}, {"created": 1, want: 1})
     is_logged = ("a standing reservation made no progress", {"owner": "Pod ns/big"}) in harness.log.lines
     assert is_logged == (want == "given_up")
+
+
+@pytest.mark.parametrize(
+    ("things", "title", "want_events"),
+    [
+        pytest.param([BIG], "Pod ns/big", ["big"], id="a Pod"),
+        pytest.param(gang(2, cpu="2"), "PodGroup ns/g", ["g", "g0", "g1"], id="a gang"),
+    ],
+)
+async def test_explain_and_events_say_that_the_room_was_given_up_until_the_work_starts(things, title, want_events):
+    events = []
+    recorder = SimpleNamespace(record=lambda about, reason, note, **_: events.append((about.name, reason, note)))
+    harness = await checked(await stage(*nodes("a"), on("a"), *things, recorder=recorder))
+
+    async def notes():
+        answer = await harness.inspector.explain(ExplainRequest(ExistingItem("Pod", "ns", want_events[-1])))
+        return [note for note in answer.notes if "queue.giveUpAfter" in note]
+
+    assert not await notes()
+    await checked(harness, ON.give_up_after)
+    [note] = await notes()
+    assert note.startswith(f"Room that was kept for {title} was given up, because no more of it was freed for 1m40s.")
+    assert [name for name, *said in events if said == ["ReservationGivenUp", note]] == want_events
+    await harness.delete("Pod", "on-a")
+    await checked(harness, 20)
+    assert not await notes()
+
+
+async def test_the_age_of_a_running_pod_counts_from_its_start():
+    has_waited_long = on("b", age=60)
+    has_waited_long["metadata"]["creationTimestamp"] = ago(18_000)
+    assert places(await started(*nodes("a", "b"), on("a", age=3600), has_waited_long, BIG)) == {"big": ["b"]}
+
+
+# --- a freed place ----------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("waiting", "freed", "want_kept", "want_small"),
+    [
+        pytest.param(gang(2, cpu="4"), "a3", ["a1", "a3"], "a2", id="it lets the fuller Node go"),
+        pytest.param(gang(2, cpu="4", key=RACK), "a3", ["a1", "a3"], "a2", id="in its rack"),
+        pytest.param(gang(2, cpu="4", key=RACK), "b1", ["a1", "a2"], "b1", id="not in another rack"),
+        pytest.param(gang(2, cpu="4"), "a2", ["a1", "a2"], "", id="a Node of its plan"),
+        pytest.param(gang(4, cpu="2"), "a3", ["a1", "a3"], "a2", id="two members on each Node"),
+    ],
+)
+async def test_a_freed_node_goes_to_the_gang_before_a_younger_pod(waiting, freed, want_kept, want_small):
+    running = [on("a1"), on("a2", cpu="3"), on("a3", cpu="4", age=9000), on("b1", cpu="4", age=9000)]
+    harness = await started(*nodes("a1", "a2", "a3", "b1"), *running, *waiting)
+    assert places(harness) == {"g": ["a1", "a2"]}
+    small = pod_json("small")
+    small["metadata"]["creationTimestamp"] = ago(0)
+    harness.put(small)
+    await harness.drive()
+    await harness.delete("Pod", f"on-{freed}")
+    await harness.drive()
+    assert places(harness) == {"g": want_kept}
+    assert harness.service.state.items["ns/small"].assigned_name == want_small
+
+
+async def test_a_gang_keeps_no_freed_node_that_its_own_anti_affinity_rules_out():
+    term = {"labelSelector": {"matchLabels": {"app": "g"}}, "topologyKey": RACK}
+    apart = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    members = [member_pod(name, cpu="4", labels={"app": "g"}, affinity=apart) for name in ("g0", "g1")]
+    running = [on("a1"), on("b1", cpu="3"), on("a2", cpu="4", age=9000)]
+    harness = await started(*nodes("a1", "a2", "b1"), *running, pod_group(), *members)
+    await harness.delete("Pod", "on-a2")
+    await harness.drive()
+    assert [name[0] for name in places(harness)["g"]] == ["a", "b"]
+
+
+# --- the limit --------------------------------------------------------------------------------------------------------
+
+
+def for_rack(name, rack, workers, launchers):
+    selector = {RACK: rack} if rack else None
+    if workers == 1:
+        return [pod_json(name, cpu="4", nodeSelector=selector)]
+    members = [member_pod(f"{name}{n}", name, cpu="4", nodeSelector=selector) for n in range(workers)]
+    return [pod_group(name, workers + launchers), *members, *[member_pod(f"{name}-launcher", name)] * launchers]
+
+
+@pytest.mark.parametrize("size", [(1, 0), (2, 0), (2, 1)], ids=["Pods", "gangs", "gangs whose launchers fit anywhere"])
+@pytest.mark.parametrize(
+    ("racks", "want"),
+    [
+        pytest.param(["a", "a", "b"], ["x", "z"], id="another node pool"),
+        pytest.param(["a", "b", "b"], ["x", "y"], id="each has the limit"),
+        pytest.param(["a", "", "a"], ["x"], id="an entry that can use both"),
+    ],
+)
+async def test_only_the_reservations_of_rivals_count(racks, want, size):
+    config = replace(ON, max_reservations=1)
+    names = [f"{rack}{number}" for rack in "ab" for number in range(5)]
+    waiting = [thing for name, rack in zip("xyz", racks, strict=True) for thing in for_rack(name, rack, *size)]
+    harness = await stage(*nodes(*names), *map(on, names), *waiting)
+    for _ in racks:
+        await checked(harness, config=config)
+    assert [each.name for each in harness.service.state.kept_places.standings] == want
+
+
+async def test_reservations_without_rivals_are_bounded_too(monkeypatch):
+    monkeypatch.setattr("berth_server.placement.standing.rules.MAX_IN_A_POOL", 2)
+    pinned = [pod_json(name, cpu="4", nodeSelector={RACK: name}) for name in "abc"]
+    harness = await stage(*nodes(*"abc"), *map(on, "abc"), *pinned)
+    for _ in pinned:
+        await checked(harness, config=replace(ON, max_reservations=1))
+    assert list(places(harness)) == ["a", "b"]
 
 
 async def test_a_check_makes_one_reservation_and_a_higher_priority_displaces_the_last():

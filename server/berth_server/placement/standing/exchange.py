@@ -1,0 +1,113 @@
+"""Moves members of a gang's plan to the places that are free now, in exchange for places that are still in use.
+
+For example, a gang keeps the Nodes a and b, and Node c becomes empty first. The gang then keeps c, and lets go of the
+fuller of a and b. That needs no forecast, so there is time for it before a later Pod takes c.
+"""
+
+from collections import Counter
+from collections.abc import Container, Hashable, Sequence
+
+from berth_server.framework.contracts import FEASIBLE, PluginError
+from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.likeness import Likeness
+from berth_server.groups.algorithm.recheck import place_again
+from berth_server.groups.model.outcome import Placed, Region
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.standing.planner import StandingPlan, StandingPlanner, estimate_outlook
+from berth_server.placement.standing.recipients import Recipient
+from berth_server.state.trial import Trial
+
+_Placement = tuple[Region, Placed]
+
+
+def has_unplanned_place(plan: StandingPlan, gathered: Sequence[Placed]) -> bool:
+    """Whether more members fit on any candidate right now than the plan has there."""
+    planned = Counter((member.candidate, member.item.requests) for member in plan.members)
+    return bool(Counter((member.candidate, member.item.requests) for member in gathered) - planned)
+
+
+async def with_free_places(
+    reader: Reader, planner: StandingPlanner, recipient: Recipient, plan: StandingPlan, closed: frozenset[str]
+) -> StandingPlan:
+    """Return the plan of a hard reservation after the exchange, or `plan` itself. Raises OutdatedError.
+
+    Each member stays in its topology domain, and outside `closed`.
+    """
+    context = PlacementContext(reader.state, reader.engines_of(""), reader.kinds, Trial(reader.state), planner.pause)
+    try:
+        exchange = _Exchange(context, plan)
+        waiting = await exchange.place_those_that_fit(plan.placed)
+        moves = await exchange.move(await _latest_first(reader, planner, plan, waiting), closed)
+    except PluginError:
+        return plan
+    if not moves:
+        return plan
+
+    placements = [(region, moves.get(member.item.uid, member)) for region, member in plan.placed]
+    new_plan = planner.plan_of(placements, plan.is_blocker)
+    if all(context.is_independent(item) and not item.effects for item in recipient.members):
+        return new_plan
+    # A moved member may now be too near to one that still waits, or too far from it.
+    return await planner.revalidate(new_plan, recipient, is_soft=False) or plan
+
+
+async def _latest_first(
+    reader: Reader, planner: StandingPlanner, plan: StandingPlan, waiting: Sequence[_Placement]
+) -> list[_Placement]:
+    by_candidate: dict[str, list[_Placement]] = {}
+    for region, member in waiting:
+        by_candidate.setdefault(member.candidate, []).append((region, member))
+    outlooks = {
+        uid: await estimate_outlook(reader.state, {uid: plan.kept[uid]}, reader.now(), plan.is_blocker, planner.pause)
+        for uid in by_candidate
+    }
+    return [each for uid in sorted(outlooks, key=outlooks.__getitem__, reverse=True) for each in by_candidate[uid]]
+
+
+class _Exchange:
+    """Places members in a trial on the current state. One that fails stands for its class. Raises PluginError."""
+
+    def __init__(self, context: PlacementContext, plan: StandingPlan) -> None:
+        self._context = context
+        items = [member.item for member in plan.members]
+        classes = Likeness(context, items).classify(items)
+        self._class_of = {item.uid: number for number, alike in enumerate(classes) for item in alike}
+
+    async def place_those_that_fit(self, placements: Sequence[_Placement]) -> list[_Placement]:
+        """Place the members whose planned places are free, and return the others."""
+        waiting = []
+        failed: set[Hashable] = set()
+        for region, member in placements:
+            await self._context.pause()
+            key = self._class_of[member.item.uid], member.candidate
+            if key in failed or not place_again(self._context, region, member, any_claims=True):
+                failed.add(key)
+                waiting.append((region, member))
+        return waiting
+
+    async def move(self, waiting: Sequence[_Placement], closed: frozenset[str]) -> dict[str, Placed]:
+        """Return the new places of the members that fit elsewhere, by their UIDs."""
+        # What is free on a candidate where a member still waits is that member's.
+        excluded = closed | {member.candidate for _region, member in waiting}
+        moves = {}
+        failed: set[Hashable] = set()
+        for region, member in waiting:
+            await self._context.pause()
+            key = self._class_of[member.item.uid], region
+            moved = None if key in failed else self._place_elsewhere(region, member, excluded)
+            if moved is None:
+                failed.add(key)
+            else:
+                moves[member.item.uid] = moved
+        return moves
+
+    def _place_elsewhere(self, region: Region, member: Placed, excluded: Container[str]) -> Placed | None:
+        cycle = self._context.cycle(member.item)
+        uids = cycle.view.columns.uids
+        rows = self._context.rows(cycle.view, region)
+        for row in rows[cycle.filter(rows) == FEASIBLE].tolist():
+            if uids[row] not in excluded:
+                moved = Placed(member.item, uids[row], cycle.reserve(row))
+                self._context.trial.place(moved.item, moved.candidate, moved.assumed)
+                return moved
+        return None
