@@ -5,13 +5,14 @@ own data. The protocols serve three users:
 
 - The class cache, which keeps results for items with equal scheduling inputs and updates only the changed rows:
   `IncrementalScore`, `RowFilter`, `RowScore`, `Fixed`, `Skippable`, `ArgmaxScore` and `RowArgmaxScore`.
-- The placement of groups, which places many equal members: `Excluding`, `Repeatable` and `Comparable`.
+- The placement of groups, which places many equal members: `Excluding`, `CountsDevices`, `Repeatable` and
+  `Comparable`.
 - The queue, which lets equivalent items wait together and rules them out together: `Alike` and `Pinning`.
 
 `implements` finds out which protocols a plugin has.
 """
 
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import cache
 from typing import Any, ClassVar, Final, Protocol, TypeVar, cast, runtime_checkable
 
@@ -141,6 +142,27 @@ class Excluding(Protocol):
         Two items with an equal pair never share a domain. For example, InterPodAffinity returns an anti-affinity term
         with its topology label. NodePorts returns a host port with the label "", which means a single candidate.
         """
+        ...
+
+
+@runtime_checkable
+class CountsDevices(Protocol):
+    """A Filter whose devices can be counted like a resource. A *type* is a value for the devices of one request."""
+
+    def devices_needed(self, item: Item, view: View) -> Mapping[Hashable, int]:
+        """Return the fewest free devices of each type that the item takes, and 0 for a resource that it has already."""
+        ...
+
+    def provided_resources(self, item: Item, view: View) -> Mapping[str, Hashable]:
+        """Return the item's resources that devices provide on the rows that do not list them, each with its type."""
+        ...
+
+    def count_devices(self, device_type: Any, item: Item, view: View, stays: Callable[[str], bool] | None) -> Int64s:
+        """Count what the item can get at most on each row. With `stays`, only the items with those UIDs keep theirs."""
+        ...
+
+    def reaches_devices(self, view: View, row: int) -> bool:
+        """Whether the row can reach any device."""
         ...
 
 

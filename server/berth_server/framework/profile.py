@@ -35,6 +35,7 @@ from berth_server.framework.enabled_plugins import EnabledPlugins, Factory, Prof
 from berth_server.framework.fast_paths import (
     Alike,
     ArgmaxScore,
+    CountsDevices,
     Fixed,
     IncrementalScore,
     Pinning,
@@ -134,6 +135,16 @@ class Profile:
     def alike(self) -> list[tuple[Filter, Alike | None]]:
         """Each filter, paired with itself if it can say which parts of an item matter on a view, else with None."""
         return [(plugin, plugin if implements(plugin, Alike) else None) for plugin in self.filters]
+
+    @cached_property
+    def filter_named(self) -> Mapping[str, Filter]:
+        """The filters, by name."""
+        return {plugin.NAME: plugin for plugin in self.filters}
+
+    @cached_property
+    def device_counter(self) -> CountsDevices | None:
+        """The filter that allocates devices, if there is one."""
+        return next(iter(implementers_by_name(self.filters, CountsDevices).values()), None)
 
     @cached_property
     def distinguishing(self) -> Mapping[str, Distinguishing]:

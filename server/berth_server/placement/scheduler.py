@@ -44,7 +44,8 @@ class Scheduler:
         self.preemption = PreemptionParts(context, self.writes, reporter, health, self.cycle.rivals)
         claim_writer = self.binding.claim_writer
         self._post_filter = ClaimReleaser(context.reader, claim_writer, given.log, self.preemption.post_filter)
-        context.queue.screen_with(Screening(context.reader, self._post_filter))
+        victims = self.preemption.post_filter.victims if self.preemption.post_filter else None
+        context.queue.screen_with(Screening(context.reader, victims))
 
         # A gang's PostFilter also notes where some of its members already fit, for the standing reservations.
         self.standing = StandingKeeper(context, health)

@@ -8,6 +8,7 @@ comparison closes all their heads.
 """
 
 from collections.abc import Hashable, Mapping
+from functools import reduce
 from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
@@ -38,7 +39,10 @@ class _Token:
 class Backlog:
     """The heads of the waiting classes of one sort. Only `Heads` adds and removes them."""
 
-    def __init__(self, shares: Shares, resource_count: int, part_count: int) -> None:
+    def __init__(self, shares: Shares, footprint: Footprint, part_count: int, *, is_of_trees: bool) -> None:
+        self.is_of_trees = is_of_trees
+        self.is_counted = footprint.is_counted
+        self.reach = footprint.reach
         self.shares = shares
         self.tokens: WeakValueDictionary[Hashable, _Token] = WeakValueDictionary()
         self.hints: set[QueueingHint] = set()
@@ -47,9 +51,11 @@ class Backlog:
         """Whether heads were opened, and have not been compared with the free capacity since."""
         self._heads: dict[int, _Head] = {}
         self._unused: list[int] = []
-        self._amounts = np.zeros((resource_count, 1), np.int64)
+        self._amounts = np.zeros((len(footprint.amounts), 1), np.int64)
         self._parts = np.zeros((part_count, 1), np.int64)
         self._run_seconds = np.zeros(1)
+        self._counts = np.zeros((2, 1), np.int64)
+        """The `count` and the `domains` of each footprint."""
         self._is_woken = np.zeros(1, np.bool_)
         self._is_open = np.zeros(1, np.bool_)
         self._pins: dict[int, str] = {}
@@ -112,8 +118,23 @@ class Backlog:
         if self._heap is not None and 8 * len(closed) > len(self._heap):
             self._heap = None  # a new heap is cheaper than that many pops
 
+    def woken_that_fit_once(self, free: NDArray[np.int64]) -> list[str]:
+        """Return the UIDs of the woken heads whose amounts fit on one of these candidates."""
+        indexes = np.flatnonzero(self._is_woken)
+        fits = _fit_on_any_row(self._amounts.take(indexes, axis=1), free)
+        return [self._heads[index][3] for index in indexes[fits].tolist()]
+
+    def first_woken(self) -> str | None:
+        """Return the UID of the woken head that goes first."""
+        first = min(map(self._heads.__getitem__, np.flatnonzero(self._is_woken).tolist()), default=None)
+        return None if first is None else first[3]
+
     def _have_room(self, indexes: NDArray[np.intp], room: Room) -> NDArray[np.bool_]:
         amounts = self._amounts.take(indexes, axis=1)
+        if room.domain_of_row is not None:
+            counts, domains = self._counts.take(indexes, axis=1)
+            is_enough: NDArray[np.bool_] = _times_that_fit(amounts, counts, room.free, room.domain_of_row) >= domains
+            return is_enough
         fits = _fit_on_any_row(amounts, room.free)
         if not self._pins or not fits.any():
             return fits
@@ -134,6 +155,7 @@ class Backlog:
         self._amounts[:, index] = footprint.amounts
         self._parts[:, index] = [id(token) for token in tokens]
         self._run_seconds[index] = footprint.run_seconds
+        self._counts[:, index] = footprint.count, footprint.domains
         self._pinned_rows[index] = _ANY_ROW
         if footprint.pin is not None:
             self._pins[index] = footprint.pin.candidate
@@ -141,7 +163,7 @@ class Backlog:
         return index
 
     def _grow(self) -> None:
-        for name in ("_amounts", "_parts", "_run_seconds", "_is_woken", "_is_open", "_pinned_rows"):
+        for name in ("_amounts", "_counts", "_parts", "_run_seconds", "_is_woken", "_is_open", "_pinned_rows"):
             column = getattr(self, name)
             setattr(self, name, np.concatenate((column, np.zeros_like(column)), axis=-1))
 
@@ -220,7 +242,7 @@ def _fit_on_any_row(amounts: NDArray[np.int64], free: NDArray[np.int64]) -> NDAr
     beats in every resource.
     """
     fits = np.zeros(amounts.shape[1], np.bool_)
-    free = free[:, (free >= amounts.min(axis=1, keepdims=True)).all(axis=0)]
+    free = free[:, _rows_for_the_smallest(amounts, free)]
     if not free.size:
         return fits
     free = np.minimum(free, amounts.max(axis=1, keepdims=True))
@@ -230,3 +252,22 @@ def _fit_on_any_row(amounts: NDArray[np.int64], free: NDArray[np.int64]) -> NDAr
         fits |= (amounts <= roomiest).all(axis=0)
         free = free[:, (free > roomiest).any(axis=0)]
     return fits
+
+
+def _times_that_fit(
+    amounts: NDArray[np.int64], counts: NDArray[np.int64], free: NDArray[np.int64], domain_of_row: NDArray[np.intp]
+) -> NDArray[np.int64]:
+    """Return for each head how often `count` times its amounts fit within a domain, summed over the domains."""
+    rows = _rows_for_the_smallest(amounts, free)  # in a full cluster, these are few
+    if not len(rows):
+        return np.zeros(len(counts), np.int64)
+    rows = rows[np.argsort(domain_of_row[rows])]
+    starts_of_domains = np.flatnonzero(np.diff(domain_of_row[rows], prepend=-1))
+    places = reduce(np.minimum, (have // need[:, None] for have, need in zip(free[:, rows], amounts, strict=True)))
+    places_by_domain = np.add.reduceat(places, starts_of_domains, axis=1)
+    times: NDArray[np.int64] = (places_by_domain // counts[:, None]).sum(axis=1)
+    return times
+
+
+def _rows_for_the_smallest(amounts: NDArray[np.int64], free: NDArray[np.int64]) -> NDArray[np.intp]:
+    return np.flatnonzero((free >= amounts.min(axis=1, keepdims=True)).all(axis=0))

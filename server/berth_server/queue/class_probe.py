@@ -26,7 +26,7 @@ class is clear, its members may be placed in a moment, so they are set aside as 
 """
 
 from collections import OrderedDict
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from math import inf
 from typing import Final
 
@@ -165,11 +165,12 @@ class ClassProbe:
         """Clear the classes that one event has woken. Return how many were activated or put in line."""
         return sum(self.clear_class(entry_class, now, is_alone=len(classes) == 1) for entry_class in classes)
 
-    def clear_class_of(self, record: EntryRecord, now: float) -> None:
-        """Clear the class of an unschedulable entry."""
+    def clear_class_of(self, record: EntryRecord, now: float, places: Iterable[str]) -> None:
+        """Clear the class of an unschedulable entry, which has missed events in these places."""
         entry_class = self._waiting_class(record)
         assert entry_class is not None
-        self.clear_class(entry_class, now)
+        if any(map(entry_class.is_affected_on, places)):
+            self.clear_class(entry_class, now)
 
     def clear_class(self, entry_class: EntryClass, now: float, *, is_alone: bool = True) -> bool:
         """Clear a class, and go on with its next member. Return False if a member is being tried already."""
@@ -180,9 +181,9 @@ class ClassProbe:
         """Start a probe with a cleared class's first member, or put the class in line. Not while a probe is running."""
         if entry_class.probing_uid != NOBODY or not entry_class.waiting:
             return False
-        # A single class needs no search, and newcomers need an attempt for their status.
-        has_rivals = not is_alone or self._offers.has_line(entry_class.pools[0])
-        if entry_class.heads is not None and has_rivals and not entry_class.newcomers:
+        # A single class of items needs no search, and newcomers need an attempt for their status.
+        is_worth_a_search = not is_alone or entry_class.is_of_groups or self._offers.has_line(entry_class.pools[0])
+        if entry_class.heads is not None and is_worth_a_search and not entry_class.newcomers:
             self._offers.join_line(entry_class)
         else:
             self._start_probe(entry_class, now)

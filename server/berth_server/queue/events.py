@@ -40,6 +40,9 @@ class ClusterEvent(Struct, frozen=True):
     pool: PoolKey
 
 
+ANYWHERE: Final = ""
+"""An event's *place* is the UID of the candidate on which it has happened, or else this."""
+
 EventIndexKey = tuple[ChangeKind, str, str]
 """An index key: (type of change, kind of the affected items, namespace of their pools)."""
 

@@ -9,8 +9,11 @@ their pool, and `find` picks the one to which `class_probe` *offers* the place:
 
 The search goes on when the offered entry has been planned. What was ruled out stays so until a hinted event.
 
+A gang is *counted* instead: its class is ruled out while too few of its members have room. So is an item that may evict
+or needs devices. If such an entry passes the count and still fails, its class has no footprint, and backs off.
+
 A class in line is not tried, so its status message can grow old. After each search, the class that has been in line
-longest is therefore tried all the same, once the queue is idle. The sweep corrects the others.
+longest, and is not counted, is therefore tried all the same, once the queue is idle. The sweeps correct the others.
 """
 
 from collections import OrderedDict
@@ -24,9 +27,11 @@ from berth_server.objects.changes import FREEING
 from berth_server.objects.frozen import Mutable
 from berth_server.queue.backlog import Backlog, Heads
 from berth_server.queue.backoff import LIMIT
-from berth_server.queue.events import ClusterEvent, QueueingHint, Scope
+from berth_server.queue.events import ANYWHERE, ClusterEvent, QueueingHint, Scope
+from berth_server.queue.gang_room import GangRoom
 from berth_server.queue.order import Order
 from berth_server.queue.precedence import SCREENED_WORK
+from berth_server.queue.screen import Footprint, Room
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import EntryClass, HintTable
 
@@ -36,6 +41,8 @@ if TYPE_CHECKING:
 _MORE_ROOM: Final = frozenset(QueueingHint(change, Scope.POOL) for change in FREEING)
 CLASSES_A_STEP: Final = 64
 """For how many classes `find` runs the filters before it lets other work go on."""
+_COST_OF_A_COUNT: Final = 4
+"""A counted class takes about as long as this many others."""
 
 
 class _Line(Mutable):
@@ -44,7 +51,9 @@ class _Line(Mutable):
     backlogs: dict[Hashable, Backlog] = msgspec.field(default_factory=dict)
     """By their sort."""
     woken: OrderedDict[EntryClass, None] = msgspec.field(default_factory=OrderedDict)
-    """The classes in line, the longest first."""
+    """The classes in line that are not counted, the longest first."""
+    woken_counted: int = 0
+    """How many counted classes are in line."""
     searched: dict[Backlog, None] = msgspec.field(default_factory=dict)
     """The backlogs that may have an open head."""
 
@@ -61,12 +70,13 @@ class Offers:
         self._lines: dict[tuple[str, str], dict[PoolKey, _Line]] = {}
         """By (kind, namespace), which an event can affect as a whole."""
         self._pinned: dict[Hashable, dict[EntryClass, None]] = {}
-        """The classes by the cause of their pin."""
+        """The classes by the `causes` of their footprint."""
         self._offered: dict[PoolKey, set[str]] = {}
         """The UIDs of the entries that have an offer, and are not planned yet."""
         self.to_search: dict[PoolKey, None] = {}
         """The pools in which `find` has work to do."""
         self._to_refresh: dict[PoolKey, None] = {}
+        self.gang_room = GangRoom(queues, self._free_room_of)
         queues.waiting.on_class_removed = self._unfile
 
     def _line_of(self, pool: PoolKey) -> _Line | None:
@@ -84,28 +94,54 @@ class Offers:
         line = self._line_of(pool)
         if line is None or not line.searched:
             return None
-        for backlog in line.searched:
+        reopened = [backlog for backlog in line.searched if backlog.is_reopened]
+        for backlog in reopened[:CLASSES_A_STEP]:
             self._rule_out_by_capacity(backlog)
 
         offered = [self._queues.order_before(self._queues.records[uid]) for uid in self._offered.get(pool, ())]
-        for _ in range(CLASSES_A_STEP):
+        work_left = CLASSES_A_STEP if len(reopened) <= CLASSES_A_STEP else 0
+        while work_left > 0:
             first = _first_open(line)
             if first is None or any(order < first for order in offered):
                 return None
             uid = first[-1]
-            if not self._try_to_rule_out(uid, now):
-                return self._queues.waiting.class_of(uid)
+            entry_class, heads = self._class_of(uid)
+            is_counted = heads.footprint.is_counted
+            if not (self._try_to_count_out(uid) if is_counted else self._try_to_rule_out(uid, now)):
+                return entry_class
+            work_left -= _COST_OF_A_COUNT if is_counted else 1
         self._ask_for_search(pool)
         return None
 
-    def _rule_out_by_capacity(self, backlog: Backlog) -> None:
+    def _rule_out_by_capacity(self, backlog: Backlog, uid: str | None = None) -> None:
+        """Compare the open heads with the room of one of them."""
         assert self.screen is not None
-        uid = backlog.any_open() if backlog.is_reopened else None
+        uid = uid or backlog.any_open()
         backlog.is_reopened = False
         if uid is not None:
             _entry_class, heads = self._class_of(uid)
             if room := self.screen.room(uid, heads.footprint):
-                backlog.rule_out(room)
+                self._rule_out(backlog, room)
+
+    def _rule_out(self, backlog: Backlog, room: Room) -> None:
+        backlog.rule_out(room)
+        backlog.hints |= self._hints.of(room.reasons)
+
+    def _try_to_count_out(self, uid: str) -> bool:
+        """Rule out a counted class by its footprint, or else by a new one. Return False if it needs an attempt."""
+        assert self.screen is not None
+        entry_class, heads = self._class_of(uid)
+        self._rule_out_by_capacity(heads.backlog, uid)
+        if not heads.are_open:
+            return True
+        footprint = self.screen.footprint(self._queues.records[uid].entry, entry_class.wait)
+        if footprint is None:
+            return False
+        self._set_footprint(entry_class, footprint)
+        self.join_line(entry_class)
+        _entry_class, heads = self._class_of(uid)
+        self._rule_out_by_capacity(heads.backlog, uid)
+        return not heads.are_open
 
     def _try_to_rule_out(self, uid: str, now: float) -> bool:
         """Rule out an entry's class, and all that fail for the same reason. Return False if it needs an attempt."""
@@ -114,8 +150,7 @@ class Offers:
         room = self.screen.too_little_room(uid, heads.footprint)
         if room is None:
             return False
-        heads.backlog.rule_out(room)
-        heads.backlog.hints |= self._hints.of(room.reasons)
+        self._rule_out(heads.backlog, room)
         if heads.are_open:
             return False  # the entry has another signature by now, and its attempt moves it to another class
 
@@ -139,7 +174,7 @@ class Offers:
             self.to_search[pool] = None
             self._notify()
 
-    def happened(self, event: ClusterEvent) -> None:
+    def happened(self, event: ClusterEvent, place: str) -> None:
         """Search the classes in line again that the event may help."""
         lines = self._lines.get((event.pool.kind, event.pool.namespace))
         if not lines:
@@ -149,10 +184,23 @@ class Offers:
         for pool, line in lines.items():
             matching = from_own_pool if event.pool.name in ("", pool.name) else from_other_pool
             for backlog in line.backlogs.values():
-                if not backlog.hints.isdisjoint(matching) and backlog.reopen():
-                    line.searched[backlog] = None
-                    self._ask_for_search(pool)
-                    self.ask_for_refresh(pool)
+                if backlog.hints.isdisjoint(matching) or (backlog.reach and not backlog.reach(place)):
+                    continue
+                if backlog.reopen():
+                    self._search_again(pool, line, backlog, place)
+
+    def _search_again(self, pool: PoolKey, line: _Line, backlog: Backlog, place: str) -> None:
+        line.searched[backlog] = None
+        self._ask_for_search(pool)
+        if backlog.is_of_trees:
+            self.gang_room.note(backlog, place)
+        if not backlog.is_counted:
+            self.ask_for_refresh(pool)
+
+    def _free_room_of(self, uid: str) -> Room | None:
+        assert self.screen is not None
+        _entry_class, heads = self._class_of(uid)
+        return self.screen.room(uid, heads.footprint, after_evictions=False)
 
     # --- offers -----------------------------------------------------------------------------------------------------
 
@@ -193,12 +241,13 @@ class Offers:
         assert heads is not None
         self._queues.waiting.stop_waking(entry_class)  # from now on, an event costs nothing for this class
         entry_class.is_in_line = True
-        line.woken[entry_class] = None
-        line.searched[heads.backlog] = None
+        if heads.footprint.is_counted:
+            line.woken_counted += 1
+        else:
+            line.woken[entry_class] = None
         heads.set_woken(is_woken=True)
-        heads.backlog.hints.update(entry_class.hints, _MORE_ROOM)
-        self._ask_for_search(pool)
-        self.ask_for_refresh(pool)
+        heads.backlog.hints.update(_MORE_ROOM, () if heads.footprint.is_counted else entry_class.hints)
+        self._search_again(pool, line, heads.backlog, ANYWHERE)
 
     def leave_line(self, entry_class: EntryClass) -> None:
         """Take a class out of the line, if it is there."""
@@ -210,22 +259,27 @@ class Offers:
         assert entry_class.heads is not None
         entry_class.is_in_line = False
         entry_class.heads.set_woken(is_woken=False)
-        del line.woken[entry_class]
+        if entry_class.heads.footprint.is_counted:
+            line.woken_counted -= 1
+        else:
+            del line.woken[entry_class]
         if not line.woken:
+            self._to_refresh.pop(pool, None)
+        if not self.has_line(pool):
             line.searched.clear()
             self.to_search.pop(pool, None)
-            self._to_refresh.pop(pool, None)
 
     def has_line(self, pool: PoolKey) -> bool:
         """Whether any class is in the pool's line."""
         line = self._line_of(pool)
-        return line is not None and bool(line.woken)
+        return line is not None and bool(line.woken or line.woken_counted)
 
     # --- status messages --------------------------------------------------------------------------------------------
 
     def ask_for_refresh(self, pool: PoolKey) -> None:
         """Have one class of the pool's line tried for the sake of its message."""
-        if pool not in self._to_refresh and self.has_line(pool):
+        line = self._line_of(pool)
+        if pool not in self._to_refresh and line is not None and line.woken:
             self._to_refresh[pool] = None
             self._notify()
 
@@ -247,23 +301,28 @@ class Offers:
     def file(self, entry_class: EntryClass, rejected_uid: str) -> None:
         """Store the footprint of a class that has just been blocked."""
         self.leave_line(entry_class)
-        signature = entry_class.signature
-        if self.screen is None or signature is None or entry_class.is_of_groups:
+        if self.screen is None or (entry_class.signature is None and not entry_class.is_of_groups):
             return
-        footprint = self.screen.footprint(rejected_uid)
-        if entry_class.heads is not None and entry_class.heads.footprint == footprint:
-            return
-        self._unfile(entry_class)
+        entry = self._queues.records[rejected_uid].entry
+        footprint = self.screen.footprint(entry, entry_class.wait)
+        needs_attempts = footprint is None and entry_class.is_of_groups
+        entry_class.reach = self.screen.reach(entry, entry_class.wait) if needs_attempts else None
         if footprint is None:
-            return
+            self._unfile(entry_class)
+        elif entry_class.heads is None or entry_class.heads.footprint != footprint:
+            self._set_footprint(entry_class, footprint)
 
+    def _set_footprint(self, entry_class: EntryClass, footprint: Footprint) -> None:
+        self._unfile(entry_class)
         pool = entry_class.pools[0]
         line = self._lines.setdefault((pool.kind, pool.namespace), {}).setdefault(pool, _Line())
+        signature = () if footprint.is_counted else entry_class.signature or ()
         if footprint.sort not in line.backlogs:
-            line.backlogs[footprint.sort] = Backlog(self._queues.shares, len(footprint.amounts), len(signature))
+            backlog = Backlog(self._queues.shares, footprint, len(signature), is_of_trees=entry_class.is_of_groups)
+            line.backlogs[footprint.sort] = backlog
         entry_class.heads = Heads(line.backlogs[footprint.sort], footprint, signature, entry_class.waiting)
-        if footprint.pin is not None:
-            self._pinned.setdefault(footprint.pin.cause, {})[entry_class] = None
+        for cause in footprint.causes:
+            self._pinned.setdefault(cause, {})[entry_class] = None
 
     @property
     def has_pins(self) -> bool:
@@ -284,17 +343,19 @@ class Offers:
         self.leave_line(entry_class)
         entry_class.heads = None
         heads.remove()
-        if pin := heads.footprint.pin:
-            del self._pinned[pin.cause][entry_class]
-            if not self._pinned[pin.cause]:
-                del self._pinned[pin.cause]
+        for cause in heads.footprint.causes:
+            del self._pinned[cause][entry_class]
+            if not self._pinned[cause]:
+                del self._pinned[cause]
         if not heads.backlog:
             self._drop_backlog(entry_class.pools[0], heads.footprint.sort)
 
     def _drop_backlog(self, pool: PoolKey, sort: Hashable) -> None:
         lines = self._lines[pool.kind, pool.namespace]
         line = lines[pool]
-        line.searched.pop(line.backlogs.pop(sort), None)
+        backlog = line.backlogs.pop(sort)
+        line.searched.pop(backlog, None)
+        self.gang_room.forget(backlog)
         if not line.backlogs:
             del lines[pool]
         if not lines:

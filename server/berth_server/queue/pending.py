@@ -30,7 +30,7 @@ from berth_server.objects.clock import ScheduleWakeup, ignored
 from berth_server.queue.backoff import Jitter
 from berth_server.queue.class_probe import ClassProbe, no_signature
 from berth_server.queue.entry import EntryState, PendingRow, Popped, QueueEntry
-from berth_server.queue.events import ClusterEvent, QueueingHint, QueueingHints
+from berth_server.queue.events import ANYWHERE, ClusterEvent, QueueingHint, QueueingHints
 from berth_server.queue.offers import Offers
 from berth_server.queue.order import Shares
 from berth_server.queue.outranking import Outranking
@@ -174,17 +174,19 @@ class PendingQueue(QueueReads):
         self._activate(record, now, reset=reset)
         return True
 
-    def happened(self, event: ClusterEvent, now: float) -> int:
+    def happened(self, event: ClusterEvent, now: float, place: str = ANYWHERE) -> int:
         """Clear the classes that wait for `event`, and return how many were activated or put in line.
 
         The event is also logged for the attempts in flight, which check it when they are done.
         """
-        self._queues.log.append(event)
+        self._queues.log.append(event, place)
         if event.kind in _CHANGES_OF_CAPACITY:
             self.shares.resize(event.pool)
-        self._offers.happened(event)
+        self._offers.happened(event, place)
         woken = self._queues.waiting.woken_by(event)
-        return self._classes.clear_classes(woken, now) if woken else 0
+        if not woken:
+            return 0
+        return self._classes.clear_classes([each for each in woken if each.is_affected_on(place)], now)
 
     def refresh(self, uid: str, now: float) -> None:
         """Give the entry's class an attempt for the sake of its message, if it was ruled out without one."""
@@ -400,6 +402,7 @@ class PendingQueue(QueueReads):
 
         hints = self._hints.of_wait(wait)
         has_missed_event = self._queues.log.has_missed_event(attempt, record.entry, hints)
+        missed_places = self._queues.log.missed_places(attempt, hints) if record.entry.is_group else {ANYWHERE}
         self._queues.leave(record)
         self._charge_if_wasted(record, wait, now)
         if self._has_other_cause(record, wait):
@@ -412,9 +415,9 @@ class PendingQueue(QueueReads):
         if record.was_activated_in_flight:
             self._requeue_alone(record, wait, now)
             self._activate(record, now, reset=record.must_reset_at_done)
-        elif has_missed_event and wait.shared and self._offers.has_line(record.entry.pool):
+        elif has_missed_event and wait.shared and (record.entry.is_group or self._offers.has_line(record.entry.pool)):
             self._requeue_to_wait(record, wait, hints, now)
-            self._classes.clear_class_of(record, now)
+            self._classes.clear_class_of(record, now, missed_places)
         elif has_missed_event:
             self._requeue_alone(record, wait, now)
             self._end_wait(record, now, has_new_backoff=False)

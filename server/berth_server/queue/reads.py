@@ -7,6 +7,7 @@ from typing import Final
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.entry import EntryState, PendingRow, QueueEntry
+from berth_server.queue.gang_room import GangRoom
 from berth_server.queue.listing import ListedEntry, list_entries, pending_row
 from berth_server.queue.offers import Offers
 from berth_server.queue.order import Shares
@@ -29,6 +30,11 @@ class QueueReads:
     def shares(self) -> Shares:
         """The rule of order, with what each share uses. The state's changes must be added to it."""
         return self._queues.shares
+
+    @property
+    def gang_room(self) -> GangRoom:
+        """The gangs that have got room for a member."""
+        return self._offers.gang_room
 
     def __len__(self) -> int:
         return len(self._queues.records)

@@ -3,13 +3,18 @@
 `placement.queueing.screening` answers, and `queue.offers` uses the answers.
 """
 
-from collections.abc import Hashable, Mapping
-from typing import Protocol
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from typing import Any, Protocol
 
 import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.objects.frozen import Frozen
+from berth_server.queue.entry import QueueEntry
+from berth_server.queue.wait import Wait
+
+Reach = Callable[[str], bool]
+"""Says whether a change on the candidate with a UID can matter. For a gang that needs GPUs, a CPU Node cannot."""
 
 
 class Pin(Frozen):
@@ -29,7 +34,29 @@ class Footprint(Frozen):
     amounts: tuple[int, ...]
     run_seconds: float
     """The maximum run time, or infinity. A short item may use kept capacity."""
-    pin: Pin | None
+    pin: Pin | None = None
+
+    # The rest is for a *counted* entry, such as a gang. Its footprint is just one of its needs.
+    watched: Any = None
+    """That need, which only the screen reads."""
+    count: int = 1
+    """How many times the amounts must fit within one topology domain."""
+    domains: int = 1
+    """How many times that must be so."""
+    claims: frozenset[Hashable] = frozenset()
+    """The keys of the related objects from which the amounts were read."""
+    reach: Reach | None = None
+    """That of the whole sort. None means all candidates."""
+
+    @property
+    def is_counted(self) -> bool:
+        """Whether the entry may have other needs, which a new footprint would show."""
+        return self.watched is not None
+
+    @property
+    def causes(self) -> frozenset[Hashable]:
+        """What outdates the footprint when it changes."""
+        return self.claims if self.pin is None else frozenset([self.pin.cause])
 
 
 class Room(Frozen):
@@ -46,20 +73,28 @@ class Room(Frozen):
     Each is an index of the signature, with its value. The room is only that of the items that agree in all of them.
     """
     reasons: tuple[str, ...] = ()
-    """The rejections of those filters."""
+    """The rejections of the filters on which the room depends."""
+    domain_of_row: NDArray[np.intp] | None = None
+    """For counted entries: the number of each candidate's topology domain."""
+    uids: Sequence[str] = ()
+    """For counted entries: the UID of each candidate."""
 
 
 class Screen(Protocol):
-    """Each method takes the UID of a waiting entry. None means that the entry needs an attempt."""
+    """Each method is about a waiting entry. None means that nothing is ruled out."""
 
-    def footprint(self, uid: str) -> Footprint | None:
-        """Return what the entry needs."""
+    def footprint(self, entry: QueueEntry, wait: Wait) -> Footprint | None:
+        """Return what the entry needs. A counted entry has a footprint only if the room is too little for it."""
         ...
 
-    def room(self, uid: str, footprint: Footprint) -> Room | None:
-        """Return the capacity that the entry could use. This runs no filter."""
+    def reach(self, entry: QueueEntry, wait: Wait) -> Reach | None:
+        """Return the reach of a tree that has no footprint."""
+        ...
+
+    def room(self, uid: str, footprint: Footprint, *, after_evictions: bool = True) -> Room | None:
+        """Return the capacity that the entry could use. Unless the entry is counted, this runs no filter."""
         ...
 
     def too_little_room(self, uid: str, footprint: Footprint) -> Room | None:
-        """Return a room that shows why the entry does not fit, or None if it may."""
+        """Return a room that shows why an entry that is not counted does not fit, or None if it may."""
         ...

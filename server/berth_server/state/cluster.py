@@ -519,9 +519,13 @@ class ClusterState:
         if before is not None and after is not None and before.target == after.target:
             return
         if before is not None:
-            self._events.append(StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, candidate.pool, item_uid))
+            self._events.append(
+                StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, candidate.pool, item_uid, candidate_uid)
+            )
         if after is not None:
-            self._events.append(StateEvent.of_namespace(ChangeKind.TARGET_ADDED, candidate.pool, item_uid))
+            self._events.append(
+                StateEvent.of_namespace(ChangeKind.TARGET_ADDED, candidate.pool, item_uid, candidate_uid)
+            )
 
 
 def _name_of(candidate: Candidate) -> Named:

@@ -11,6 +11,7 @@ from berth_server.api.requests import ExistingItem, ScoreRequest
 from berth_server.app.dump_records import RECORDS
 from berth_server.config.file import Config, QueueConfig
 from berth_server.framework.standing import StandingReservations
+from berth_server.groups.algorithm.bounds import Supply
 from berth_server.inspection.replay import dump
 from berth_server.inspection.replay.restore import load_dump
 from berth_server.kube.memory.edits import merge_patch
@@ -445,8 +446,10 @@ async def test_a_gang_that_queues_elsewhere_does_not_switch_steering_off(config,
     assert (await arrive(harness, node, pod_json("small")))["small"] == "old"
 
 
-@pytest.mark.parametrize(("is_spent", "want"), [(False, 0), (True, 1)])
-async def test_a_lapse_of_the_order_is_counted_and_costs_no_new_node(is_spent, want):
+@pytest.mark.parametrize(("is_spent", "passes_count", "want"), [(False, True, 0), (True, True, 1), (True, False, 0)])
+async def test_a_lapse_of_the_order_is_counted_and_costs_no_new_node(is_spent, passes_count, want, monkeypatch):
+    if passes_count:
+        monkeypatch.setattr(Supply, "meets", lambda *_: True)
     harness = await configured(*busy("old"), *gang(priority=5))
     await harness.drive()
     if is_spent:

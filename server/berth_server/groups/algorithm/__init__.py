@@ -16,7 +16,7 @@ Shortcuts for large gangs, which give the same result:
 - `likeness`: which members are interchangeable.
 - `shapes`: finds the members that the plugins treat alike. `sort_keys` orders the candidates for such members.
 - `evaluators`, `batch_placer`: evaluate such members in all domains at once.
-- `bounds`: rules out domains by counting, if members must be placed one at a time.
+- `needs`, `bounds`: rule out domains, or the whole tree, by counting.
 
 After a decision, `recheck` checks that it still holds in the current cluster.
 

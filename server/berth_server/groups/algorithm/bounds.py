@@ -1,35 +1,281 @@
-"""Rules out topology domains by counting, before any member is placed.
+"""Rules a tree of groups out by counting, before any member is placed.
 
-Members with affinity or host ports must be placed one at a time, which is slow. So `greedy` and `search` first ask
-`regions_worth_trying`. For example, a gang needs 8 members that use one host port. A rack of 6 Nodes takes at most 6,
-however large the Nodes are.
+`needs` says what a tree needs, and a `Supply` counts what the cluster has. For example, a gang needs 8 members that use
+one host port. A rack of 6 Nodes takes at most 6, however large the Nodes are. A count may be too high, but never too
+low, in whatever order the members are placed.
 
-The count is an upper bound on the members that fit, in any order. It uses free capacity, the filters, and *exclusions*:
-sets of members of which a Node or a domain takes only one, because of a host port or anti-affinity.
+The evaluation counts to skip topology domains, the queue to skip attempts, and `berth why` to skip rivals.
 """
 
-from collections.abc import Hashable, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Container, Hashable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
+from berth_server.framework.contracts import FEASIBLE
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded
-from berth_server.framework.fast_paths import Excluding
+from berth_server.framework.standing import capacity_for_one_item, capacity_not_kept
 from berth_server.groups.algorithm.context import PlacementContext
-from berth_server.groups.algorithm.likeness import Likeness
-from berth_server.groups.model.outcome import Region
-from berth_server.groups.model.tree import Leaf, Tree, leaves
-from berth_server.objects.frozen import Frozen, Mutable
+from berth_server.groups.algorithm.needs import MAX_CLASSES, Need, OnePer, Resource, TreeNeeds
+from berth_server.groups.model.outcome import EVERYWHERE, Region
+from berth_server.groups.model.tree import Tree, pending_members
 from berth_server.objects.item import Item
+from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
+if TYPE_CHECKING:
+    from berth_server.framework.profile import Profile
+
 Mask = NDArray[np.bool_]
-_RowOrder = tuple[Hashable, int]
-"""Identifies which candidate is in which row. Arrays from two views can be combined only if this value is equal."""
+MOST_PLACES: Final = 2**40
+"""What a row counts for if nothing limits its places."""
+_MAX_CACHED_MASKS: Final = 512
+
+
+async def regions_worth_trying(context: PlacementContext, group: Tree, regions: Sequence[Region]) -> list[Region]:
+    """Return the regions in which counting does not rule out the group's minimum. Raises PluginError."""
+    members = pending_members(group)
+    # Capacity that is kept for a member is free for that member alone, so a count for its class would be too low.
+    if not regions or any(map(context.has_own_preferences, members)):
+        return list(regions)
+    # If no member depends on where the others go, placing a member can only take rows away from the others.
+    is_monotone = all(context.is_independent(item) for item in members)
+    supply = Supply(context, lambda cycle: rows_that_may_pass(cycle, is_monotone=is_monotone))
+    possible = list(regions)
+    for need in TreeNeeds(context, group).of_minimum():
+        if await context.pause():
+            supply.forget()
+        possible = supply.regions_that_meet(need, possible)
+        if not possible:
+            break
+    return possible
+
+
+class Evictable(NamedTuple):
+    """What a preemptor could get at most, beyond the free capacity."""
+
+    capacity: Int64s
+    """int64[R, N], as `Columns.used`."""
+    stays: Callable[[str], bool]
+    """Whether the item with a UID is placed, and certain not to be a victim."""
+
+
+class Supply:
+    """Counts the places for needs. It keeps views, so call `forget` after a pause."""
+
+    def __init__(
+        self,
+        context: PlacementContext,
+        passing_rows: Callable[[Cycle], Mask] | None = None,
+        evictable: Evictable | None = None,
+    ) -> None:
+        """The fixed filters always apply. `passing_rows` can rule out further rows."""
+        self._context = context
+        self._passing_rows = passing_rows
+        self._evictable = evictable
+        self._cycles: dict[int, Cycle] = {}
+        self._passing: dict[int, Mask] = {}
+
+    def forget(self) -> None:
+        """Drop what was read of the cluster."""
+        self._cycles.clear()
+        self._passing.clear()
+
+    def cycle(self, member: Item) -> Cycle:
+        """Return the member's cycle."""
+        if id(member) not in self._cycles:
+            self._cycles[id(member)] = self._context.cycle(member)
+        return self._cycles[id(member)]
+
+    def meets(self, need: Need) -> bool:
+        """Whether the cluster may have the places."""
+        return bool(self.regions_that_meet(need, [EVERYWHERE]))
+
+    def regions_that_meet(self, need: Need, regions: Sequence[Region]) -> list[Region]:
+        """Return the regions that may have the places. The regions must not overlap."""
+        view = self.cycle(need.examples[0]).view
+        region_of_row = np.full(len(view.columns), len(regions), np.intp)  # the last is for the rows outside all
+        for number, region in enumerate(regions):
+            region_of_row[self._context.rows(view, region)] = number
+
+        # A cell is the part of one domain of the need's key that lies in one region.
+        cell_of_row = domain_of_rows(view, need.key) * (len(regions) + 1) + region_of_row
+        places = _places(need, self.free(need, cell_of_row))
+        cells, position_of_row = np.unique(cell_of_row, return_inverse=True)
+        times_by_cell = np.bincount(position_of_row, places) // need.count
+        times = np.bincount(cells % (len(regions) + 1), times_by_cell, minlength=len(regions))
+        return [region for number, region in enumerate(regions) if times[number] >= need.domains]
+
+    def free(self, need: Need, cell_of_row: Rows) -> Int64s:
+        """Return a line for each resource of the need, with what each row has of it. A last line limits the places.
+
+        `cell_of_row` says which rows will be summed up together.
+        """
+        view = self.cycle(need.examples[0]).view
+        free = np.zeros((len(need.amounts) + 1, len(view.columns)), np.int64)
+        runs_filters = self._passing_rows is not None and len(need.examples) <= MAX_CLASSES
+        for member in need.examples if runs_filters else self.distinct(need.examples):
+            cycle = self.cycle(member)
+            usable = self._rows_passing(cycle) if runs_filters else rows_passing_fixed_filters(cycle)
+            np.maximum(free, self._free_for(cycle, need.amounts), out=free, where=usable)
+        if need.key:
+            free[:, ~view.topology(need.key).present] = 0
+
+        for position, resource in enumerate(need.amounts):
+            if isinstance(resource, OnePer) and resource.label:
+                has_place = _places(need, free) > 0
+                free[position] = _one_per_domain(view, resource.label, has_place, cell_of_row)
+                if not view.domains(resource.label).are_rows:
+                    break  # the rows that stand for their domains need not suit a second label
+        return free
+
+    def distinct(self, members: Iterable[Item]) -> list[Item]:
+        """Return one of the members for each `access_of` and run time."""
+        return list({(access_of(self.cycle(item)), item.max_run_time): item for item in members}.values())
+
+    def _rows_passing(self, cycle: Cycle) -> Mask:
+        assert self._passing_rows is not None
+        if id(cycle) not in self._passing:
+            self._passing[id(cycle)] = rows_passing_fixed_filters(cycle) & self._passing_rows(cycle)
+        return self._passing[id(cycle)]
+
+    def _free_for(self, cycle: Cycle, resources: Iterable[Resource]) -> Int64s:
+        view = cycle.view
+        capacity = capacity_for_one_item(cycle.profile, cycle.item, view)
+        if self._evictable is not None:
+            capacity = np.maximum(capacity, capacity_not_kept(cycle.profile, view) + self._evictable.capacity)
+        by_devices = device_types_of_resources(cycle)
+        lines = [self._free_of(resource, cycle, capacity, by_devices) for resource in resources]
+        return np.array([*lines, np.full(len(view.columns), MOST_PLACES)])
+
+    def _free_of(
+        self, resource: Resource, cycle: Cycle, capacity: Int64s, by_devices: Mapping[str, Hashable]
+    ) -> Int64s:
+        columns = cycle.view.columns
+        if isinstance(resource, OnePer):
+            return np.full(len(columns), MOST_PLACES if resource.label else 1)
+        if not isinstance(resource, str):
+            return self._devices(cycle, resource)
+        index = columns.resources.get(resource)
+        listed: Int64s = np.zeros(len(columns), np.int64) if index is None else capacity[index]
+        if resource not in by_devices:
+            return listed
+        devices = self._devices(cycle, by_devices[resource])
+        return devices if index is None else np.where(columns.capacity[index] > 0, listed, devices)
+
+    def _devices(self, cycle: Cycle, device_type: Hashable) -> Int64s:
+        counter = cycle.profile.device_counter
+        if counter is None:
+            return np.full(len(cycle.view.columns), MAX_UNITS)
+        return counter.count_devices(
+            device_type, cycle.item, cycle.view, self._evictable.stays if self._evictable else None
+        )
+
+
+def access_of(cycle: Cycle) -> Hashable:
+    """Return what decides on an item's free capacity and on its fixed filters, apart from its run time."""
+    item = cycle.item
+    view = cycle.view
+    return (
+        _fixed_inputs(cycle),
+        view.rank_among_kept_places(item),
+        view.is_recipient and (item.namespace, item.group or item.uid),
+        item.passes_kept_capacity,
+        item.pool.is_of_runs and bool(item.effects),
+        tuple(device_types_of_resources(cycle)),
+    )
+
+
+def device_types_of_resources(cycle: Cycle) -> Mapping[str, Hashable]:
+    """Return the item's extended resources that devices provide on the Nodes that do not list them."""
+    if counter := cycle.profile.device_counter:
+        return counter.provided_resources(cycle.item, cycle.view)
+    # If a profile for Pods turns the filter of devices off, nothing may check an extended resource.
+    return {} if cycle.item.pool.is_of_runs else {name: None for name, _amount in cycle.item.requests if "/" in name}
+
+
+def domain_of_rows(view: View, key: str) -> Rows:
+    """Number the domains of a topology key. Without a key or without the label, a row has the number 0."""
+    if not key:
+        return np.zeros(len(view.columns), np.intp)
+    return view.topology(key).codes.astype(np.intp) + 1
+
+
+def _places(need: Need, free: Int64s) -> Int64s:
+    amounts = np.array([*need.amounts.values(), 1])
+    places: Int64s = (free // amounts[:, None]).min(axis=0)
+    return places
+
+
+def _one_per_domain(view: View, label: str, has_place: Mask, cell_of_row: Rows) -> Int64s:
+    """Give one place to each domain of the label in each cell. The rule does not limit a row without the label."""
+    domains = view.domains(label)
+    limits = np.where(domains.present, int(domains.are_rows), MOST_PLACES)
+    if not domains.are_rows:
+        rows = np.flatnonzero(has_place & domains.present)
+        _, firsts = np.unique(cell_of_row[rows] * len(domains.values) + domains.codes[rows], return_index=True)
+        limits[rows[firsts]] = 1
+    return limits
+
+
+# --- the rows and copies of one member ----------------------------------------------------------------------------
+
+
+def could_use(cycle: Cycle, amounts: Mapping[Resource, int], candidate_uid: str) -> bool:
+    """Whether the cycle's item, which takes `amounts`, might fit on the candidate if that were empty."""
+    columns = cycle.view.columns
+    counter = cycle.profile.device_counter
+    row = columns.row_of_uid.get(candidate_uid)
+    if row is None:
+        return False
+    for resource, amount in amounts.items():
+        if isinstance(resource, str):
+            index = columns.resources.get(resource)
+            if index is not None and columns.capacity.item(index, row) >= amount:
+                continue
+            if resource not in device_types_of_resources(cycle):
+                return False
+        if counter and not isinstance(resource, OnePer) and not counter.reaches_devices(cycle.view, row):
+            return False
+    return bool(rows_passing_fixed_filters(cycle)[row])
+
+
+def rows_passing_fixed_filters(cycle: Cycle) -> Mask:
+    """Return the rows whose labels, taints and the like suit the cycle's item. The mask is cached: do not change it."""
+    view = cycle.view
+    if cycle.item.pool.is_of_runs and cycle.profile.capacity_filters:  # that filter also checks the availability
+        is_available: Mask = view.columns.availability == FEASIBLE
+        return is_available
+
+    masks: dict[Hashable, tuple[Profile, Mask]] = view.facet("fixed filters", lambda _candidates: {})
+    key = _fixed_inputs(cycle)
+    if cached := masks.get(key):
+        return cached[1]
+    mask = rows_passing_filters(cycle.profile.fixed, cycle)
+    if len(masks) == _MAX_CACHED_MASKS:
+        masks.clear()
+    masks[key] = cycle.profile, mask  # the profile must outlive its `id` in the key
+    return mask
+
+
+def rows_passing_filters(names: Container[str], cycle: Cycle) -> Mask:
+    """Prepare and run only the named filters. A row on which a custom filter fails passes."""
+    mask = np.ones(len(cycle.view.columns), np.bool_)
+    for name, plugin in cycle.profile.filter_named.items():
+        prepared = guarded(name, plugin.prepare, cycle.item, cycle.view) if name in names else None
+        if prepared is not None:
+            custom = cycle.profile.custom_filters.get(name)
+            run_filter = plugin.filter if custom is None else custom.filter_tentatively
+            mask[mask] = guarded(name, run_filter, prepared, cycle.view, np.flatnonzero(mask)) == FEASIBLE
+    return mask
+
+
+def _fixed_inputs(cycle: Cycle) -> Hashable:
+    profile = cycle.profile
+    return id(profile), *(profile.plugins[name].class_key(cycle.item) for name in profile.fixed)
 
 
 def count_copies_by_capacity(cycle: Cycle, most: int) -> Int64s:
@@ -69,150 +315,3 @@ def rows_that_may_pass(cycle: Cycle, *, is_monotone: bool) -> Mask:
         codes = guarded(plugin.NAME, run_filter, prepared, cycle.view, rows)
         mask[rows] = codes == 0
     return mask
-
-
-async def regions_worth_trying(context: PlacementContext, group: Tree, regions: Sequence[Region]) -> list[Region]:
-    """Return the regions in which counting does not rule out the group's minimum. Raises PluginError."""
-    members = [item for leaf in leaves(group) for item in leaf.pending]
-    # Capacity that is kept for a member is free for that member alone, so a count for its class would be too low.
-    if any(map(context.has_own_preferences, members)):
-        return list(regions)
-    # If no member depends on where the others go, placing a member can only take rows away from the others.
-    is_monotone = all(context.is_independent(item) for item in members)
-    mask = await _Counter(context, regions, Likeness(context, members), is_monotone).may_reach_minimum(group)
-    return [region for region, is_possible in zip(regions, mask, strict=True) if is_possible]
-
-
-class _ExclusionKey(NamedTuple):
-    """Identifies an exclusion."""
-
-    row_order: _RowOrder
-    rule: Hashable
-    """What the members have in common, such as a host port."""
-    label: str
-    """The label of which each domain takes one member. If it is empty, each candidate takes one."""
-
-
-class _Exclusion(Mutable):
-    """A set of members of which each domain of a label, or each candidate, takes at most one."""
-
-    item: Item
-    """One of the members."""
-    rows: Mask
-    """The rows on which any of these members fits."""
-    region_of_row: Rows
-    fitting: list[Int64s] = msgspec.field(default_factory=list)
-    """For each class of these members, the upper bound in each region without the exclusion."""
-
-
-class _Counter(Frozen):
-    """Counts how many members a domain can take at most. It may count too many, but never too few."""
-
-    _context: PlacementContext
-    _regions: Sequence[Region]
-    _likeness: Likeness
-    _is_monotone: bool
-    """Whether placing a member can only take rows away from the others."""
-
-    async def may_reach_minimum(self, group: Tree) -> Mask:
-        """Return whether the group may reach its minimum, for each region."""
-        if isinstance(group, Leaf):
-            return await self._upper_bound(group) >= group.needed  # the pending members that its minimum takes
-
-        # Each child is counted as if it were alone. Siblings can only lower the true number, so this stays a bound.
-        possible_children = np.zeros(len(self._regions), np.int64)
-        for child in group.children:
-            is_possible = await self.may_reach_minimum(child)
-            possible_children[is_possible] += 1
-        return possible_children >= group.minimum
-
-    async def _upper_bound(self, leaf: Leaf) -> Int64s:
-        """Return for each region an upper bound on the pending members of a PodGroup that fit there."""
-        total, exclusions = await self._count_without_exclusions(leaf)
-
-        # Each exclusion gives a bound of its own: its members count once for each domain, and all others in full.
-        # Exclusions may share members, so their reductions do not add up. The smallest bound holds.
-        bound = total
-        for key, exclusion in exclusions.items():
-            view = self._context.trial.view(exclusion.item)
-            if key.row_order != _row_order(view):
-                continue  # candidates came or went during a pause
-            inside_exclusion = self._exclusion_limit(view, exclusion, key.label, unlimited=len(leaf.pending))
-            outside_exclusion = total - sum(exclusion.fitting)
-            bound = np.minimum(bound, inside_exclusion + outside_exclusion)
-        return bound
-
-    async def _count_without_exclusions(self, leaf: Leaf) -> tuple[Int64s, dict[_ExclusionKey, _Exclusion]]:
-        """Return for each region the bound by capacity and filters alone. Also return the exclusions of the members."""
-        total = np.zeros(len(self._regions), np.int64)
-        exclusions: dict[_ExclusionKey, _Exclusion] = {}
-        regions_by_row_order: dict[_RowOrder, Rows] = {}
-        for members in self._likeness.classify(leaf.pending):
-            await self._context.pause()
-            cycle = self._context.cycle(members[0])
-            row_order = _row_order(cycle.view)
-            if row_order not in regions_by_row_order:
-                regions_by_row_order[row_order] = self._region_of_rows(cycle.view)
-            region_of_row = regions_by_row_order[row_order]
-
-            copies_per_row = self._copies_on_passing_rows(cycle, len(members))
-            fitting = np.minimum(self._sum_by_region(region_of_row, copies_per_row), len(members))
-            total += fitting
-
-            for rule, label in _exclusion_rules(cycle):
-                key = _ExclusionKey(row_order, rule, label)
-                usable_rows = copies_per_row > 0
-                exclusion = exclusions.setdefault(key, _Exclusion(cycle.item, usable_rows, region_of_row))
-                exclusion.rows |= usable_rows
-                exclusion.fitting.append(fitting)
-        return total, exclusions
-
-    def _copies_on_passing_rows(self, cycle: Cycle, most: int) -> Int64s:
-        """Return how many copies of the cycle's item each row could take, with 0 where a filter rules that out."""
-        by_capacity = count_copies_by_capacity(cycle, most)
-        may_pass = rows_that_may_pass(cycle, is_monotone=self._is_monotone)
-        return np.where(may_pass, by_capacity, 0)
-
-    def _exclusion_limit(self, view: View, exclusion: _Exclusion, label: str, *, unlimited: int) -> Int64s:
-        """Return for each region how many members of an exclusion it can take: one for each domain of `label`.
-
-        An empty `label` means one for each candidate. A row without the label takes `unlimited` members.
-        """
-        if not label:
-            return self._sum_by_region(exclusion.region_of_row, exclusion.rows.astype(np.int64))
-        domains = view.domains(label)
-        has_label = domains.present
-        lacks_label = exclusion.rows & ~has_label
-        limit_per_row = np.where(lacks_label, unlimited, 0)
-
-        # Only the first row of each pair of region and domain counts 1, so the sum over a region counts its domains.
-        labelled_rows = np.flatnonzero(exclusion.rows & has_label)
-        pair_numbers = exclusion.region_of_row[labelled_rows] * len(domains.values) + domains.codes[labelled_rows]
-        _, first_of_each_pair = np.unique(pair_numbers, return_index=True)
-        limit_per_row[labelled_rows[first_of_each_pair]] = 1
-        return self._sum_by_region(exclusion.region_of_row, limit_per_row)
-
-    def _region_of_rows(self, view: View) -> Rows:
-        """Return each row's index in `regions`. A row outside all regions gets the index after the last."""
-        region_of_row = np.full(len(view.columns), len(self._regions), np.intp)
-        for region_index, region in enumerate(self._regions):
-            region_of_row[self._context.rows(view, region)] = region_index
-        return region_of_row
-
-    def _sum_by_region(self, region_of_row: Rows, amounts: Int64s) -> Int64s:
-        """Add up an amount for each row to an amount for each region."""
-        sums = np.bincount(region_of_row, weights=amounts, minlength=len(self._regions) + 1)
-        return sums[:-1].astype(np.int64)  # the last entry is for the rows outside all regions
-
-
-def _row_order(view: View) -> _RowOrder:
-    return view.pool.key, view.columns.epoch  # the epoch changes when candidates come or go
-
-
-def _exclusion_rules(cycle: Cycle) -> set[tuple[Hashable, str]]:
-    """Return the item's (rule, label key) pairs. Items with an equal pair never share a domain of that key."""
-    rules: set[tuple[Hashable, str]] = set()
-    for plugin, _offset, _prepared in cycle.cycle_state.filters:
-        if isinstance(plugin, Excluding):
-            rules.update(guarded(plugin.NAME, plugin.exclusions, cycle.item, cycle.view))
-    return rules

@@ -79,12 +79,13 @@ class PlacementContext:
         self._cached_domains: dict[tuple[PoolKey, int, Region, str], Mapping[str, Rows]] = {}
         """The results of `_domains`, by pool, epoch of the pool's columns, region and label."""
 
-    async def pause(self) -> None:
-        """Let other tasks run if a pause is due."""
+    async def pause(self) -> bool:
+        """Let other tasks run if a pause is due. Return whether it was."""
         generation = self._state.generation
         has_paused = await self._pause()
         if has_paused and generation != self._state.generation:
             self._cached_domains.clear()
+        return has_paused
 
     async def warm_up(self, members: Sequence[Item], *, indexes_only: bool = False) -> None:
         """Let the plugins fill their slow caches for these members, with pauses in between.

@@ -54,10 +54,6 @@ class ClaimReleaser(PostFilter):
         return await self._next.run(request)
 
     @override
-    def may_evict_for(self, item: Item) -> bool:
-        return self._next is not None and self._next.may_evict_for(item)
-
-    @override
     def class_key(self, uid: str) -> Hashable:
         return None if self._next is None else self._next.class_key(uid)
 

@@ -53,10 +53,6 @@ class PostFilter(Protocol):
         """Handle one failed attempt."""
         ...
 
-    def may_evict_for(self, item: Item) -> bool:
-        """Whether `run` might evict for the item now. The result depends only on its priority, policy and pool."""
-        ...
-
     def class_key(self, uid: str) -> Hashable:
         """Return what `run` reads of the queued item or tree with this UID, besides the inputs of the filters.
 

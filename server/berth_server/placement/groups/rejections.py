@@ -152,12 +152,12 @@ async def blocking_refusals(reader: Reader, tree: Tree, profile: str, pause: Pau
     for leaf in leaves(tree):
         for item in leaf.pending:
             await pause()
-            if refusal := _find_refusal(reader, item, profile):
+            if refusal := find_refusal(reader, item, profile):
                 refused[item.uid] = refusal
     return {} if _can_start_without(tree, refused) else refused
 
 
-def _find_refusal(reader: Reader, item: Item, profile: str) -> Refusal | None:
+def find_refusal(reader: Reader, item: Item, profile: str) -> Refusal | None:
     """Return why a filter refuses the item whatever the Node is, or None if no filter does."""
     filters = reader.profile_of(item, profile).refusing
     if not filters:

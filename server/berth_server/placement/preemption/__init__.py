@@ -8,6 +8,7 @@ Planning, which changes nothing:
 
 - `planner`: checks that the preemptor may evict, and returns a plan or why there is none.
 - `victim_policy`: decides who may be a victim.
+- `possible_victims`: tells the queue what evictions could free at most.
 - `search`: the package that finds the cheapest victims.
 - `contest`: predicts whether another scheduler would take the freed capacity.
 - `previewer`, `summary`: describe a plan for PreviewPreemption.

@@ -40,6 +40,7 @@ from berth_server.placement.preemption.evictor import Evictor
 from berth_server.placement.preemption.limits import EvictionLimits
 from berth_server.placement.preemption.ongoing import EvictionCause, subject_of
 from berth_server.placement.preemption.planner import POLICY_NEVER, PreemptionPlanner
+from berth_server.placement.preemption.possible_victims import PossibleVictims
 from berth_server.placement.preemption.resizes import ResizeReporter, Resizes
 from berth_server.placement.preemption.search.result import NoPreemption, Obstacle, Preemption
 from berth_server.placement.preemption.search.units import InFlight
@@ -101,6 +102,8 @@ class DefaultPreemption(PostFilter):
         self._limits = EvictionLimits(config)
         self._departures = Departures(reader, config.termination_timeout, context.timers, self._stop_awaiting)
         self._validator = Validator(reader, self._departures, context.reservations, config.hard_budgets)
+
+        self.victims = PossibleVictims(reader, config, self._departures)
 
         # What carries a plan out.
         self._evictor = Evictor(reader, writes.dispatcher, context.telemetry, self._departures, context.timers)
@@ -180,7 +183,7 @@ class DefaultPreemption(PostFilter):
         """Plan a preemption and start it. Return None if there is nothing to add to the filters' rejection."""
         preemptor = request.preemptor
         kinds = {item.kind for item in pending_of(preemptor)}
-        if not self._may_have_victims(subject_of(preemptor).priority, kinds):
+        if not self.victims.exist_below(subject_of(preemptor).priority, kinds):
             return None
         if missing_knowledge := self._find_missing_knowledge(kinds):
             return PreemptionWait(missing_knowledge, WaitReason.PREEMPTION_BLOCKED, RECHECK_SECONDS)
@@ -193,37 +196,6 @@ class DefaultPreemption(PostFilter):
         if isinstance(plan, NoPreemption):
             return self._wait_without_plan(preemptor, plan)
         return await self._start_if_allowed(request, plan)
-
-    @override
-    def may_evict_for(self, item: Item) -> bool:
-        may_preempt = item.preempts and self._reader.profile_of(item).preempts
-        if not may_preempt or not self._may_have_victims(item.priority, {item.kind}):
-            return False
-        if not item.pool.is_of_runs:
-            return True
-        # A Run can be a victim only until it starts, so a busy pool seldom has one.
-        state = self._reader.state
-        can_evict = self._reader.kind(item).eligibility.can_evict
-        placed_uids = (uid for pod in state.capacities_of(item.pool) for uid in state.occupancy.ledger.items_on(pod))
-        placed = filter(None, map(state.items.get, placed_uids))
-        lower = (other for other in placed if state.groups.priority_of(other) < item.priority)
-        return any(other.uid in state.reserved or can_evict(other) for other in lower)
-
-    def _may_have_victims(self, priority: int, kinds: set[str]) -> bool:
-        """Whether anything of a lower priority exists. Most failed attempts end here, without a search."""
-        state = self._reader.state
-        evictable_kinds = {kind for kind in kinds if self._is_evictable(kind)}
-        if not evictable_kinds:
-            return False
-        for kind, placed_priority in state.occupancy.priorities:
-            if kind in evictable_kinds and placed_priority < priority:
-                return True
-        # A member is evicted with the priority of its group, which may be lower than its own.
-        return any(group.priority < priority for group in state.groups)
-
-    def _is_evictable(self, kind: str) -> bool:
-        # Items that are evicted by unassigning them, that is Runs, are victims only with `preemption.runs`.
-        return self._config.runs or not self._reader.kinds[kind].writes.can_unassign
 
     def _find_missing_knowledge(self, kinds: Iterable[str]) -> str:
         """Return why Berth knows too little to evict items of these kinds, or ""."""

@@ -94,7 +94,7 @@ class PreemptionPlanner:
         """
         root = ready.objects[ready.tree.uid]
         members = (item for leaf in leaves(ready.tree) for item in leaf.pending)
-        if not _policy_allows_evictions(root, members):
+        if not policy_allows_evictions(root, members):
             return POLICY_NEVER
         request = PreemptionRequest(ready.tree, root.priority, profile, self._pause_or_default(pause))
         if after is not None:
@@ -106,7 +106,7 @@ class PreemptionPlanner:
         root = self._root_group_of(item)
         if item.group and root is None:
             return NoPreemption(Obstacle.NEVER, "the priority and policy of its group are unknown")
-        if not _policy_allows_evictions(root, [item]):
+        if not policy_allows_evictions(root, [item]):
             return POLICY_NEVER
         if not self._may_preempt_to_resize(item):
             return NoPreemption(Obstacle.NEVER, "preemption for a resize is turned off")
@@ -272,7 +272,7 @@ def _leaf_of(item: Item) -> Leaf:
     return Leaf(item.name, minimum=1, pending=(item,))
 
 
-def _policy_allows_evictions(root: Group | None, members: Iterable[Item]) -> bool:
+def policy_allows_evictions(root: Group | None, members: Iterable[Item]) -> bool:
     """Whether `preemptionPolicy` allows evictions. The root's policy applies, or else any member's Never stops all."""
     if root is not None and root.preemption_policy:
         return root.preemption_policy != "Never"

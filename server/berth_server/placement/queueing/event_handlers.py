@@ -21,7 +21,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.updates import Update
 from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.status.reporter import Reporter
-from berth_server.queue.events import ClusterEvent
+from berth_server.queue.events import ANYWHERE, ClusterEvent
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import WaitReason
 from berth_server.state.events import StateEvent
@@ -83,9 +83,12 @@ class EventHandlers:
 
         if change.events:
             self._queue.unpin(self._causes_of_pins(change), self._reader.clock.monotonic())
-        events = change.events if len(change.events) < MANY_EVENTS else _without_duplicates(change.events)
-        for event in events:
-            self._apply_event(event)
+        if len(change.events) < MANY_EVENTS:
+            for event in change.events:
+                self._apply_event(event, event.place)
+        else:
+            for event in _without_duplicates(change.events):
+                self._apply_event(event, ANYWHERE)
 
     def _causes_of_pins(self, change: Update) -> Iterator[Hashable]:
         """Yield the related object that has changed, and the labels of new targets. See `queue.screen.Pin`."""
@@ -151,11 +154,11 @@ class EventHandlers:
         for item in self._groups.group_changed(change.group, by_controller=change.by_controller):
             self._enqueue(item)
 
-    def _apply_event(self, event: StateEvent) -> None:
+    def _apply_event(self, event: StateEvent, place: str) -> None:
         """Wake the entries whose queueing hints match a cluster event, and count them in the metrics."""
         if event.change is ChangeKind.CANDIDATE_REMOVED:
             self._reservations.candidate_gone(event.subject)
-        woken = self._queue.happened(ClusterEvent(event.change, event.pool), self._reader.clock.monotonic())
+        woken = self._queue.happened(ClusterEvent(event.change, event.pool), self._reader.clock.monotonic(), place)
         if woken:
             self._count_woken_entries(event, woken)
 

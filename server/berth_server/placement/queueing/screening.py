@@ -1,10 +1,11 @@
 """Tells the queue why a waiting item does not fit, in a form that also rules out other items. See `queue.offers`.
 
-Nothing here is reserved, recorded or reported. Whatever is in doubt gets an attempt: an item that may preempt, needs
-devices, or makes a plugin fail.
+Nothing here is reserved, recorded or reported. Trees, and the items that may preempt or need devices, are left to
+`counting`. Whatever is in doubt gets an attempt, such as an item that makes a plugin fail.
 """
 
 from collections.abc import Hashable
+from contextlib import suppress
 from dataclasses import replace
 from math import inf
 
@@ -16,10 +17,11 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.standing import capacity_for_one_item
 from berth_server.kinds.pod.devices.extended import delegated_resources
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.post_filter import PostFilter
-from berth_server.queue.screen import Footprint, Room, Screen
+from berth_server.placement.queueing.counting import Counting, Victims, alike_run_times
+from berth_server.queue.entry import QueueEntry, Rank
+from berth_server.queue.screen import Footprint, Reach, Room, Screen
+from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.pool import NOT_ADVERTISED
 from berth_server.state.view import Rows
 
@@ -27,16 +29,30 @@ from berth_server.state.view import Rows
 class Screening(Screen):
     """Implements `Screen` with the item's own profile."""
 
-    def __init__(self, reader: Reader, post_filter: PostFilter) -> None:
+    def __init__(self, reader: Reader, victims: Victims | None) -> None:
         self._reader = reader
         self._state = reader.state
-        self._post_filter = post_filter
+        self._victims = victims
+        self._counting = Counting(reader, victims)
 
     @override
-    def footprint(self, uid: str) -> Footprint | None:
-        cycle = self._cycle_of(uid)
-        if cycle is None:
-            return None
+    def footprint(self, entry: QueueEntry, wait: Wait) -> Footprint | None:
+        if cycle := self._cycle_of(entry.uid):
+            return self._footprint_of_item(cycle)
+        # The failed attempt of a partly bound gang may end the standing reservations in its way.
+        if wait.reason is WaitReason.UNSCHEDULABLE and wait.shared and entry.rank is Rank.FRESH:
+            with suppress(PluginError):
+                return self._counting.footprint(entry)
+        return None
+
+    @override
+    def reach(self, entry: QueueEntry, wait: Wait) -> Reach | None:
+        if wait.reason is WaitReason.UNSCHEDULABLE:
+            with suppress(PluginError):
+                return self._counting.reach(entry)
+        return None
+
+    def _footprint_of_item(self, cycle: Cycle) -> Footprint | None:
         item = cycle.item
         amounts = tuple(amount for _resource, amount in cycle.profile.checked_requests(item))
         if not amounts:
@@ -45,7 +61,11 @@ class Screening(Screen):
         return Footprint(self._sort_of(cycle), amounts, item.max_run_time or inf, next(filter(None, pins), None))
 
     @override
-    def room(self, uid: str, footprint: Footprint) -> Room | None:
+    def room(self, uid: str, footprint: Footprint, *, after_evictions: bool = True) -> Room | None:
+        if footprint.is_counted:
+            with suppress(PluginError):
+                return self._counting.room(footprint, after_evictions=after_evictions)
+            return None
         cycle = self._cycle_of(uid)
         return None if cycle is None else self._room_of(cycle, footprint)
 
@@ -66,7 +86,9 @@ class Screening(Screen):
     def _cycle_of(self, uid: str) -> Cycle | None:
         """Return the item's cycle, or None if more than the filters decide what its attempt does."""
         item = self._state.items.get(uid)
-        if item is None or uid in self._state.reserved or self._post_filter.may_evict_for(item):
+        if item is None or uid in self._state.reserved:
+            return None
+        if self._victims and self._victims.may_evict(None, [item]) and self._victims.exist_for(item):
             return None
         cycle = self._reader.new_cycle(item)
         return None if _needs_devices(cycle) else cycle
@@ -93,14 +115,7 @@ class Screening(Screen):
         for position, (resource, _amount) in enumerate(cycle.profile.checked_requests(cycle.item)):
             if resource in columns.resources:
                 np.copyto(free[position], capacity[columns.resources[resource]], where=columns.availability == FEASIBLE)
-        return Room(free, columns.row_of_name, self._alike_run_times(cycle.item))
-
-    def _alike_run_times(self, item: Item) -> tuple[float, float]:
-        """Return the range of run times against which the same standing reservations count."""
-        seconds = item.max_run_time or inf
-        windows = [standing.window for standing in self._state.kept_places.standings_in(item.pool)]
-        too_short = max((window for window in windows if window < seconds), default=-inf)
-        return too_short, min((window for window in windows if window >= seconds), default=inf)
+        return Room(free, columns.row_of_name, alike_run_times(self._state, cycle.item))
 
     def _without_rejected(self, room: Room, cycle: Cycle, rows: Rows) -> Room | None:
         """Filter the rows that have the capacity. If all are rejected, return the room without them."""

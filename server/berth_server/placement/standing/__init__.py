@@ -26,6 +26,7 @@ Where it goes:
 - `reach`: which candidates an item could use at all, and so who its rivals are.
 - `gathering`: finds where a part of a gang fits now.
 - `exchange`: moves a gang's plan to such places.
+- `freed_room`: decides when the gangs that get no attempt gather.
 - `forecast`: predicts when the running items end.
 - `waiting_gangs`: records what each gang needs, so that new Nodes are used last without any planning.
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from testkit.builders import Json
+from testkit.builders import Json, run
 from testkit.groups.group_objects import (
     RACK,
     composite,
@@ -111,9 +111,13 @@ async def test_the_gang_that_keeps_its_half_is_tried_at_once() -> None:
     harness = await stage(pod_group("g", 16, age=60), pod_group("h", 16, age=30), *pods.values(), *members)
     harness.service.recovery.partial_groups.check()
     for number in range(10):
-        harness.put(room(0, f"full-{number}"))
+        full = room(1, f"full-{number}")
+        harness.put(full)
+        harness.put(run(f"other-{number}", on=full, phase="Running"))
         assert await after(harness, 30) == 2
     harness.service.recovery.partial_groups.check()
     await harness.service.drain()
     assert await after(harness, 0) == 1
-    assert set(harness.placements()) == {f"ns/g-{number}" for number in range(16)}
+    assert set(harness.placements()) == {f"ns/g-{number}" for number in range(16)} | {
+        f"ns/other-{number}" for number in range(10)
+    }

@@ -25,6 +25,8 @@ Placing one Pod:
 - `pod_claims`: finds the Pod's claims.
 - `extended`: makes a claim from a request such as `example.com/gpu: 1`.
 - `pre_filter`: builds the Pod's `Demand`.
+- `kept_choices`: remembers the devices that are kept for other Pods.
+- `counting`: counts devices without a search, to rule Pods and gangs out.
 - `demand`: filters, scores and reserves with it.
 - `site_search`: runs the search on each Site, and turns the results into filter codes.
 - `allocation`: turns the search's result into `status.allocation`.

@@ -12,8 +12,9 @@ pool.
 A *pool* here is a driver's set of devices, such as the GPUs of one Node, and not a pool of candidates.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import msgspec
 
@@ -31,7 +32,7 @@ from berth_server.kinds.pod.devices.stored import (
     kept_of,
     slice_of,
 )
-from berth_server.kinds.pod.devices.usage import Usage, uses_of
+from berth_server.kinds.pod.devices.usage import Usage, pools_of, uses_of
 from berth_server.objects.related import Related
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import View
@@ -60,6 +61,10 @@ class DeviceIndex:
         """Which devices are in use. Views differ in that, so a reader first selects its own with `usage.switch_to`."""
         self._claim_keys_by_uid: dict[str, set[ClaimKey]] = {}
         """For the UID of a Pod or PodGroup, the claims that it controls or that are reserved for it."""
+        self.allocation_changes = Counter[DevicePoolId]()
+        """For each pool, how often a claim with one of its devices has changed."""
+        self.kept_choices: dict[tuple[str, str], Any] = {}
+        """The memory of the module `kept_choices`."""
 
         # What the pools of devices are built from.
         self._slices: dict[DevicePoolId, dict[str, SliceSpec]] = {}
@@ -204,16 +209,21 @@ class DeviceIndex:
 
     def _add_claim(self, claim: Claim) -> None:
         self.claims[claim.key] = claim
+        self._count_change(claim)
         for uid in _owner_and_consumer_uids(claim):
             self._claim_keys_by_uid.setdefault(uid, set()).add(claim.key)
 
     def _remove_claim(self, claim: Claim) -> None:
         del self.claims[claim.key]
+        self._count_change(claim)
         for uid in _owner_and_consumer_uids(claim):
             keys = self._claim_keys_by_uid[uid]
             keys.remove(claim.key)
             if not keys:
                 del self._claim_keys_by_uid[uid]
+
+    def _count_change(self, claim: Claim) -> None:
+        self.allocation_changes.update(each for each in pools_of(claim.allocation) if each in self._slices)
 
     def _add_slice(self, name: str, spec: SliceSpec) -> None:
         pool_id = (spec.driver, spec.pool.name)
@@ -225,6 +235,7 @@ class DeviceIndex:
         del self._slices[pool_id][name]
         if not self._slices[pool_id]:
             del self._slices[pool_id]
+            del self.allocation_changes[pool_id]
         self._outdate_pools([pool_id])
 
     def _outdate_pools(self, pool_ids: Iterable[DevicePoolId]) -> None:

@@ -6,20 +6,24 @@ recipient would get there. Otherwise another Pod could take the GPU that a preem
 
 So `demand_of` calls itself, one level deep:
 
-1. `demand_of(pod)` asks `_allocations_of_others` which devices are taken.
+1. `demand_of(pod)` asks `allocations_of_others` which devices are taken.
 2. For each kept place, that calls `demand_of(recipient, assumed=...)` with the devices that are taken so far. A call
    with `assumed` does not look at the kept places again.
 3. `kept_devices` chooses the recipient's devices. They count as taken for the next recipient, and for the Pod.
+   `kept_choices` remembers the choice.
 
 A *kept place* is capacity on a Node that is set aside for a waiting Pod, its *recipient*. Nominations and standing
 reservations are both kept places.
 """
+
+from functools import partial
 
 from berth_server.kinds.pod.devices import extended
 from berth_server.kinds.pod.devices.caveats import find_unevaluable_claims
 from berth_server.kinds.pod.devices.claims import Claim
 from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.index import DeviceIndex
+from berth_server.kinds.pod.devices.kept_choices import KeptChoices
 from berth_server.kinds.pod.devices.pod_claims import freed_by, pod_claims
 from berth_server.kinds.pod.devices.reasons import DeviceRefusal
 from berth_server.kinds.pod.devices.resources import unlisted_resource
@@ -49,7 +53,7 @@ def demand_of(item: Item, view: View, assumed: Assumed | None = None) -> Demand 
         return None
 
     if assumed is None:
-        assumed = _allocations_of_others(item, view, {claim.key for claim in claims})
+        assumed = allocations_of_others(item, view, {claim.key for claim in claims})
     demand = Demand(item, view, assumed)
     if not extended_classes:
         demand.add_variant(rows=None, claims=claims, extended_claim=None, extended_spec="")  # the same on all Nodes
@@ -86,22 +90,29 @@ def _has_leftover_claim(item: Item, index: DeviceIndex) -> bool:
     return bool(routing.extended_claim or extended.find_extended_claim(index, item))
 
 
-def _allocations_of_others(item: Item, view: View, own_claims: set[ClaimKey]) -> Assumed:
+def allocations_of_others(item: Item, view: View, own_claims: set[ClaimKey]) -> Assumed:
     """Return the allocations of the reservations, plus those that the recipients of kept places would get.
 
     If a recipient shares one of `own_claims` with the Pod, that claim is left out, so that the Pod can allocate it.
     """
+    if not view.standings and not view.nominees:
+        return view.assumed(DYNAMIC_RESOURCES)
+    choices = KeptChoices(view, partial(_choose_for_recipient, view))
 
-    def choose_for_recipient(recipient: Item, row: int, assumed: Assumed) -> Assumptions:
+    def keep_for(recipient: Item, row: int, assumed: Assumed) -> Assumptions:
         if not routing_of(recipient).keeps_devices:
             return ()  # this server does not allocate the recipient's claims
-        recipient_demand = demand_of(recipient, view, assumed)
-        if recipient_demand is None:
-            return ()
-        chosen = kept_devices(recipient_demand, row)
-        return tuple(assumption for assumption in chosen if assumption.claim not in own_claims)
+        chosen = choices.choice_for(recipient, row, assumed)
+        kept = tuple(assumption for assumption in chosen if assumption.claim not in own_claims)
+        choices.take(kept)
+        return kept
 
-    return with_kept_claims(item, view, DYNAMIC_RESOURCES, choose_for_recipient)
+    return with_kept_claims(item, view, DYNAMIC_RESOURCES, keep_for)
+
+
+def _choose_for_recipient(view: View, recipient: Item, row: int, assumed: Assumed) -> Assumptions:
+    demand = demand_of(recipient, view, assumed)
+    return () if demand is None else kept_devices(demand, row)
 
 
 def kept_devices(demand: Demand, row: int) -> Assumptions:

@@ -11,7 +11,7 @@ Two Nodes that reach the same devices still get different Sites if one of the de
 one of the two kubelets supports that.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Hashable, Iterable
 from typing import Any, Final
 
 import numpy as np
@@ -64,9 +64,14 @@ class SiteMap:
         """The numbers of the Sites that reach each device pool."""
         self._results: dict[RequestSet, SiteResults] = {}
         """Ordered from the least recently used request set to the most recently used one."""
+        self._free_counts: dict[Hashable, NDArray[np.int64]] = {}
+        self._outdated: set[int] = set()
+        """The Sites whose results the next reader must drop. One switch of views changes hundreds of claims."""
 
     def rebuild(self, device_pools: Collection[DevicePool], view: View) -> None:
         """Compute the Site of each of the view's Nodes. A Site that has not changed keeps its cached results."""
+        self._drop_outdated()
+        self._free_counts.clear()
         number_by_key: dict[_SiteKey, int] = {}
         number_of_row = []
         for key in _site_keys_of_nodes(device_pools, view):
@@ -94,6 +99,7 @@ class SiteMap:
 
     def results(self, request_set: RequestSet) -> "SiteResults":
         """Return the cached results of a request set. The caller fills in the UNKNOWN entries by searching."""
+        self._drop_outdated()
         cached = self._results.pop(request_set, None)
         if cached is None:
             cached = SiteResults.unknown(len(self.sites))
@@ -103,17 +109,33 @@ class SiteMap:
         self._results[request_set] = cached
         return cached
 
+    def free_counts(self, device_type: Hashable) -> NDArray[np.int64]:
+        """Return the cached number of free devices of each Site. `counting` fills in the UNKNOWN entries."""
+        self._drop_outdated()
+        if device_type not in self._free_counts:
+            if len(self._free_counts) >= _MAX_REQUEST_SETS:
+                self._free_counts.clear()
+            self._free_counts[device_type] = np.full(len(self.sites), UNKNOWN, np.int64)
+        return self._free_counts[device_type]
+
     def outdate(self, device_pool: DevicePoolId) -> None:
         """Forget the results of the Sites that reach a pool, because one of its devices was allocated or freed."""
-        numbers = self._numbers_by_pool.get(device_pool)
-        if not numbers:
+        self._outdated.update(self._numbers_by_pool.get(device_pool, ()))
+
+    def _drop_outdated(self) -> None:
+        if not self._outdated:
             return
+        numbers = list(self._outdated)
+        self._outdated.clear()
+        for counts in self._free_counts.values():
+            counts[numbers] = UNKNOWN
         for results in self._results.values():
             results.outdate(numbers)
 
     def outdate_all(self) -> None:
         """Forget all results."""
         self._results.clear()
+        self._free_counts.clear()
 
 
 class SiteResults(Frozen):

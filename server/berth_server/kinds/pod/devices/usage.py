@@ -193,3 +193,8 @@ def pool_of_device(device: DeviceId) -> DevicePoolId:
     """Return the ID of the pool that a device belongs to."""
     driver, pool_name, _device_name = device
     return driver, pool_name
+
+
+def pools_of(allocation: Allocation | None) -> frozenset[DevicePoolId]:
+    """Return the IDs of the pools from which an allocation takes devices."""
+    return frozenset(pool_of_device(device) for device, _share in uses_of(allocation))

@@ -24,6 +24,7 @@ from berth_server.framework.contracts import (
 from berth_server.framework.fast_paths import Alike
 from berth_server.kinds.pod.devices import claim_writes, explain, extended
 from berth_server.kinds.pod.devices.claim_writes import release
+from berth_server.kinds.pod.devices.counting import DeviceCounter
 from berth_server.kinds.pod.devices.demand import Demand
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.pod_claims import is_private, pod_claims
@@ -53,7 +54,7 @@ _INSUFFICIENT: Final = REASONS[DeviceReason.INSUFFICIENT - 1]  # the codes count
 """The reason for too few free devices. The end or eviction of another Pod can resolve it."""
 
 
-class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score, WordedScore):
+class DynamicResources(Flat, DeviceCounter, Alike, Releaser, WarmsUp, Score, WordedScore):
     """Filter: Nodes on which all claims can be allocated. Score: Nodes with earlier entries of prioritized lists."""
 
     NAME: ClassVar[str] = DYNAMIC_RESOURCES
@@ -82,7 +83,7 @@ class DynamicResources(Flat, Alike, Releaser, WarmsUp, Score, WordedScore):
         """Return why no Node could serve one of the Pod's claims. Implements `RefusingFilter`."""
         if not needs_of(item).resource_claims:
             return None
-        demand = demand_of(item, view)
+        demand = demand_of(item, view, view.assumed(self.NAME))  # kept places change no refusal
         if demand is None or demand.refusal is None:
             return None
         return Refusal(REASONS[demand.refusal.reason - 1], demand.refusal.message)

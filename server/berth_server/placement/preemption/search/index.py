@@ -33,6 +33,7 @@ _GroupKey = tuple[str, str]
 """The namespace and name of a PodGroup."""
 _ROWS_PER_PAUSE: Final = 16
 """A row can have a hundred items, and the first refresh reads every row, so it must pause often."""
+_ROWS_AT_ONCE: Final = 128
 
 
 class _GroupRank(NamedTuple):
@@ -53,6 +54,20 @@ class _IndexedGroup(NamedTuple):
 
 async def current_index(units: Units, pool: Pool, resources: Iterable[str], pause: Pause) -> "OccupantIndex":
     """Return the index of a pool, brought up to date. The pool keeps the index for the next preemption."""
+    index = _index_of(pool)
+    await index.refresh(units, pool, resources, pause)
+    return index
+
+
+def index_if_quick(
+    state: ClusterState, evicting: AbstractSet[str], pool: Pool, resources: Iterable[str]
+) -> "OccupantIndex | None":
+    """Return the index with current requests and priorities, or None if that needs a pause."""
+    index = _index_of(pool)
+    return index if index.refresh_at_once(state, evicting, pool, resources) else None
+
+
+def _index_of(pool: Pool) -> "OccupantIndex":
     columns = pool.columns()
     index: OccupantIndex | None = pool.occupants
     # A pool gets new columns whenever its rows are numbered anew, such as after a Node was added.
@@ -62,7 +77,6 @@ async def current_index(units: Units, pool: Pool, resources: Iterable[str], paus
         if old_index is not None:
             index.inherit(old_index)
         pool.occupants = index
-    await index.refresh(units, pool, resources, pause)
     return index
 
 
@@ -109,10 +123,7 @@ class OccupantIndex:
     async def refresh(self, units: Units, pool: Pool, resources: Iterable[str], pause: Pause) -> None:
         """Catch up with the state, and index `resources` from now on. `pool` must have this index's columns."""
         state = units.state
-        self._mark_rows_of_changed_victims(state, units.rules.in_flight.evicting)
-        self._mark_changed_rows(pool)
-        self._add_resources(resources)
-        self._mark_rows_of_changed_groups(state)
+        self._mark_stale_rows(state, units.rules.in_flight.evicting, pool, resources)
         self._mark_changed_protection(units, pool)
 
         while self._stale_rows:
@@ -125,6 +136,25 @@ class OccupantIndex:
             self._read_protection(state, self._stale_protection.pop())
             if len(self._stale_protection) % _ROWS_PER_PAUSE == 0:
                 await pause()
+
+    def refresh_at_once(
+        self, state: ClusterState, evicting: AbstractSet[str], pool: Pool, resources: Iterable[str]
+    ) -> bool:
+        """Like `refresh`, without the budgets. Return False if too many rows are stale."""
+        self._mark_stale_rows(state, evicting, pool, resources)
+        if len(self._stale_rows) > _ROWS_AT_ONCE:
+            return False
+        while self._stale_rows:
+            self._read_row(state, self._stale_rows.pop())
+        return True
+
+    def _mark_stale_rows(
+        self, state: ClusterState, evicting: AbstractSet[str], pool: Pool, resources: Iterable[str]
+    ) -> None:
+        self._mark_rows_of_changed_victims(state, evicting)
+        self._mark_changed_rows(pool)
+        self._add_resources(resources)
+        self._mark_rows_of_changed_groups(state)
 
     def _mark_rows_of_changed_victims(self, state: ClusterState, evicting: AbstractSet[str]) -> None:
         """Mark the rows of the items that have become victims, or stopped being victims, since the last refresh."""

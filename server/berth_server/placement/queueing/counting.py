@@ -1,0 +1,267 @@
+"""Rules out, by counting, the entries for which one run of the filters proves nothing. `screening` does the others.
+
+These are trees of groups, and items that may evict or need devices. Such an entry has several needs (see
+`groups.algorithm.needs`), and its footprint is one of them that is not met. So the queue watches only that need. Once
+it is met, the entry gets another unmet need as its footprint, or else an attempt.
+
+For example, a gang needs 8 whole Nodes in one rack, and a Node for its launcher. While no rack has 8, nothing else
+about the gang is looked at.
+"""
+
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import chain
+from math import inf
+from typing import Protocol
+
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.cycle_state import guarded
+from berth_server.groups.algorithm.bounds import (
+    Evictable,
+    Supply,
+    access_of,
+    could_use,
+    device_types_of_resources,
+    domain_of_rows,
+    rows_passing_filters,
+    rows_passing_fixed_filters,
+)
+from berth_server.groups.algorithm.likeness import Likeness
+from berth_server.groups.algorithm.needs import MAX_CLASSES, Need, OnePer, Resource, TreeNeeds
+from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.tree import Leaf, Tree, pending_members
+from berth_server.kinds.pod.devices.counting import DeviceType, claims_of, has_leftovers
+from berth_server.kinds.pod.devices.stored import ResourceClaim
+from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
+from berth_server.objects.frozen import Frozen
+from berth_server.objects.group import Group
+from berth_server.objects.item import Item, is_waiting
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.groups.rejections import find_refusal
+from berth_server.placement.groups.trees import Trees
+from berth_server.queue.entry import QueueEntry
+from berth_server.queue.screen import Footprint, Reach, Room
+from berth_server.state.cluster import ClusterState
+
+
+class Victims(Protocol):
+    """What preemption can tell without a search."""
+
+    def may_evict(self, root: Group | None, members: Sequence[Item]) -> bool:
+        """Whether the policy and the profiles of an item, or of a tree, allow evictions."""
+        ...
+
+    def exist_for(self, item: Item) -> bool:
+        """Whether a victim may exist. The result depends only on the item's priority and pool."""
+        ...
+
+    def evictable_for(self, item: Item, resources: Sequence[str]) -> Evictable | None:
+        """Return what evictions could free of these resources at most, or None if that is not known now."""
+        ...
+
+
+class _Watched(Frozen):
+    """The need that a footprint stands for."""
+
+    need: Need
+    evicts: bool
+    """Whether the entry's policy and the configuration let it evict."""
+    filters: tuple[str, ...] = ()
+    """The filters, besides the fixed ones, without which the need would be met."""
+
+
+class Counting:
+    """Its methods are those of `Screen`. They raise PluginError."""
+
+    def __init__(self, reader: Reader, victims: Victims | None) -> None:
+        self._reader = reader
+        self._state = reader.state
+        self._trees = Trees(reader)
+        self._victims = victims
+
+    # --- choosing the need to watch ---------------------------------------------------------------------------------
+
+    def footprint(self, entry: QueueEntry) -> Footprint | None:
+        """Return the footprint of an unmet need, or None if only an attempt can tell."""
+        tree = self._tree_of(entry)
+        if tree is None:
+            return None
+        needs = TreeNeeds(self._trees.context(""), tree)
+        examples = [each.members[0] for each in needs.classes]
+        if any(map(self._waits_for_more_than_room, examples)):
+            return None
+
+        members = pending_members(tree)
+        evicts = self._victims is not None and self._victims.may_evict(self._state.groups.get(entry.uid), members)
+        # The queue routes only the events of the entry's own pool, and the domains of Runtime Pods have other events.
+        routed = [
+            need
+            for need in chain(needs.of_minimum(), needs.of_any_member())
+            if need.examples[0].pool == entry.pool and not (need.key and entry.pool.is_of_runs)
+        ]
+        for watched in self._ways_to_count(routed, examples, evicts=evicts):
+            supply = self._supply(watched)
+            if supply is None:
+                return None
+            if not supply.meets(watched.need):
+                return self._footprint_of(watched, supply, members)
+        return None
+
+    def _tree_of(self, entry: QueueEntry) -> Tree | None:
+        """Return what the entry's attempt would place, unless a member has a place of its own."""
+        tree: Tree
+        if item := self._state.items.get(entry.uid):
+            tree = Leaf(item.name, minimum=1, pending=(item,))
+        else:
+            root = self._state.groups.get(entry.uid)
+            ready = root and self._trees.assembled(root)
+            if not isinstance(ready, ReadyTree) or ready.runs:
+                return None
+            tree = ready.tree
+        members = pending_members(tree)
+        return tree if members and all(map(self._has_no_place, members)) else None
+
+    def _has_no_place(self, item: Item) -> bool:
+        return not (item.nominated or item.uid in self._state.reserved or self._state.kept_places.is_nominee(item.uid))
+
+    def _waits_for_more_than_room(self, item: Item) -> bool:
+        """A missing claim changes the status when it comes, and a failed attempt may have an allocation to free."""
+        if find_refusal(self._reader, item, profile=""):
+            return True
+        return self._reader.profile_of(item).may_release(item) and has_leftovers(item, self._state.view(item))
+
+    def _ways_to_count(self, needs: Sequence[Need], examples: Sequence[Item], *, evicts: bool) -> Iterator[_Watched]:
+        """Counts by capacity come first, because many entries can share one."""
+        supply = Supply(self._trees.context(""))
+        for need in needs:
+            yield _Watched(replace(need, examples=supply.distinct(need.examples)), evicts)
+        # With affinity or spread, a later member can end a rejection.
+        if len(examples) <= MAX_CLASSES and all(map(self._trees.context("").is_independent, examples)):
+            for need in needs:
+                if filters := sorted({name for item in need.examples for name in _in_the_way(supply.cycle(item))}):
+                    yield _Watched(need, evicts, tuple(filters))
+
+    def _footprint_of(self, watched: _Watched, supply: Supply, members: Sequence[Item]) -> Footprint:
+        need = watched.need
+        # All entries of the sort share one reach, whatever their amounts are.
+        any_amount = dict.fromkeys(need.amounts, 1)
+        reach = partial(self._could_use, [(item, any_amount) for item in need.examples])
+        return Footprint(
+            self._sort_of(watched, supply),
+            amounts=(*need.amounts.values(), 1),
+            run_seconds=need.examples[0].max_run_time or inf,
+            count=need.count,
+            domains=need.domains,
+            watched=watched,
+            claims=self._claim_keys(members),
+            reach=None if watched.filters else reach,
+        )
+
+    def _claim_keys(self, members: Sequence[Item]) -> frozenset[Hashable]:
+        pods = [item for item in members if DYNAMIC_RESOURCES in self._reader.profile_of(item).filter_named]
+        if not pods:
+            return frozenset()
+        view = self._state.view(pods[0])
+        return frozenset((pod.kind, ResourceClaim.kind, *claim.key) for pod in pods for claim in claims_of(pod, view))
+
+    def _sort_of(self, watched: _Watched, supply: Supply) -> Hashable:
+        """Return all that `room` reads of a need."""
+        need = watched.need
+        cycles = [supply.cycle(item) for item in need.examples]
+        labels = [each.label for each in need.amounts if isinstance(each, OnePer) and each.label]
+        has_wide_domains = not all(cycles[0].view.domains(label).are_rows for label in labels)
+        read_by_filters = [self._read_by_filters(cycle, watched.filters) for cycle in cycles if watched.filters]
+        return (
+            tuple(need.amounts.items() if has_wide_domains else need.amounts),
+            need.key,
+            watched.evicts,
+            bool(need.examples[0].group),
+            tuple(map(access_of, cycles)),
+            tuple(item.max_run_time for item in need.examples[1:]),
+            tuple(read_by_filters),
+        )
+
+    def _read_by_filters(self, cycle: Cycle, names: Sequence[str]) -> Hashable:
+        item = cycle.item
+        plugins = [plugin for plugin in cycle.profile.filters if plugin.NAME in names]
+        keys = [(plugin.NAME, guarded(plugin.NAME, plugin.class_key, item)) for plugin in plugins]
+        # A new Pod's term may select the example alone, which then no longer stands for its class.
+        return *keys, Likeness(self._trees.context(""), [item]).traits_of(item)
+
+    # --- counting ---------------------------------------------------------------------------------------------------
+
+    def room(self, footprint: Footprint, *, after_evictions: bool) -> Room | None:
+        """Return what the entries of the footprint's sort can get, or None if the footprint is outdated."""
+        watched: _Watched = footprint.watched
+        need = watched.need
+        if not all(is_waiting(self._state.items.get(item.uid)) and self._has_no_place(item) for item in need.examples):
+            return None
+        supply = self._supply(watched if after_evictions else replace(watched, evicts=False))
+        if supply is None or self._sort_of(watched, supply) != footprint.sort:
+            return None
+
+        cycles = [supply.cycle(item) for item in need.examples]
+        view = cycles[0].view
+        domain_of_row = domain_of_rows(view, need.key)
+        names = set(watched.filters)
+        if any(isinstance(each, DeviceType) for each in need.amounts) or any(map(device_types_of_resources, cycles)):
+            names.add(DYNAMIC_RESOURCES)
+        rejections = {rejection for cycle in cycles for rejection in cycle.profile.reasons} if names else ()
+        reasons = tuple(reason for name, reason in rejections if name in names)
+        return Room(
+            supply.free(need, domain_of_row),
+            view.columns.row_of_name,
+            alike_run_times(self._state, need.examples[0]),
+            reasons=reasons,
+            domain_of_row=domain_of_row,
+            uids=view.columns.uids,
+        )
+
+    def _supply(self, watched: _Watched) -> Supply | None:
+        """Return None if it is not known what evictions could free."""
+        context = self._trees.context("")
+        example = watched.need.examples[0]
+        if self._victims is None or not watched.evicts or not self._victims.exist_for(example):
+            return Supply(context, partial(rows_passing_filters, watched.filters) if watched.filters else None)
+        resources = [each for each in watched.need.amounts if isinstance(each, str)]
+        evictable = self._victims.evictable_for(example, resources)
+        return evictable and Supply(context, evictable=evictable)
+
+    # --- which events matter ----------------------------------------------------------------------------------------
+
+    def reach(self, entry: QueueEntry) -> Reach | None:
+        """Return the entry's reach, or None if affinity, spreading or a volume makes other candidates matter."""
+        tree = self._tree_of(entry)
+        if tree is None:
+            return None
+        context = self._trees.context("")
+        sizes = [(each.members[0], each.amounts) for each in TreeNeeds(context, tree).classes]
+        if len(sizes) > MAX_CLASSES**2:
+            return None  # the filters would block the event loop
+        if any(not context.is_independent(item) or _in_the_way(context.cycle(item)) for item, _amounts in sizes):
+            return None
+        return partial(self._could_use, sizes)
+
+    def _could_use(self, sizes: Sequence[tuple[Item, Mapping[Resource, int]]], candidate_uid: str) -> bool:
+        if candidate_uid not in self._state.candidates:
+            return True
+        return any(could_use(self._reader.new_cycle(item), amounts, candidate_uid) for item, amounts in sizes)
+
+
+def _in_the_way(cycle: Cycle) -> list[str]:
+    """Return the filters that reject a suitable row for something that is not counted, such as a host port."""
+    suitable = rows_passing_fixed_filters(cycle)
+    profile = cycle.profile
+    names = [each.NAME for each in profile.filters if not each.ROW_LOCAL or each.NAME in profile.custom_filters]
+    return [
+        name for name in names if name != DYNAMIC_RESOURCES and not rows_passing_filters({name}, cycle)[suitable].all()
+    ]
+
+
+def alike_run_times(state: ClusterState, item: Item) -> tuple[float, float]:
+    """Return the range of run times against which the same standing reservations count."""
+    seconds = item.max_run_time or inf
+    windows = [standing.window for standing in state.kept_places.standings_in(item.pool)]
+    too_short = max((window for window in windows if window < seconds), default=-inf)
+    return too_short, min((window for window in windows if window >= seconds), default=inf)

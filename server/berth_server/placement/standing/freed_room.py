@@ -1,0 +1,74 @@
+"""Lets waiting gangs gather freed capacity, although a count has spared them an attempt.
+
+For example, a gang needs four Nodes, and a second one is freed. The queue does not try the gang, but the gang must get
+that Node before a small Pod takes it. Gathering costs an evaluation. So it waits until an entry that could use the Node
+is about to be planned, or else for the next periodic check.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import cache, partial
+
+from berth_server.framework.contracts import PluginError
+from berth_server.groups.algorithm.bounds import could_use, count_copies_by_capacity
+from berth_server.groups.algorithm.context import Pause
+from berth_server.groups.model.assembly import ReadyTree
+from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.groups.trees import Trees
+from berth_server.placement.standing.creator import TRIES_A_CHECK
+from berth_server.placement.standing.rules import StandingRules
+from berth_server.queue.entry import QueueEntry
+
+
+class FreedRoom:
+    """Calls `gather` for the gangs that have a reservation or may get one, and of which a member fits."""
+
+    def __init__(
+        self, context: ContextParts, rules: StandingRules, gather: Callable[[ReadyTree, Pause], Awaitable[None]]
+    ) -> None:
+        self._reader = context.reader
+        self._state = context.state
+        self._queue = context.queue
+        self._ingest = context.ingest
+        self._trees = Trees(context.reader)
+        self._rules = rules
+        self._gather = gather
+        self._lock = asyncio.Lock()
+        """Gathering pauses, and no entry may take the room meanwhile."""
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether `hand_out` has anything to do, or to wait for."""
+        return bool(self._queue.gang_room) or self._lock.locked()
+
+    async def hand_out(self, pause: Pause, before: QueueEntry | None = None) -> None:
+        """Let gangs gather the room that the entry could take, or all room."""
+        async with self._lock:
+            tries_left = TRIES_A_CHECK
+            for entry in self._queue.gang_room.take(before, cache(partial(self._could_take, before))):
+                if self._state.kept_places.standing(entry.uid) is None:
+                    if not tries_left or not self._may_get_reservation(entry):
+                        continue
+                    tries_left -= 1
+                root = self._state.groups.get(entry.uid)
+                ready = root and await self._trees.assembled_in_steps(root, pause)
+                if isinstance(ready, ReadyTree):
+                    await self._gather(ready, pause)
+            self._ingest.flush_events()
+
+    def _may_get_reservation(self, entry: QueueEntry) -> bool:
+        ranked = self._rules.ranked_entry(entry, is_soft=True)
+        return self._rules.is_within_limit(ranked, is_soft=True, has_gathered=True)
+
+    def _could_take(self, entry: QueueEntry | None, place: str) -> bool:
+        item = None if entry is None else self._state.items.get(entry.uid)
+        if item is None or place not in self._state.candidates:
+            return True
+        cycle = self._reader.new_cycle(item)
+        try:
+            return (
+                could_use(cycle, {}, place)
+                and count_copies_by_capacity(cycle, 1).item(cycle.view.columns.row_of_uid[place]) > 0
+            )
+        except PluginError:
+            return False  # its attempt fails too
