@@ -61,7 +61,8 @@ class _Token(grpc.AuthMetadataPlugin):
         if self._is_pipe and self._token:
             # Most pipes are written once, but an agent may serve a new token to each reader.
             with suppress(OSError):
-                if self._path.is_fifo() and not self._path.is_symlink():  # /dev/fd/63 may be another pipe by now
+                is_named = self._path.is_fifo() and not self._path.is_symlink()  # /dev/fd/63 may be another pipe by now
+                if is_named and os.access(self._path, os.W_OK):  # `_read_pipe` needs that right to end its wait
                     return _read_pipe(self._path, _NEXT_WRITER_SECONDS).decode(errors="replace").strip()
             return self._token
         self._is_pipe = self._path.is_fifo()
