@@ -15,7 +15,7 @@ from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.updates import Update
-from berth_server.placement.standing.reach import reached_candidates
+from berth_server.placement.standing.reach import Reaches
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.state.events import StateEvent
 
@@ -54,9 +54,10 @@ class Concerns:
         """Look out for changes from now on. Call this before the planning, because that pauses."""
         basis = _Basis(self._inputs_of(recipient, closed), reach=set(), examples=[])
         self._unchanged[recipient.entry.uid] = basis
+        reaches = Reaches(self._reader)
         for member, *_equal in classify_by_spec(recipient.members):
             await pause()
-            basis.reach |= reached_candidates(self._reader, [member])
+            basis.reach |= reaches.of_items([member])
             basis.examples.append(self._reader.profile_of(member).with_defaults(member, self._state.view(member)))
             basis.reads_related = basis.reads_related or self._reads_related(member)
 

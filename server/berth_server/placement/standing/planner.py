@@ -2,7 +2,7 @@
 
 The recipient is the waiting item or tree of groups. `soonest_plan` finds its plan:
 
-1. Make a forecast of when each running item ends.
+1. Make a forecast of when each running item ends, and count from when on enough capacity is free.
 2. Evaluate the recipient, with the real filters, on the cluster as it would be after all of them have ended. If it does
    not fit even then, it has no plan. The Pods of services end only for a soft reservation, which blocks nobody.
 3. Bisect over the times at which items end, for the earliest at which the recipient fits. That placement is the plan.
@@ -27,6 +27,7 @@ import numpy as np
 from typing_extensions import override
 
 from berth_server.framework.contracts import PluginError
+from berth_server.framework.standing import capacity_not_kept
 from berth_server.groups.algorithm.context import Pause, PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.algorithm.likeness import classify_by_spec
@@ -47,7 +48,7 @@ from berth_server.placement.standing.forecast import (
     OutdatedError,
     declared_end,
 )
-from berth_server.placement.standing.reach import counted_requests, reached_rows
+from berth_server.placement.standing.reach import counted_requests, suitable_rows
 from berth_server.placement.standing.recipients import Recipient, fewest_needed
 from berth_server.state.cluster import ClusterState
 from berth_server.state.shortfall import shortfall_of
@@ -140,21 +141,55 @@ class StandingPlanner:
             forecast = forecast.within(within)
         if by_use:
             forecast = forecast.by_use()
-        is_blocker = await self._blocker_test_for(recipient)
+        times = await self._times_with_enough_capacity(forecast, recipient, closed)
+        if not times:
+            return None
 
         # Does the recipient fit once all capacity is free?
-        search = _PlanSearch(self._reader, self.pause, forecast, recipient, closed, blockers={})
+        search = _PlanSearch(self._reader, self.pause, forecast, times, recipient, closed, blockers={})
         time, placements = await search.earliest_placements()
         if placements:
             return self.plan_of(placements, time=time)
 
         # If not, does it fit once the blockers are gone, too?
+        is_blocker = await self._blocker_test_for(recipient)
         blockers = await forecast.blockers(is_blocker, self.pause)
         if not blockers:
             return None
-        search = _PlanSearch(self._reader, self.pause, forecast, recipient, closed, blockers)
+        search = _PlanSearch(self._reader, self.pause, forecast, times, recipient, closed, blockers)
         time, placements = await search.earliest_placements()
         return self.plan_of(placements, is_blocker, time) if placements else None
+
+    async def _times_with_enough_capacity(
+        self, forecast: Forecast, recipient: Recipient, closed: frozenset[str]
+    ) -> list[float]:
+        """Return the times that a count of the most numerous members does not rule out. Raises OutdatedError."""
+        times = [_BEFORE_ANY_END, *forecast.times()]
+        alike = max(classify_by_spec(recipient.members), key=len)
+        spare_members = len(recipient.members) - fewest_needed(recipient.tree)
+        needed = len(alike) - spare_members
+        if needed <= 0 or alike[0].pool not in self._state.pools:
+            return times
+
+        cycle = self._reader.new_cycle(alike[0])
+        columns = cycle.view.columns
+        is_open = suitable_rows(cycle)
+        is_open[[columns.row_of_uid[uid] for uid in closed if uid in columns.row_of_uid]] = False
+        amounts = requested_amounts(columns, counted_requests(cycle))
+        kept_for_others = cycle.view.free() - capacity_not_kept(cycle.profile, cycle.view)
+
+        low = 0
+        high = len(times)
+        while low < high:
+            await self.pause()
+            middle = (low + high) // 2
+            free = np.maximum(columns.capacity - kept_for_others - forecast.use_at(times[middle], columns), 0)
+            places = (free // np.maximum(amounts, 1)).min(axis=0, where=amounts > 0, initial=needed)
+            if places[is_open].sum() >= needed:
+                high = middle
+            else:
+                low = middle + 1
+        return times[low:]
 
     def plan_of(self, placements: _Placements, is_blocker: IsBlocker | None = None, time: float = inf) -> StandingPlan:
         """Return the plan, with the sum of what the members need on each candidate."""
@@ -237,6 +272,8 @@ class _PlanSearch(Frozen):
     reader: Reader
     pause: Pause
     forecast: Forecast
+    times: Sequence[float]
+    """Those worth a try, ascending."""
     recipient: Recipient
     closed: frozenset[str]
     blockers: Blockers
@@ -244,12 +281,12 @@ class _PlanSearch(Frozen):
 
     async def earliest_placements(self) -> tuple[float, _Placements]:
         """Return the earliest time at which the recipient fits, and where the members go: nowhere if it never fits."""
-        times = [_BEFORE_ANY_END, *self.forecast.times()]
+        times = self.times
+        low = 0
         high = len(times) - 1
-        # Usually only capacity decides, and one evaluation is enough.
-        low = await self._first_with_enough_capacity(times)
-        if 0 < low < high and (placements := await self._placements_at(times[low])):
-            return times[low], placements
+        # Where the count has ruled out the present, usually only capacity decides, and one evaluation is enough.
+        if high and times[0] != _BEFORE_ANY_END and (placements := await self._placements_at(times[0])):
+            return times[0], placements
 
         best = await self._placements_at(_AFTER_ALL_ENDS)
         if not best:
@@ -266,33 +303,6 @@ class _PlanSearch(Frozen):
             else:
                 low = middle + 1
         return times[high], best
-
-    async def _first_with_enough_capacity(self, times: Sequence[float]) -> int:
-        """Return the position of the first time that a count of the most numerous members does not rule out."""
-        members = self.recipient.members
-        alike = max(classify_by_spec(members), key=len)
-        needed = len(alike) - (len(members) - fewest_needed(self.recipient.tree))
-        cycle = self.reader.new_cycle(alike[0])
-        columns = cycle.view.columns
-        is_open = reached_rows(cycle)
-        is_open[[columns.row_of_uid[uid] for uid in self.closed if uid in columns.row_of_uid]] = False
-        if not is_open.any():
-            return 0
-        amounts = requested_amounts(columns, counted_requests(cycle))
-        capacity = columns.capacity - cycle.view.kept()
-
-        low = 0
-        high = len(times) - 1
-        while low < high:
-            await self.pause()
-            middle = (low + high) // 2
-            free = np.maximum(capacity - self.forecast.use_at(times[middle], columns), 0)
-            places = (free // np.maximum(amounts, 1)).min(axis=0, where=amounts > 0, initial=len(alike))
-            if places[is_open].sum() >= needed:
-                high = middle
-            else:
-                low = middle + 1
-        return low
 
     async def _placements_at(self, time: float) -> _Placements:
         """Return where the members go at this time of the forecast, or nothing if the recipient does not fit."""

@@ -5,24 +5,26 @@ Nodes are its *rivals*, and count towards its `maxReservations`.
 """
 
 from collections.abc import Hashable, Iterable, Sequence
+from contextlib import suppress
 from itertools import compress
-from math import inf
 from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import FEASIBLE, PluginError
-from berth_server.framework.cycle import ALL, Cycle
-from berth_server.framework.cycle_state import guarded
+from berth_server.framework.contracts import PluginError
+from berth_server.framework.cycle import Cycle
+from berth_server.framework.fast_paths import CountsDevices
+from berth_server.groups.algorithm.bounds import device_types_of_resources, rows_passing_fixed_filters
 from berth_server.groups.algorithm.likeness import classify_by_spec
 from berth_server.groups.model.assembly import members_below
-from berth_server.kinds.pod.devices.extended import delegated_resources
+from berth_server.kinds.pod.devices.extended import nodes_lacking_resource
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.item import Item, Requests, is_waiting
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.prospect import RunProspect
 from berth_server.state.kept_places import Standing
+from berth_server.state.pool import Int64s
 
 _MAX_EXAMPLES: Final = 8
 """So many different workers stand for a tree, because the test of the limit cannot pause."""
@@ -31,18 +33,18 @@ _MAX_EXAMPLES: Final = 8
 class Reaches:
     """Knows the reach of the waiting entries, and so which reservations are their rivals.
 
-    Thousands of entries may ask in each check. So a reach is kept for `seconds`, unless the candidates change.
+    Thousands of entries may ask in each check, so a reach is kept until the candidates change. Members, claims and
+    devices change too: use a new instance from time to time.
     """
 
-    def __init__(self, reader: Reader, seconds: float) -> None:
-        self._seconds = seconds
+    def __init__(self, reader: Reader) -> None:
         self._reader = reader
         self._state = reader.state
         self._known: dict[Hashable, _Known] = {}
         """By the UID of a tree, or the template of an item."""
         self._distinct: dict[Hashable, frozenset[str]] = {}
         """Entries that reach the same rows share one set."""
-        self._expires_at = -inf
+        self._devices: dict[Hashable, Int64s] = {}
 
     def is_rival(self, standing: Standing, entry_uid: str) -> bool:
         """Whether a reservation is on a candidate that the entry could use."""
@@ -59,17 +61,9 @@ class Reaches:
         known = self._known.get(key)
         if known is None or known.generations != self._generations_of(known.examples):
             examples = self._workers_of(uid) if item is None else [item]
-            known = _Known(examples, self._generations_of(examples), self._shared_reach_of(examples))
+            known = _Known(examples, self._generations_of(examples), self.of_items(examples))
             self._known[key] = known
         return known.reach
-
-    def forget_expired(self) -> None:
-        """Forget all reaches from time to time, because members, claims and devices change too."""
-        now = self._reader.clock.monotonic()
-        if now >= self._expires_at:
-            self._expires_at = now + self._seconds
-            self._known.clear()
-            self._distinct.clear()
 
     def _workers_of(self, root_uid: str) -> list[Item]:
         """Return examples of the members that need devices, or else of the most numerous.
@@ -88,16 +82,35 @@ class Reaches:
         pools = (self._state.pools.get(item.pool) for item in items)
         return tuple((pool.columns().epoch, pool.facet_generation) for pool in pools if pool)
 
-    def _shared_reach_of(self, items: Sequence[Item]) -> frozenset[str]:
+    def of_items(self, items: Sequence[Item]) -> frozenset[str]:
+        """Return the UIDs of the candidates that any of the items reaches."""
         cycles = map(self._reader.new_cycle, items)
-        masks = [(cycle.view.columns, self._usable_rows(cycle)) for cycle in cycles]
+        masks = [(cycle.view.columns, self._reached_rows(cycle)) for cycle in cycles]
         key = frozenset((columns.epoch, mask.tobytes()) for columns, mask in masks)
         if key not in self._distinct:
             self._distinct[key] = frozenset(uid for columns, mask in masks for uid in compress(columns.uids, mask))
         return self._distinct[key]
 
-    def _usable_rows(self, cycle: Cycle) -> NDArray[np.bool_]:
-        return RunProspect(self._reader, cycle.item).is_usable if cycle.item.pool.is_of_runs else reached_rows(cycle)
+    def _reached_rows(self, cycle: Cycle) -> NDArray[np.bool_]:
+        item = cycle.item
+        if item.pool.is_of_runs:
+            return RunProspect(self._reader, item).is_usable
+        is_reached = suitable_rows(cycle)
+        if counter := cycle.profile.device_counter:
+            for device_type, count in counter.devices_needed(item, cycle.view).items():
+                if count:
+                    is_reached &= self._count_all(counter, device_type, cycle) >= count
+            for resource, device_type in counter.provided_resources(item, cycle.view).items():
+                has_devices = self._count_all(counter, device_type, cycle) > 0
+                is_reached &= has_devices | ~nodes_lacking_resource(cycle.view, resource)
+        return is_reached
+
+    def _count_all(self, counter: CountsDevices, device_type: Hashable, cycle: Cycle) -> Int64s:
+        """Count the devices of a type on each row, used or not."""
+        key = cycle.view.columns.epoch, device_type
+        if key not in self._devices:
+            self._devices[key] = counter.count_devices(device_type, cycle.item, cycle.view, stays=lambda _uid: False)
+        return self._devices[key]
 
 
 class _Known(NamedTuple):
@@ -111,36 +124,20 @@ def _needs_devices(item: Item) -> bool:
     return not item.pool.is_of_runs and bool(needs_of(item).extended or needs_of(item).resource_claims)
 
 
-def reached_candidates(reader: Reader, items: Iterable[Item]) -> frozenset[str]:
-    """Return the UIDs of the candidates that any of the items reaches."""
-    uids: set[str] = set()
-    for item in items:
-        cycle = reader.new_cycle(item)
-        uids.update(compress(cycle.view.columns.uids, reached_rows(cycle).tolist()))
-    return frozenset(uids)
-
-
-def reached_rows(cycle: Cycle) -> NDArray[np.bool_]:
+def suitable_rows(cycle: Cycle) -> NDArray[np.bool_]:
     """Return for each row whether its labels, taints and size suit the cycle's item."""
-    item = cycle.item
-    view = cycle.view
-    is_reached = np.ones(len(view.columns), np.bool_)
+    columns = cycle.view.columns
+    is_suitable = np.ones(len(columns), np.bool_)
     for resource, amount in counted_requests(cycle):
-        index = view.columns.resources.get(resource)
-        is_reached &= index is not None and view.columns.capacity[index] >= amount
-    try:
-        for plugin in cycle.profile.filters:
-            is_fixed = plugin.NAME in cycle.profile.fixed
-            prepared = guarded(plugin.NAME, plugin.prepare, item, view) if is_fixed else None
-            if prepared is not None:
-                is_reached &= guarded(plugin.NAME, plugin.filter, prepared, view, ALL) == FEASIBLE
-    except PluginError:
-        pass  # the item's own attempt reports that
-    return is_reached
+        index = columns.resources.get(resource)
+        is_suitable &= index is not None and columns.capacity[index] >= amount
+    with suppress(PluginError):  # the item's own attempt reports that
+        is_suitable &= rows_passing_fixed_filters(cycle)
+    return is_suitable
 
 
 def counted_requests(cycle: Cycle) -> Requests:
     """Return the requests that only the capacity of a candidate can meet, and no device."""
-    item = cycle.item
-    by_devices = () if item.pool.is_of_runs else delegated_resources(item, cycle.view)
-    return tuple((name, amount) for name, amount in cycle.profile.checked_requests(item) if name not in by_devices)
+    by_devices = device_types_of_resources(cycle)
+    requests = cycle.profile.checked_requests(cycle.item)
+    return tuple((resource, amount) for resource, amount in requests if resource not in by_devices)

@@ -47,7 +47,8 @@ class StandingRules:
         self._clock = context.reader.clock
         self._kept_places = context.state.kept_places
         self._queue = context.queue
-        self._reaches = Reaches(context.reader, REVIEW_SECONDS)
+        self._reaches = Reaches(context.reader)
+        self._reaches_since = self._clock.monotonic()
         self._passed_over_until: dict[tuple[str, bool], float] = {}
         """Until when an entry that got no reservation is passed over, by (UID, is_soft). In monotonic seconds."""
         self._given_up_at: dict[tuple[str, bool], int] = {}
@@ -225,7 +226,9 @@ class StandingRules:
     def forget_expired(self) -> None:
         """Forget the failures whose time is over, and the given-up reservations of entries that have left the queue."""
         now = self._clock.monotonic()
-        self._reaches.forget_expired()
+        if now >= self._reaches_since + REVIEW_SECONDS:
+            self._reaches = Reaches(self._reader)
+            self._reaches_since = now
         has_candidate_opened = self.patience.expire(now, self.config.give_up_after)
         if has_candidate_opened:
             self.retry_passed_over()
