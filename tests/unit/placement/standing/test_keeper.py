@@ -20,6 +20,7 @@ from berth_server.placement.standing.rules import PERIOD_SECONDS
 from testkit.builders import NOW, ago
 from testkit.calls.holders import avoiding
 from testkit.groups.group_objects import RACK, composite, member_pod, pod_group, stage
+from testkit.objects.devices import DRIVER, allocated, device_claim, device_class, device_slice, selectors, uses
 from testkit.pods import node_json, pod_json
 
 ON = QueueConfig(reserve_after=30.0, give_up_after=100.0)
@@ -272,6 +273,43 @@ async def test_only_the_reservations_of_rivals_count(racks, want, size):
     for _ in racks:
         await checked(harness, config=config)
     assert [each.name for each in harness.service.state.kept_places.standings] == want
+
+
+def gpu_in_use(node, age=60):
+    """Build a Node whose only GPU is of the type `node[0]`, and the Pod that has claimed it."""
+    pod = on(node, age=age, resourceClaims=uses(f"on-{node}"))
+    devices = device_slice(node, attributes={"type": {"string": node[0]}})
+    return [*nodes(node), devices, pod, allocated(device_claim(f"on-{node}"), node, users=[pod])]
+
+
+def claiming(name, gpu_type, build=pod_json):
+    pod = build(name, resourceClaims=uses(name))
+    claim = device_claim(name, selectors=selectors(f"device.attributes['{DRIVER}'].type == '{gpu_type}'"))
+    owner = {"apiVersion": "v1", "kind": "Pod", "name": name, "uid": pod["metadata"]["uid"], "controller": True}
+    claim["metadata"]["ownerReferences"] = [owner]
+    return [pod, claim]
+
+
+async def test_claims_for_different_types_of_gpu_are_no_rivals():
+    cluster = [device_class(), *gpu_in_use("a1"), *gpu_in_use("a2"), *gpu_in_use("b1")]
+    harness = await stage(*cluster, *claiming("x", "a"), *claiming("y", "a"), *claiming("z", "b"))
+    for _ in "xyz":
+        await checked(harness, config=replace(ON, max_reservations=1))
+    assert places(harness) == {"x": ["a1"], "z": ["b1"]}
+
+
+async def test_a_freed_device_goes_to_the_gang():
+    cluster = [device_class(), *gpu_in_use("a1"), *gpu_in_use("a2"), *gpu_in_use("a3", age=9000)]
+    members = [*claiming("g0", "a", member_pod), *claiming("g1", "a", member_pod)]
+    harness = await checked(await stage(*cluster, pod_group(age=90), *members))
+    assert places(harness) == {"g": ["a1", "a2"]}
+    harness.api.load(claiming("later", "a"))
+    await harness.drive()
+    await harness.delete("Pod", "on-a3")
+    await harness.delete("ResourceClaim", "on-a3")
+    await harness.drive()
+    assert places(harness) == {"g": ["a2", "a3"]}
+    assert not harness.service.state.items["ns/later"].assigned
 
 
 async def test_reservations_without_rivals_are_bounded_too(monkeypatch):
