@@ -1,5 +1,12 @@
-"""The driver of `berth-server drive --four-calls`, which calls Filter, Score, Reserve and Bind for each item."""
+"""The driver of `berth-server drive --four-calls`, which calls Filter, Score, Reserve and Bind for each item.
 
+Each Score must see the reservation of the item before it, so items are decided one by one. That would take three round
+trips for each. But a stream answers the calls of attempts in order, so the Reserve of one Run can share a round trip
+with the Filter and Score of the next. Binds overlap as in `loop`.
+"""
+
+import asyncio
+from functools import cached_property
 from typing import Final
 
 from typing_extensions import override
@@ -16,21 +23,39 @@ _CONFLICTS: Final = frozenset({Reason.RESERVATION_CONFLICT, Reason.STALE_TARGET,
 
 
 class FourCallDriver(Driver):
-    """Decides one item at a time, because each Score must see the reservation before it. Binds still overlap."""
+    """A Driver that does not call Plan."""
 
     @override
     async def _place_item(self, popped: PoppedItem) -> None:
-        async with self._plan_order.exclusive_lock():
+        """Filter, Score, Reserve and Bind. If the candidate is lost in between, start again."""
+        # Only for Runs does the server hold back the later items after a conflict.
+        may_overlap = self._pipelined and popped.is_independent and popped.item.kind == "Run"
+        async with self._plan_order.shared_lock() if may_overlap else self._plan_order.exclusive_lock():
             for _ in range(TRIES):
-                if not await self._filter(popped):
+                async with self._choosing:
+                    if may_overlap:
+                        feasible, chosen = await asyncio.gather(self._filter(popped), self._score(popped))
+                    else:
+                        feasible = await self._filter(popped)
+                        chosen = await self._score(popped) if feasible else None
+                if not feasible:
                     return  # the server has recorded why, and what will wake the item
-                chosen = await self._score(popped)
                 reservation_id = await self._reserve(popped, chosen) if chosen else None
                 if reservation_id:
                     break
-            else:
-                return  # the item keeps its position in the queue
-        await self._bind(popped, reservation_id)
+        if reservation_id:
+            await self._bind(popped, reservation_id)
+
+    @cached_property
+    def _choosing(self) -> asyncio.Lock:
+        """Lets one item at a time choose. Its Reserve is sent before the next item's task can run."""
+        return asyncio.Lock()
+
+    @override
+    async def step(self, *, wait: float) -> int:
+        async with self._choosing:
+            pass  # pop no further while items wait to choose, or an urgent one would come after all of them
+        return await super().step(wait=wait)
 
     async def _filter(self, popped: PoppedItem) -> int:
         """Return how many candidates can take the item."""

@@ -62,6 +62,16 @@ class Call:
             return not self.message.filter.attempt_id
         return reserves_nothing(self.message.plan) if self.verb == PLAN else self.verb == "score"
 
+    def continues(self, previous: "Call") -> bool:
+        """Whether this call forms a series with the one before it, so that both are answered in one message."""
+        message = self.message
+        before = previous.message
+        if self.verb == "filter":
+            return bool(before.reserve.attempt_id and message.filter.attempt_id)
+        if self.verb == "score":
+            return bool(before.filter.attempt_id) and message.score.item == before.filter.item
+        return self.verb == previous.verb == PLAN
+
     def time_out(self) -> None:
         """End the call at its deadline. A call that already has an error, such as an invalid field, reports that."""
         if self.error is None:

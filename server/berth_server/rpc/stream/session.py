@@ -8,7 +8,7 @@ Three kinds of task share the work:
    message, because sending a message costs more than adding an answer to it.
 
 Calls about the same item run in stream order, and all others run concurrently. Adjacent plans of one message are a
-*series*: they share a task, which runs them one after the other.
+*series*: they share a task, which runs them one after the other. So are a driver's Reserve, Filter and Score.
 
 Each call has a timeout, which counts from the arrival of its message. A series uses one timer for adjacent calls with
 equal timeouts. When the timer fires, the call that it has interrupted is answered with DEADLINE_EXCEEDED, and the rest
@@ -18,7 +18,6 @@ of the series goes on under a new timer.
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Sequence
-from itertools import groupby
 from typing import Final
 
 from berth.v1 import queue_service_pb2 as pb
@@ -32,7 +31,7 @@ from berth_server.rpc.read_line import Origin
 from berth_server.rpc.stream.call import Call
 from berth_server.rpc.stream.call_ordering import CallOrdering
 from berth_server.rpc.stream.rules import StreamRules
-from berth_server.rpc.stream.verbs import PLAN, verbs_of
+from berth_server.rpc.stream.verbs import verbs_of
 
 MAX_CALLS: Final = 256
 """The most calls in progress on one stream, and the most in one message."""
@@ -147,13 +146,15 @@ class StreamSession:
         return [Call(call_message, now, default_timeout) for call_message in message.calls]
 
     def _start_calls(self, calls: Sequence[Call]) -> None:
-        """Start the calls of one message: one task for each call, except that adjacent plans share a task."""
-        for verb, adjacent_calls in groupby(calls, key=lambda call: call.verb):
-            if verb == PLAN:
-                self._start_task(list(adjacent_calls))
+        """Start the calls of one message, with one task for each call or series."""
+        series: list[list[Call]] = []
+        for call in calls:
+            if series and call.continues(series[-1][-1]):
+                series[-1].append(call)
             else:
-                for call in adjacent_calls:
-                    self._start_task([call])
+                series.append([call])
+        for adjacent_calls in series:
+            self._start_task(adjacent_calls)
 
     def _start_task(self, calls: Sequence[Call]) -> None:
         """Start one task for `calls`. The task first waits for the earlier calls about the same items.
