@@ -53,6 +53,8 @@ def main() -> None:
         sys.stdout.write("wheel[ui]: serves its pages\n")
 
         _run(home, "bin/pip", "install", "--no-compile", f"{wheel}[cli,server]")
+        comments = "from berth_server.rpc.reflection import _comments_by_file; print(_comments_by_file())"
+        assert "Pop takes the next items" in _run(home, "bin/python", "-c", comments)
         sys.stdout.write(f"wheel[cli,server], Berth's chart on the demo:\n{_first_run(home)}")
         _run(home, "bin/pip", "uninstall", "--yes", "berth-scheduler")
         _run(home, "bin/pip", "install", "--no-compile", _git_requirement(home))

@@ -44,3 +44,14 @@ def test_drivers_and_standbys_pass_the_network_policy(chart):
 def test_a_driver_that_could_not_work_is_refused(chart, values):
     with pytest.raises(RefusedError, match="driver: remote"):
         chart.render(REMOTE | values)
+
+
+def test_the_four_calls_add_only_the_rights_to_read(chart):
+    usual = chart.render(REMOTE).rights("ClusterRole", "berth-driver")
+    added = {(API_GROUP, each.resource, each.verb) for each in (rights.READ, rights.CANDIDATES)}
+    assert chart.render(REMOTE | {"driverFourCalls": True}).rights("ClusterRole", "berth-driver") == usual | added
+
+
+def test_the_four_calls_need_the_separate_driver(chart):
+    with pytest.raises(RefusedError, match="set driver to remote"):
+        chart.render({"driverFourCalls": True})

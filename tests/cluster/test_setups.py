@@ -3,7 +3,6 @@
 Neither doctor and no alert finds fault with it.
 """
 
-import base64
 import re
 import subprocess
 import time
@@ -15,7 +14,7 @@ import yaml
 
 from berth_server.app.doctor import KRUNTIMES_LEASE
 from testkit.chart.alerts import continued, judged, scrape
-from testkit.chart.installed import NAMESPACE, PATIENT_LEASE, account_token, server_kubeconfig
+from testkit.chart.installed import NAMESPACE, PATIENT_LEASE, account_token, server_kubeconfig, write_server_files
 from testkit.chart.setups import FILES, PAGE
 from testkit.cluster.creating import DEFAULT_PODS, add_node, add_pod
 from testkit.cluster.processes import CRDS
@@ -36,10 +35,7 @@ def installed(chart, cluster, name, folder):
     """
     values = yaml.safe_load(FILES[name].read_text())
     rendered = chart.install(cluster.kubeconfig(), NAMESPACE, values)
-    for file, data in rendered["Secret"]["data"].items():
-        (folder / file).write_bytes(base64.b64decode(data))
-    for file, text in rendered.named("ConfigMap", "berth")["data"].items():
-        (folder / file).write_text(re.sub(r"/etc/berth/\w+", str(folder), text).replace("[::]:8888", ANY_PORT))
+    write_server_files(rendered, folder)
     (folder / "token").write_text(account_token(cluster, "berth-viewer", "berth"))
     flags = ("--config", str(folder / "berth.yaml"), "--kubeconfig", server_kubeconfig(cluster, folder))
     metrics = f"127.0.0.1:{free_port()}"

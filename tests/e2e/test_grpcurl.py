@@ -60,6 +60,20 @@ def test_it_describes_a_method_and_its_request(grpcurl: str, address: str) -> No
     assert "repeated string candidates = 4;" in call(grpcurl, address, "describe", "berth.v1.ScoreRequest")
 
 
+@pytest.mark.parametrize(
+    ("symbol", "want"),
+    [
+        pytest.param("PlacementService", "// Chooses a candidate for an item", id="service"),
+        pytest.param("QueueService.Pop", "// Pop takes the next items", id="method"),
+        pytest.param("ScoreRequest", "// The most rows to return.", id="message"),
+        pytest.param("Diagnosis.feasible", "// How many candidates can take the item.", id="field"),
+        pytest.param("BindOutcome", "// The item was on that candidate already.", id="enum"),
+    ],
+)
+def test_it_shows_the_comments(grpcurl, address, symbol, want):
+    assert want in call(grpcurl, address, "describe", f"berth.v1.{symbol}")
+
+
 @pytest.mark.parametrize("name", [pytest.param("etl-orders", id="waiting"), pytest.param("train-llm", id="placed")])
 def test_it_prints_the_scores_of_every_plugin(name: str, grpcurl: str, address: str) -> None:
     """For both a pending and an assigned Run, each candidate's total is the sum of its weighted scores."""

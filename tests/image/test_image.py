@@ -75,6 +75,11 @@ def test_it_evaluates_device_selectors(image: Image) -> None:
     assert image.run("-c", script, entrypoint="python3").strip() == "compiled"
 
 
+def test_it_has_the_comments_for_reflection(image: Image) -> None:
+    script = "from berth_server.rpc.reflection import _comments_by_file; print(_comments_by_file())"
+    assert "Pop takes the next items" in image.run("-c", script, entrypoint="python3")
+
+
 def test_it_serves(image: Image) -> None:
     """The server and the CLI work read-only, as non-root and without capabilities. SIGTERM stops the server."""
     assert image.run("--version").startswith("berth-server")

@@ -1,5 +1,6 @@
 """Authorization of every RPC on a real server: the required permission, its namespace, and redaction."""
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,7 @@ from grpc_reflection.v1alpha import reflection_pb2_grpc
 from berth.stream import VERBS
 from berth.v1.queue_service_pb2 import DriveRequest
 from berth_server.api.requests import ReleaseGroupRequest
+from berth_server.api.verdict import FITS, NO_NAMED_CANDIDATE_FITS
 from berth_server.objects.access import Right, User
 from berth_server.rpc.method_rights import RIGHTS
 from testkit.rpc.errors import details_of
@@ -318,3 +320,36 @@ async def test_a_drain_takes_the_right_to_list_items() -> None:
             await server.call("Simulate", request)
         server.may(READ, Right("list", "candidates"), Right("list", "items"))
         await server.call("Simulate", request)
+
+
+@pytest.mark.parametrize(
+    ("rpc", "fields", "rights"),
+    [
+        pytest.param("Filter", {}, {READ, RESERVE, Right("update", "queue")}, id="Filter"),
+        pytest.param("Reserve", {"candidate": CANDIDATE}, {RESERVE, Right("update", "queue")}, id="Reserve"),
+    ],
+)
+async def test_an_attempt_takes_a_drivers_rights(rpc, fields, rights):
+    request = {"item": ITEM, "attemptId": "x", **fields}
+    async with guarded() as server:
+        for lacking in rights:
+            server.may(*rights - {lacking})
+            with pytest.raises(grpc.aio.AioRpcError, match="PERMISSION_DENIED"):
+                await server.call(rpc, request)
+        assert not server.rig.service.asked
+        server.may(*rights)
+        await server.call(rpc, request)
+        assert server.rig.service.asked
+
+
+async def test_the_reasons_of_a_score_are_withheld_with_its_rows(monkeypatch):
+    async with guarded() as server:
+        score = server.rig.service.score
+
+        async def with_reasons(request):
+            verdict = replace(FITS, reason=NO_NAMED_CANDIDATE_FITS, message="secret")
+            return replace(await score(request), chosen_because="secret", verdict=verdict)
+
+        monkeypatch.setattr(server.rig.service, "score", with_reasons)
+        server.may(READ)
+        assert "secret" not in str(await server.call("Score", {"item": ITEM, "brief": True}))

@@ -5,6 +5,9 @@ import pytest
 from berth import listing
 from berth.testing import Cluster
 from examples.run_driver import drive_once
+from testkit import cli
+from testkit.builders import runtime_pod
+from testkit.groups.group_objects import member_run, pod_group
 from testkit.paths import QUICKSTART, ROOT
 
 
@@ -31,6 +34,14 @@ def test_it_places_as_the_built_in_driver_does(capsys):
     printed = set(capsys.readouterr().out.splitlines())
     assert len(printed) > 30
     assert printed == placed
+
+
+@pytest.mark.costly
+def test_it_places_a_gang(tmp_path):
+    files = cli.Cluster(tmp_path, runtime_pod("p1"), pod_group("g"), member_run("g1"), member_run("g2"))
+    with Cluster(files.path) as cluster:
+        assert drive_once(cluster.client, wait=5)
+        assert list(outcomes(cluster.client).values())[:2] == [("Scheduled", "p1")] * 2
 
 
 def test_it_is_short():

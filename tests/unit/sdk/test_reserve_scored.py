@@ -2,10 +2,16 @@
 
 import pytest
 
+import berth
 from berth.errors import BerthError, NotPlacedError
-from testkit.builders import run, runtime_pod
+from berth_server.objects.candidate import PoolKey
+from berth_server.objects.related import Related
+from berth_server.state.refusals import REFUSAL, RefusedPlace
+from testkit.builders import run, runtime_pod, workspace
 from testkit.harness import Harness
+from testkit.pods import node_json, pod_json
 from testkit.rpc.served_harness import connected
+from testkit.victims.preempting import Preempting
 
 
 @pytest.mark.parametrize("brief", [False, True], ids=["full", "brief"])
@@ -49,3 +55,46 @@ async def test_brief_rows_escape_control_characters():
         for ask in (client.filter, client.score):
             [line] = (await ask("ns/a", brief=True)).brief
             assert line.startswith(r"p\x1b\x9b\u202e\n: ")
+
+
+@pytest.mark.parametrize("brief", [False, True], ids=["full", "brief"])
+async def test_the_verdict_says_why_no_named_candidate_fits(brief):
+    async with connected(
+        await Harness(runtime_pod(), runtime_pod("full", capacity={"runs": 1}), run(requests={"runs": 2})).start()
+    ) as client:
+        scored = await client.score("ns/a", candidates=["full", "absent"], brief=brief)
+    assert scored.verdict.message == "none of the named candidates fits: 1 InsufficientCapacity, 1 not in the pool"
+
+
+@pytest.mark.parametrize(
+    ("named", "want"),
+    [
+        pytest.param([], "b", id="the whole pool"),
+        pytest.param(["a", "b"], "b", id="with the best"),
+        pytest.param(["a", "c"], "c", id="without the best"),
+        pytest.param(["a"], "a", id="no other"),
+    ],
+)
+@pytest.mark.parametrize("rule", ["has more workspaces", "has recently refused"])
+async def test_score_says_why_it_passes_over_its_top_row(rule, named, want):
+    harness = await Harness(*map(runtime_pod, "abc"), run("r", mode={"session": {}})).start()
+    if rule == "has more workspaces":
+        harness.put(workspace(bound="a"))
+        harness.pump()
+    else:
+        place = RefusedPlace("ns/a", ("Run/r",))
+        harness.service.state.put_related(Related(PoolKey("Run", "", ""), REFUSAL, "ns", "x", "", 1, value=place))
+    async with connected(harness) as client:
+        scored = await client.score("ns/r", candidates=named)
+        brief = await client.score("ns/r", candidates=named, brief=True)
+    assert (scored.rows[0].candidate.name, scored.chosen.name) == ("a", want)
+    assert scored.chosen_because.startswith(f"a {rule}") == (want != "a")
+    assert (f"(not chosen: a {rule}" in brief.brief[0]) == (want != "a")
+
+
+async def test_score_names_a_nomination():
+    pod = pod_json("web")
+    pod["status"]["nominatedNodeName"] = "n2"
+    async with connected(await Preempting(node_json("n1"), node_json("n2"), pod).start()) as client:
+        scored = await client.score(berth.pod("web", namespace="ns"), limit=1)
+    assert (scored.chosen.name, scored.chosen_because) == ("n2", "the Pod is nominated to n2")

@@ -1,0 +1,77 @@
+"""The chart's driver with `--four-calls`, over TLS and with only the chart's rights, on a real API server."""
+
+import asyncio
+import signal
+import subprocess
+from contextlib import ExitStack
+
+import pytest
+
+from testkit.chart.installed import NAMESPACE, PATIENT_LEASE, account_token, server_kubeconfig, write_server_files
+from testkit.cluster.api import admin
+from testkit.cluster.gangs import create_gang, create_rack
+from testkit.cluster.kruntimes import beating, in_parallel, run_manifest
+from testkit.cluster.observer import observing, until_phase
+from testkit.cluster.processes import CRDS
+from testkit.e2e.process import ANY_PORT, process
+from testkit.programs.ports import free_port
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
+VALUES = {"driver": "remote", "driverFourCalls": True, "kinds": {"run": {"mode": "schedule"}}}
+SLOTS = 60
+BACKLOG = 40
+GANG = 4
+
+
+@pytest.fixture
+def start(chart, tools, bare_cluster, tmp_path):
+    """Install the chart. No kubelet runs, so yield functions that start a server and the driver here."""
+    for words in (["apply", "-f", CRDS], ["wait", "crd", "--all", "--for", "condition=Established"]):
+        subprocess.run([tools.kubectl, "--kubeconfig", bare_cluster.kubeconfig(), *words], check=True)
+    rendered = chart.install(bare_cluster.kubeconfig(), NAMESPACE, VALUES)
+    write_server_files(rendered, tmp_path)
+    (tmp_path / "token").write_text(account_token(bare_cluster, "berth-driver", "berth"))
+    source = ("--config", str(tmp_path / "berth.yaml"), "--kubeconfig", server_kubeconfig(bare_cluster, tmp_path))
+    (container,) = rendered.named("Deployment", "berth-driver")["spec"]["template"]["spec"]["containers"]
+    verb, _target, *flags = (word.replace("/etc/berth", str(tmp_path)) for word in container["args"])
+    assert "--four-calls" in flags
+
+    with ExitStack() as stack:
+
+        def server():
+            address = f"127.0.0.1:{free_port()}"
+            ports = ("--listen", address, "--advertise-address", address, "--health-listen", ANY_PORT)
+            started = stack.enter_context(process(*source, *ports, "--metrics-listen", "off", *PATIENT_LEASE))
+            started.until_serving()
+            return started
+
+        yield server, lambda target: stack.enter_context(process("--target", target, *flags, verb=verb))
+
+
+async def test_a_burst_a_backlog_a_failover_and_a_gang(bare_cluster, start):
+    start_server, start_driver = start
+    leader = await asyncio.to_thread(start_server)
+    await asyncio.to_thread(leader.until, "leading")
+    standby = await asyncio.to_thread(start_server)
+    async with admin(bare_cluster) as api, observing(bare_cluster) as observer:
+        namespace = await api.new_namespace()
+        pods = await create_rack(api, namespace, 1, SLOTS)
+        observer.knows(*pods)
+        async with beating(api, pods):
+            await in_parallel(api.create(run_manifest(namespace, f"burst-{n}")) for n in range(SLOTS))
+            driver = start_driver(standby.listen[0])  # a Service may pick either replica
+            await until_phase(observer, "Scheduled", SLOTS)
+
+            await in_parallel(api.create(run_manifest(namespace, f"backlog-{n}")) for n in range(BACKLOG))
+            for number in range(SLOTS):
+                await api.patch("Run", namespace, f"burst-{number}", {"status": {"phase": "Succeeded"}})
+                if number == BACKLOG // 2:
+                    leader.signal(signal.SIGTERM)
+            await asyncio.to_thread(standby.until, "leading")
+            await until_phase(observer, "Succeeded", SLOTS)
+            await until_phase(observer, "Scheduled", BACKLOG)
+
+            await create_gang(api, namespace, "g", GANG)
+            await until_phase(observer, "Scheduled", BACKLOG + GANG)
+        assert list(observer.judge().values()) == [1] * (SLOTS + BACKLOG + GANG)
+    assert not [line for line in driver.warnings() if line.get("reason") == "PERMISSION_DENIED"]
