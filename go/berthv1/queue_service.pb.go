@@ -644,6 +644,7 @@ type DriveCall_Done struct {
 }
 
 type DriveCall_Filter struct {
+	// Filters and Reserves with an `attempt_id` are decided in stream order, as such plans are.
 	Filter *FilterRequest `protobuf:"bytes,5,opt,name=filter,proto3,oneof"`
 }
 

@@ -40,7 +40,7 @@ def start(chart, tools, bare_cluster, tmp_path):
 
         def server():
             address = f"127.0.0.1:{free_port()}"
-            ports = ("--listen", address, "--advertise-address", address, "--health-listen", ANY_PORT)
+            ports = ("--listen", address, "--advertise", address, "--health-listen", ANY_PORT)
             started = stack.enter_context(process(*source, *ports, "--metrics-listen", "off", *PATIENT_LEASE))
             started.until_serving()
             return started

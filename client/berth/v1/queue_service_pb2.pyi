@@ -310,7 +310,9 @@ class DriveCall(_message.Message):
     @_builtins.property
     def done(self) -> Global___DoneRequest: ...
     @_builtins.property
-    def filter(self) -> _placement_service_pb2.FilterRequest: ...
+    def filter(self) -> _placement_service_pb2.FilterRequest:
+        """Filters and Reserves with an `attempt_id` are decided in stream order, as such plans are."""
+
     @_builtins.property
     def score(self) -> _placement_service_pb2.ScoreRequest: ...
     @_builtins.property

@@ -19,7 +19,6 @@ from testkit.rpc.remote_driver import CHANNELS, LEASE, drive
 from testkit.rpc.served_harness import connected
 
 COUNTERS = (
-    "berth_filter_rejections_total",
     "kruntimes_scheduler_filter_rejections_total",
     "kruntimes_scheduler_sync_total",
 )

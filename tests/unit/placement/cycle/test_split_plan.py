@@ -130,10 +130,12 @@ async def test_room_is_kept_for_an_urgent_session(call):
     harness.put(team_run("task", age=0))
     harness.pump()
     (key,) = await pop(harness)
-    if call is filter_:
-        assert (await call(harness, key)).feasible == 0
-    else:
-        assert (await refusal(call(harness, key))).reason is Reason.RESERVATION_CONFLICT
+    assert not harness.service.state.kept_places.standings
+    assert (await refusal(call(harness, key))).reason is Reason.RESERVATION_CONFLICT
+    assert [standing.name for standing in harness.service.state.kept_places.standings] == ["session"]
+    await harness.service.done(key.attempt_id)
+    await harness.drive()
+    assert harness.status("task")["phase"] == "Pending"
 
 
 @pytest.mark.parametrize("spare", [[], [P2]], ids=["Filter found nothing", "Filter found another Pod"])
