@@ -4,7 +4,7 @@
 |---|---|
 | ORDER | A place goes to the first Run that fits. |
 | URGENT | No lower priority takes a slot while a large Run that could use the slot has nothing kept for it. |
-| KEPT | Nothing is kept for a Run that needs only a slot, and at most `maxReservations` places are kept. |
+| KEPT | Nothing is kept for a Run that needs only a slot, or beyond `maxReservations` on the Pods that it could use. |
 | IDLE | No Run waits where it fits, unless that Pod is kept for a higher priority or for a Run that is due. |
 | STARVE | A due Run starts in time, unless a higher priority waits. |
 
@@ -14,6 +14,7 @@ Berth looks for due Runs only every few seconds. So the model knows which Runs m
 from collections import Counter
 from dataclasses import dataclass, field
 from fractions import Fraction
+from itertools import permutations
 from math import inf
 
 from testkit.queueing.turns import Turns
@@ -80,12 +81,20 @@ class Pool:
                 assert self.kept, f"URGENT at {self.now}: {run} takes a slot from {other}"
 
     def check_rest(self):
-        assert len(self.kept) <= MAX_RESERVATIONS, f"KEPT at {self.now}: {self.kept}"
+        assert any(map(self._is_within_limit, permutations(self.kept))), f"KEPT at {self.now}: {self.kept}"
         for name in self.kept:
             run = self.waiting[name]
             assert run.is_large or run.label or len(run.requests) > 1, f"KEPT at {self.now}: {run} needs only a slot"
         for run in self.waiting.values():
             assert not self.has_place(run), f"IDLE at {self.now}: {run} fits"
+
+    def _is_within_limit(self, recipients):
+        """Whether each recipient, in this order, finds fewer than MAX_RESERVATIONS on the Pods that it could use."""
+        for position, name in enumerate(recipients):
+            usable = {pod.name for pod in self.pods.values() if self.could_fit(self.waiting[name], pod)}
+            if sum(self.kept[earlier] in usable for earlier in recipients[:position]) >= MAX_RESERVATIONS:
+                return False
+        return True
 
     def pass_time(self, now):
         """Start the clocks of the Runs that have become the oldest, and check that no due Run waits too long."""
