@@ -2,7 +2,6 @@
 
 import asyncio
 import signal
-import subprocess
 from contextlib import ExitStack
 
 import pytest
@@ -10,28 +9,38 @@ import pytest
 from testkit.chart.installed import NAMESPACE, PATIENT_LEASE, account_token, server_kubeconfig, write_server_files
 from testkit.cluster.api import admin
 from testkit.cluster.gangs import create_gang, create_rack
+from testkit.cluster.gates import workload_flags
 from testkit.cluster.kruntimes import beating, in_parallel, run_manifest
 from testkit.cluster.observer import observing, until_phase
-from testkit.cluster.processes import CRDS
+from testkit.cluster.processes import CRDS, running
 from testkit.e2e.process import ANY_PORT, process
 from testkit.programs.ports import free_port
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
-VALUES = {"driver": "remote", "driverFourCalls": True, "kinds": {"run": {"mode": "schedule"}}}
+VALUES = {
+    "driver": "remote",
+    "driverFourCalls": True,
+    "kinds": {"run": {"mode": "schedule"}},
+    "groups": {"podGroup": "v1beta1"},
+}
 SLOTS = 60
 BACKLOG = 40
 GANG = 4
 
 
 @pytest.fixture
-def start(chart, tools, bare_cluster, tmp_path):
+def cluster(binaries, tmp_path_factory):
+    with running(binaries, tmp_path_factory.mktemp("own"), CRDS, flags=workload_flags()) as started:
+        yield started
+
+
+@pytest.fixture
+def start(chart, cluster, tmp_path):
     """Install the chart. No kubelet runs, so yield functions that start a server and the driver here."""
-    for words in (["apply", "-f", CRDS], ["wait", "crd", "--all", "--for", "condition=Established"]):
-        subprocess.run([tools.kubectl, "--kubeconfig", bare_cluster.kubeconfig(), *words], check=True)
-    rendered = chart.install(bare_cluster.kubeconfig(), NAMESPACE, VALUES)
+    rendered = chart.install(cluster.kubeconfig(), NAMESPACE, VALUES)
     write_server_files(rendered, tmp_path)
-    (tmp_path / "token").write_text(account_token(bare_cluster, "berth-driver", "berth"))
-    source = ("--config", str(tmp_path / "berth.yaml"), "--kubeconfig", server_kubeconfig(bare_cluster, tmp_path))
+    (tmp_path / "token").write_text(account_token(cluster, "berth-driver", "berth"))
+    source = ("--config", str(tmp_path / "berth.yaml"), "--kubeconfig", server_kubeconfig(cluster, tmp_path))
     (container,) = rendered.named("Deployment", "berth-driver")["spec"]["template"]["spec"]["containers"]
     verb, _target, *flags = (word.replace("/etc/berth", str(tmp_path)) for word in container["args"])
     assert "--four-calls" in flags
@@ -48,12 +57,12 @@ def start(chart, tools, bare_cluster, tmp_path):
         yield server, lambda target: stack.enter_context(process("--target", target, *flags, verb=verb))
 
 
-async def test_a_burst_a_backlog_a_failover_and_a_gang(bare_cluster, start):
+async def test_a_burst_a_backlog_a_failover_and_a_gang(cluster, start):
     start_server, start_driver = start
     leader = await asyncio.to_thread(start_server)
     await asyncio.to_thread(leader.until, "leading")
     standby = await asyncio.to_thread(start_server)
-    async with admin(bare_cluster) as api, observing(bare_cluster) as observer:
+    async with admin(cluster) as api, observing(cluster) as observer:
         namespace = await api.new_namespace()
         pods = await create_rack(api, namespace, 1, SLOTS)
         observer.knows(*pods)
