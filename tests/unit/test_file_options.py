@@ -156,6 +156,7 @@ UNBOUNDED_METHODS = {"open", "read_bytes", "read_text", "load_cert_chain"}
 UNBOUNDED_FUNCTIONS = {"open", "safe_load", "safe_load_all", "FileIO", "GzipFile", "ZipFile", "TarFile"}
 UNBOUNDED_NAMES = {"click.File", "click.open_file", "os.fdopen", "yaml.load", "sys.stdin.read", "sys.stdin.buffer.read"}
 ALLOWED = {
+    "server/berth_server/rpc/reflection.py": ["read_bytes"],  # a file of the package
     "client/berth/manifests/limits.py": ["open"],
     "client/berth/manifests/archives.py": ["GzipFile", "ZipFile", "open", "open"],
     "client/berth/manifests/settings_yaml.py": ["load"],

@@ -30,6 +30,7 @@ class FourCallDriver(Driver):
         """Filter, Score, Reserve and Bind. If the candidate is lost in between, start again."""
         # Only for Runs does the server hold back the later items after a conflict.
         may_overlap = self._pipelined and popped.is_independent and popped.item.kind == "Run"
+        reservation_id = None
         async with self._plan_order.shared_lock() if may_overlap else self._plan_order.exclusive_lock():
             for _ in range(TRIES):
                 async with self._choosing:

@@ -12,7 +12,7 @@ the item on a candidate at once, so the next decision need not wait for the API 
 the reservation ends when the watch shows that write.
 
 A *driver* takes items from the queue, and its requests have an `attempt_id`. With it, Filter and Reserve each do
-their part of Plan, so a driver may call either. Any other client, such as a controller, is a *caller*. Both
+their part of Plan, so a driver needs only the four calls. Any other client, such as a controller, is a *caller*. Both
 use the methods below, which `api.ports.Service` documents.
 """
 
