@@ -35,6 +35,7 @@ Helpers:
 - `amounts`, `durations`: parse and format values.
 - `io_log`: the log of `berth -v`.
 - `extras`: the error about a missing optional dependency.
+- `pipes`: reads a credential from a pipe, with limits on the time.
 - `revision`: the commit from which Berth was built.
 """
 

@@ -1,9 +1,6 @@
 """Builds gRPC credentials from files: a CA, a client certificate, and a token that the kubelet renews."""
 
-import errno
-import os
 import ssl
-import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -16,13 +13,14 @@ import grpc
 from berth.channel import ReloadingCredentials, current_credentials
 from berth.manifests.limits import TooLargeError, read_utf8
 from berth.pem import trust_ca
+from berth.pipes import read_pipe
 
 READ_AGAIN_SECONDS: Final = 60.0
 """How often the token file is reread. The kubelet renews a token at least two minutes before it expires."""
 _WRITER_SECONDS: Final = 10.0
 """How long the first read of a named pipe waits for a program to open it for writing."""
-_NEXT_WRITER_SECONDS: Final = 0.5
-"""The same for a later read of a token, during which a call waits."""
+_NEXT_WRITER_SECONDS: Final = 0.05
+"""The same for a later read of a token, during which a call waits. An agent has the pipe open already."""
 
 
 class _Token(grpc.AuthMetadataPlugin):
@@ -61,12 +59,11 @@ class _Token(grpc.AuthMetadataPlugin):
         if self._is_pipe and self._token:
             # Most pipes are written once, but an agent may serve a new token to each reader.
             with suppress(OSError):
-                is_named = self._path.is_fifo() and not self._path.is_symlink()  # /dev/fd/63 may be another pipe by now
-                if is_named and os.access(self._path, os.W_OK):  # `_read_pipe` needs that right to end its wait
-                    return _read_pipe(self._path, _NEXT_WRITER_SECONDS).decode(errors="replace").strip()
+                if self._path.resolve().is_fifo():  # only a named pipe, because /dev/fd/63 may be another pipe by now
+                    return read_pipe(self._path, _NEXT_WRITER_SECONDS).decode(errors="replace").strip()
             return self._token
         self._is_pipe = self._path.is_fifo()
-        content = _read_pipe(self._path, _WRITER_SECONDS) if self._is_pipe else read_utf8(self._path)
+        content = read_pipe(self._path, _WRITER_SECONDS) if self._is_pipe else read_utf8(self._path)
         return content.decode(errors="replace").strip()
 
 
@@ -115,7 +112,7 @@ class _PemFiles:
         self._cert_file = cert_file
         self._key_file = key_file
         paths = dict.fromkeys(Path(path) for path in (ca_file, key_file, cert_file) if path)
-        self._read_once = {path: _read_pipe(path, _WRITER_SECONDS) for path in paths if path.is_fifo()}
+        self._read_once = {path: read_pipe(path, _WRITER_SECONDS) for path in paths if path.is_fifo()}
         pair = {Path(cert_file), Path(key_file)}
         if pair & self._read_once.keys():  # OpenSSL would have to open both to check that a new one fits the other
             self._read_once |= {path: read_utf8(path) for path in pair - self._read_once.keys()}
@@ -143,23 +140,3 @@ class _PemFiles:
             trust_ca(context, ca)
         if self._cert_file and Path(self._cert_file) not in self._read_once:
             context.load_cert_chain(self._cert_file, self._key_file, password="")  # never prompt for one
-
-
-def _read_pipe(path: Path, writer_seconds: float) -> bytes:
-    """Return what a program writes to the pipe. Raises OSError if no program opens it for writing in time."""
-    is_read = threading.Event()
-
-    def end_wait() -> None:
-        # A reader sees the end when the last writer closes the pipe. So this does not cut a slow writer short.
-        while not is_read.wait(writer_seconds):
-            with suppress(OSError):
-                os.close(os.open(path, os.O_WRONLY | os.O_NONBLOCK))
-
-    threading.Thread(target=end_wait, daemon=True).start()
-    try:
-        content = read_utf8(path)
-    finally:
-        is_read.set()
-    if not content.strip():
-        raise OSError(errno.EPIPE, "Nothing was written to this pipe; write it once for each reader", str(path))
-    return content

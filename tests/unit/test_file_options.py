@@ -158,6 +158,7 @@ UNBOUNDED_NAMES = {"click.File", "click.open_file", "os.fdopen", "yaml.load", "s
 ALLOWED = {
     "server/berth_server/rpc/reflection.py": ["read_bytes"],  # a file of the package
     "client/berth/manifests/limits.py": ["open"],
+    "client/berth/pipes.py": ["FileIO", "open"],  # with a Budget, and limits on the time too
     "client/berth/manifests/archives.py": ["GzipFile", "ZipFile", "open", "open"],
     "client/berth/manifests/settings_yaml.py": ["load"],
     # These read the package's own files.

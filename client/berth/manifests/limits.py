@@ -171,8 +171,12 @@ def read_bytes(path: str | os.PathLike[str]) -> bytes:
 
 
 def read_utf8(path: str | os.PathLike[str]) -> bytes:
-    """Like `read_bytes`, but drop a byte order mark, and convert the UTF-16 that Windows PowerShell writes."""
-    data = read_bytes(path)
+    """Like `read_bytes`, but see `to_utf8`."""
+    return to_utf8(read_bytes(path), path)
+
+
+def to_utf8(data: bytes, path: str | os.PathLike[str]) -> bytes:
+    """Drop a byte order mark, and convert the UTF-16 that Windows PowerShell writes. Raises OSError."""
     if not data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return data.removeprefix(codecs.BOM_UTF8)
     try:

@@ -5,12 +5,13 @@ import os
 import subprocess
 import sys
 import threading
+from pathlib import Path
 
 import pytest
 import trustme
 
 import berth
-from berth import channel, in_cluster, tokens
+from berth import channel, in_cluster, pipes, tokens
 from berth.testing import Cluster
 from berth_server.api.errors import PlacementError, Reason
 from testkit.rpc.rig import ANY_PORT, serving
@@ -127,11 +128,13 @@ async def test_a_pipe_needs_to_be_written_only_once(tmp_path, piped, monkeypatch
     assert (credentials.current() is before) == (" " in piped)
 
 
-def test_a_pipe_may_serve_a_new_token(tmp_path, monkeypatch):
+@pytest.mark.parametrize("name", ["token", "link"])
+def test_a_pipe_may_serve_a_new_token(tmp_path, name, monkeypatch):
     monkeypatch.setattr(tokens, "READ_AGAIN_SECONDS", 0)
     monkeypatch.setattr(tokens, "_NEXT_WRITER_SECONDS", 60)
     os.mkfifo(tmp_path / "token")
-    token = tokens._Token(tmp_path / "token", lambda: 0)
+    (tmp_path / "link").symlink_to("token")
+    token = tokens._Token(tmp_path / name, lambda: 0)
     for text in ("first", "second"):
         write_to_pipe(tmp_path / "token", text.encode())
         assert token.fresh() == text
@@ -139,9 +142,38 @@ def test_a_pipe_may_serve_a_new_token(tmp_path, monkeypatch):
 
 def test_a_pipe_without_a_writer_is_an_error(tmp_path, monkeypatch):
     monkeypatch.setattr(tokens, "_WRITER_SECONDS", 0.01)
-    os.mkfifo(tmp_path / "ca")
+    os.mkfifo(tmp_path / "ca", 0o400)
     with pytest.raises(OSError, match=r"Nothing was written to this pipe.*/ca"):
         berth.tls_credentials(tmp_path / "ca")
+
+
+@pytest.mark.parametrize(("content", "limit"), [(b"", "_FIRST_BYTE_SECONDS"), (b"half", "_CLOSE_SECONDS")])
+def test_a_pipe_that_stays_open_is_an_error(tmp_path, content, limit, monkeypatch):
+    monkeypatch.setattr(tokens, "_WRITER_SECONDS", 0)
+    monkeypatch.setattr(pipes, limit, 0)
+    os.mkfifo(tmp_path / "ca")
+    with (tmp_path / "ca").open("r+b", buffering=0) as writer:
+        writer.write(content)
+        with pytest.raises(OSError, match=r"keeps this pipe open.*/ca"):
+            berth.tls_credentials(tmp_path / "ca")
+
+
+@pytest.mark.parametrize(
+    "script",
+    ["printf ab", "sleep 0.05; printf a; sleep 0.05; printf b", r"printf '\377\376a\0b\0'"],
+    ids=["quick", "slow", "UTF-16"],
+)
+def test_the_output_of_a_command_is_read_whole(script):
+    with subprocess.Popen(["/bin/sh", "-c", script], stdout=subprocess.PIPE) as writer:  # noqa: S603
+        assert pipes.read_pipe(Path(f"/dev/fd/{writer.stdout.fileno()}"), 0) == b"ab"
+
+
+def test_an_endless_pipe_is_refused():
+    with (
+        subprocess.Popen(["/bin/cat", "/dev/zero"], stdout=subprocess.PIPE) as writer,
+        pytest.raises(OSError, match=r"/dev/fd/.*larger than the limit"),
+    ):
+        berth.tls_credentials(f"/dev/fd/{writer.stdout.fileno()}")
 
 
 LOCAL = ["127.0.0.1:1", "127.3.2.1:1", "[::1]:1", "LOCALHOST:1", "dns:///localhost:1", "ipv4:127.0.0.1:1", "localhost"]
