@@ -170,6 +170,8 @@ SPREADING = {
     "zero-adapters-for-mig": (without_adapters("nvidia.com/mig-1g.10gb", ADAPTER), "apart", 0, "abc"),
     "zero-adapters-for-a-renamed-gpu": (without_adapters("nvidia.com/a100", ADAPTER), "apart", 0, "abc"),
     "zero-adapters-for-neuron": (without_adapters("aws.amazon.com/neuron", ADAPTER), "apart", 0, "abc"),
+    "zero-adapters-for-an-unknown-device": (without_adapters("hygon.com/dcu", "rdma/hca"), "apart", 0, "abc"),
+    "zero-adapters-for-a-named-model": (without_adapters("nvidia.com/tesla-t4", ADAPTER), "apart", 0, "abc"),
     "label-of-the-adapters-vendor": (beside_new_nodes(*BOTH, labels=TRUNK), "apart", 0, "abc"),
     "only-the-adapter-is-late": (beside_new_nodes(*BOTH, offers={GPU: "1", ADAPTER: "0"}), "apart", 0, "aaa"),
 }

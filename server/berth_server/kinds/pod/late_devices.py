@@ -44,7 +44,7 @@ _ACCELERATOR_RESOURCE: Final = re.compile(
     r"|^nvidia\.com/[a-z]{1,3}-?\d+[a-z]?(\b|_)",  # a GPU that is named after its model, such as a100
     re.IGNORECASE,
 )
-_ADAPTER_RESOURCE: Final = re.compile(r"rdma|roce|sriov|/(ib|mlx|cx|nic|net|eth|vf)-?\d")
+_ADAPTER_RESOURCE: Final = re.compile(r"rdma|roce|sriov|/efa$|/hostdev|/(ib|mlx|cx|nic|net|eth|vf)-?\d")
 """Operators choose the names of network adapters, which may then look like those of GPUs: `nvidia.com/ib0`."""
 
 
@@ -64,7 +64,9 @@ def expects_devices(view: View, resources: Sequence[str], new_after: float = inf
     The Nodes that were created after `new_after` may still be starting, so they do not speak against their type.
     """
     expects = _has_evidence(view, resources, new_after)
-    if accelerators := list(filter(is_accelerator, resources)):
+    # An accelerator of an unknown name is whatever the Pod requests besides its adapters.
+    besides_adapters = [name for name in resources if not _ADAPTER_RESOURCE.search(name)]
+    if accelerators := list(filter(is_accelerator, resources)) or besides_adapters:
         columns = view.columns
         indexes = [columns.resources[name] for name in accelerators if name in columns.resources]
         has_accelerator = (columns.capacity[indexes] > 0).any(axis=0)
