@@ -70,10 +70,11 @@ class Chart:
         command += [f"--api-versions={api}" for api in (*apis, *(["monitoring.coreos.com/v1"] if operator else []))]
         return Rendered(self.run(command, json.dumps(values or {})))
 
-    def install(self, kubeconfig: Path, namespace: str, values=None) -> Rendered:
+    def install(self, kubeconfig: Path, namespace: str, values=None, flags=()) -> Rendered:
         """Install the release `berth` in a new namespace, and return its objects and hooks. Raises RefusedError."""
         where = ["berth", "--namespace", namespace, "--kubeconfig", str(kubeconfig)]
-        self.run(["install", *where, str(CHART), "--create-namespace", "--values", "-"], json.dumps(values or {}))
+        command = ["install", *where, str(CHART), "--create-namespace", "--values", "-", *flags]
+        self.run(command, json.dumps(values or {}))
         return Rendered("\n".join(self.run(["get", part, *where]) for part in ("manifest", "hooks")))
 
     def run(self, command: list[str], given: str = "") -> str:

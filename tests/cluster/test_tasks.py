@@ -10,6 +10,7 @@ import trustme
 import yaml
 
 from berth_server.config.file import Config, GroupsConfig, PodsConfig
+from testkit.chart.installed import NAMESPACE, PATIENT_LEASE, server_kubeconfig, write_server_files
 from testkit.cluster.api import admin as admin_api
 from testkit.cluster.berth import serving
 from testkit.cluster.controllers import controlling
@@ -42,6 +43,23 @@ async def test_each_gang_starts(bare_cluster_of, tmp_path):
         async with fake_kubelet(cluster) as kubelet, serving(cluster.kubeconfig(), config=config):
             await kubelet.add_node("node-1", {"cpu": "16"})
             await Terminal(cluster, tmp_path).follow(TASKS / "training-gang.md")
+
+
+async def test_the_workload_guide_ends_with_a_running_gang(chart, bare_cluster_of, tmp_path):
+    """The API server and the chart get just the flags on the page, and Berth has just the chart's rights."""
+    page = TASKS / "workload-guide.md"
+    cluster = bare_cluster_of("1.38", flags=(*FLAGS, *re.findall(r"`(--\S+)`", page.read_text())))
+    values = [f"--set={value}" for value in re.findall(r"`--set (\S+)`", page.read_text())]
+    write_server_files(chart.install(cluster.kubeconfig(), NAMESPACE, flags=values), tmp_path)
+    source = ("--config", str(tmp_path / "berth.yaml"), "--kubeconfig", server_kubeconfig(cluster, tmp_path))
+    ports = ("--listen", ANY_PORT, "--health-listen", ANY_PORT, "--metrics-listen", "off")
+    terminal = Terminal(cluster, tmp_path)
+    with process(*source, *ports, *PATIENT_LEASE):
+        async with fake_kubelet(cluster) as kubelet:
+            await kubelet.add_node("node-1", {"cpu": "16"})
+            await terminal.follow(page)
+            await until_prints(terminal, "kubectl get podgroup train -o jsonpath={..conditions[*].status}", "True")
+    await terminal.output("python examples/gang_controller.py train")  # a second pass does no harm
 
 
 def commands_of(page):

@@ -1,7 +1,7 @@
 """Run each code block of the guide for controller authors, and check the output shown below it.
 
 A `text` block is what the preceding code printed. A `yaml` block starts with a comment that holds an expression, and
-the rest of the block is its value.
+the rest of the block is its value. tests/cluster/test_tasks.py runs the `console` block.
 """
 
 import contextlib
@@ -29,7 +29,7 @@ class Fence(NamedTuple):
     text: str
 
 
-FENCES = [Fence(*found) for found in _FENCE.findall(GUIDE.read_text(encoding="utf-8"))]
+FENCES = [Fence(*found) for found in _FENCE.findall(GUIDE.read_text(encoding="utf-8")) if found[0] != "console"]
 
 
 def _run_up_to(last: int) -> tuple[dict[str, Any], str]:
