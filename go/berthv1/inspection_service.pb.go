@@ -1670,18 +1670,18 @@ func (x *RuntimeSummary) GetShareCount() int32 {
 // The Pending Runs of a pool, without those that are reserved or in a retry delay.
 type RuntimeBacklog struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The Runs that wait for a Runtime Pod.
+	// The Runs that wait for a Runtime Pod, or for a slot on the Pod of their workspace or affinity.
 	Waiting int32 `protobuf:"varint,1,opt,name=waiting,proto3" json:"waiting,omitempty"`
-	// The age of the oldest of them, or 0. A blocked Run counts too if it waits for a slot on the Pod of its workspace
-	// or affinity.
+	// The age of the oldest of them, or 0.
 	OldestWait *durationpb.Duration `protobuf:"bytes,2,opt,name=oldest_wait,json=oldestWait,proto3" json:"oldest_wait,omitempty"`
-	// How many more Pods would start them all.
+	// How many more Pods would start all of them that are not blocked.
 	LackingPods int32 `protobuf:"varint,3,opt,name=lacking_pods,json=lackingPods,proto3" json:"lacking_pods,omitempty"`
 	// True if `lacking_pods` comes from a quick packing of the requests, and not from a simulation.
 	Estimated bool `protobuf:"varint,4,opt,name=estimated,proto3" json:"estimated,omitempty"`
 	// The capacity that each of those Pods is taken to have.
 	PodCapacity map[string]int64 `protobuf:"bytes,5,rep,name=pod_capacity,json=podCapacity,proto3" json:"pod_capacity,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// The Runs that no further Pod would help, counted by reason, such as WorkspaceLost. They are not in `waiting`.
+	// The Runs that no further Pod would help, counted by reason, such as WorkspaceLost. Those that wait for
+	// a slot on the Pod of their workspace or affinity are in `waiting` too.
 	Blocked       map[string]int32 `protobuf:"bytes,6,rep,name=blocked,proto3" json:"blocked,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -1028,16 +1028,14 @@ class RuntimeBacklog(_message.Message):
     POD_CAPACITY_FIELD_NUMBER: _builtins.int
     BLOCKED_FIELD_NUMBER: _builtins.int
     waiting: _builtins.int
-    """The Runs that wait for a Runtime Pod."""
+    """The Runs that wait for a Runtime Pod, or for a slot on the Pod of their workspace or affinity."""
     lacking_pods: _builtins.int
-    """How many more Pods would start them all."""
+    """How many more Pods would start all of them that are not blocked."""
     estimated: _builtins.bool
     """True if `lacking_pods` comes from a quick packing of the requests, and not from a simulation."""
     @_builtins.property
     def oldest_wait(self) -> _duration_pb2.Duration:
-        """The age of the oldest of them, or 0. A blocked Run counts too if it waits for a slot on the Pod of its workspace
-        or affinity.
-        """
+        """The age of the oldest of them, or 0."""
 
     @_builtins.property
     def pod_capacity(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
@@ -1045,7 +1043,9 @@ class RuntimeBacklog(_message.Message):
 
     @_builtins.property
     def blocked(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
-        """The Runs that no further Pod would help, counted by reason, such as WorkspaceLost. They are not in `waiting`."""
+        """The Runs that no further Pod would help, counted by reason, such as WorkspaceLost. Those that wait for
+        a slot on the Pod of their workspace or affinity are in `waiting` too.
+        """
 
     def __init__(
         self,

@@ -42,6 +42,11 @@ def scheduled_run(pod, age):
     return run(on=pod, phase="Scheduled", status={"conditions": [condition]})
 
 
+def claimed_run(assigned, started):
+    status = scheduled_run(POD, assigned)["status"] | {"phase": "Running", "startTime": ago(started)}
+    return run("claimed", on=POD, status=status)
+
+
 @pytest.fixture(params=[False, True], ids=["simulated", "estimated"])
 def is_estimated(request, monkeypatch):
     if request.param:
@@ -76,12 +81,12 @@ async def test_the_lacking_pods_are_those_that_why_counts(shape, is_estimated):
         pytest.param([*FULL, pod_group(), member_run("a"), member_run("b")], 2, 1, "", id="a gang"),
         pytest.param([*FULL, pod_group(), member_run("a")], 0, 0, "GroupIncomplete", id="half a gang"),
         pytest.param([POD, workspace(phase="Lost"), run(workspace="w")], 0, 0, "WorkspaceLost", id="lost"),
-        pytest.param([*FULL, workspace(), run(workspace="w"), run("b")], 1, 1, "WorkspacePinned", id="pinned"),
+        pytest.param([*FULL, workspace(), run(workspace="w"), run("b")], 2, 1, "WorkspacePinned", id="pinned"),
         pytest.param([POD, run(requests={"gpus": 1})], 0, 0, "LargerThanAnyPod", id="a misspelled resource"),
         pytest.param([*FULL, run(requests={"gpu": 2}), run("b")], 1, 1, "LargerThanAnyPod", id="too large"),
         pytest.param([POD, run(requests={"gpu": "x"})], 0, 0, "InvalidResources", id="invalid"),
         pytest.param([*FULL, run(labels={"berth.dev/placed-by": "x"})], 0, 0, "WaitingForCaller", id="a caller's"),
-        pytest.param([*FULL, run(affinity=joins(term(app="busy")))], 0, 0, "UnsatisfiedRunAffinity", id="tied"),
+        pytest.param([*FULL, run(affinity=joins(term(app="busy")))], 1, 0, "UnsatisfiedRunAffinity", id="tied"),
         pytest.param(
             [*FULL, run(labels={"app": "a"}), run("b", affinity=joins(term(app="a")))], 2, 1, "", id="its target waits"
         ),
@@ -95,7 +100,7 @@ async def test_runs_that_no_pod_would_help_are_counted_apart(objects, want_waiti
     backlog = (await only_pool(await started(*objects))).backlog
     assert (backlog.waiting, backlog.lacking_pods) == (want_waiting, want_lacking)
     assert backlog.blocked == ({want_blocked: 1} if want_blocked else {})
-    assert backlog.oldest_wait == (60 if want_waiting or want_blocked == "UnsatisfiedRunAffinity" else 0)
+    assert backlog.oldest_wait == (60 if want_waiting else 0)
 
 
 BESIDE_BUSY = joins(term(app="busy"))
@@ -130,6 +135,7 @@ async def test_a_tied_run_waits_if_a_free_slot_would_start_it(others, spec, want
     row = await only_pool(await started(*FULL, *others, team_run("step", "t", age=900, **spec)))
     (share,) = (share for share in row.shares if share.name == "t")
     assert (row.backlog.oldest_wait, share.oldest_wait) == (want_wait, want_wait)
+    assert row.backlog.waiting == share.waiting == bool(want_wait)
 
 
 @pytest.mark.parametrize("order", ["ab", "ba"], ids=["the first repels", "the second repels"])
@@ -179,6 +185,9 @@ async def test_runs_that_start_during_a_survey_do_not_count_twice():
     [
         pytest.param([POD, scheduled_run(POD, 59)], "", "", id="just assigned"),
         pytest.param([POD, scheduled_run(POD, 60)], "Unclaimed", "kubectl logs p1 -n ns", id="unclaimed"),
+        pytest.param([POD, scheduled_run(POD, 200), claimed_run(200, 59)], "", "", id="slow"),
+        pytest.param([POD, scheduled_run(POD, 200), claimed_run(200, 60)], "Unclaimed", "logs", id="slow, then stuck"),
+        pytest.param([POD, scheduled_run(POD, 200), claimed_run(9, 8)], "Unclaimed", "logs", id="passed over"),
         pytest.param([DRAINING, run(on=DRAINING)], "Draining", "the end of 1 Run", id="draining"),
         pytest.param([runtime_pod(terminating=True)], "RuntimePodTerminating", "Wait", id="terminating"),
         pytest.param([runtime_pod(stamp=ago(100))], "StaleHeartbeat", "kubectl logs", id="silent"),

@@ -22,8 +22,8 @@ def counts(by_word: Mapping[str, int]) -> str:
 
 
 def oldest_wait(backlog: "RuntimeBacklog | RuntimeShare") -> str:
-    """Format the age of the oldest waiting Run, or return "" if none waits. A blocked Run may wait too."""
-    return span(backlog.oldest_wait.seconds) if backlog.waiting or backlog.oldest_wait.seconds else ""
+    """Format the age of the oldest waiting Run, or return "" if none waits."""
+    return span(backlog.oldest_wait.seconds) if backlog.waiting else ""
 
 
 def lacking_count(backlog: "RuntimeBacklog") -> str:

@@ -30,8 +30,8 @@ class PoolDemand:
         self.waiting: list[Item] = []
         self.blocked: list[tuple[Item, str]] = []
         """Each Run with its reason."""
-        self.oldest_tied: dict[str | None, Item] = {}
-        """For each share, the oldest blocked Run that waits for a slot on the Pod of its workspace or affinity."""
+        self.tied: list[Item] = []
+        """The blocked Runs that wait for a slot on the Pod of their workspace or affinity."""
         self._reader = reader
         self._pending = pending
         self._largest_requests: dict[str, int] = {}
@@ -67,12 +67,10 @@ class PoolDemand:
             else:
                 self.blocked.append((run, _REJECTED_BY_NEW_PODS))
 
-    async def find_oldest_tied(self, pause: ShortSteps) -> None:
-        """Fill `oldest_tied`, once `blocked` is complete."""
-        tied = [run for run, reason in self.blocked if reason in _REASONS_OF_TIES and run.arrival]
-        async for run in pause.each(sorted(tied, key=lambda run: run.arrival)):
-            if run.share not in self.oldest_tied and self.growth.waits_for_own_candidate(run):
-                self.oldest_tied[run.share] = run
+    async def find_tied(self, pause: ShortSteps) -> None:
+        """Fill `tied`, once `blocked` is complete."""
+        runs = [run for run, reason in self.blocked if reason in _REASONS_OF_TIES]
+        self.tied = [run async for run in pause.each(runs) if self.growth.waits_for_own_candidate(run)]
 
     def new_pod(self) -> Candidate:
         """Return the model of the new Pods, which can hold each waiting Run."""

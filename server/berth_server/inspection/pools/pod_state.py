@@ -56,14 +56,23 @@ def _state_of_drain(run_count: int, check: str) -> PodState:
 
 
 def is_long_unclaimed(reader: Reader, run: Item, now: int) -> bool:
-    """Whether the Run has been Scheduled for much longer than a healthy runtimed takes to claim it."""
+    """Whether the Run has been Scheduled for much longer than a healthy runtimed takes to claim it.
+
+    runtimed claims one Run after another, so the time counts from the last start of a Run that was ahead of this one.
+    """
     if run.phase != "Scheduled":
         return False
-    assigned_at = reader.kind(run).eligibility.assigned_at(run)
-    return assigned_at is not None and now - assigned_at >= PATIENCE_SECONDS * SECOND
+    eligibility = reader.kind(run).eligibility
+    assigned_at = eligibility.assigned_at(run)
+    long_ago = now - PATIENCE_SECONDS * SECOND
+    if assigned_at is None or assigned_at > long_ago:
+        return False
+    neighbours = reader.state.items_placed_on(reader.state.occupancy.assigned_to(run) or "")
+    just_started = (other for other in neighbours if other.started and other.started > long_ago)
+    return all((eligibility.assigned_at(other) or 0) > assigned_at for other in just_started)
 
 
 def step_for_unclaimed(run: Item) -> str:
     """Return what to do about a Run that a ready Pod does not claim."""
     read_log = _READ_LOG.format(name=run.assigned_name, namespace=run.namespace)
-    return f"{read_log}. If you delete the Pod, Berth places its unclaimed Runs again."
+    return f"{read_log}: it may only be slow. If you delete the Pod, Berth places its unclaimed Runs again."

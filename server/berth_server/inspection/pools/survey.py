@@ -131,10 +131,10 @@ class PoolSurvey:
         if lacking > 1 and (is_estimated or lacking > packed):
             pods_to_add = await self._first_step(demand, new_pod, packed)
         capacity = (new_pod.capacity or {}) if lacking else {}
-        await demand.find_oldest_tied(self._pause)
+        await demand.find_tied(self._pause)
         return RuntimeBacklog(
-            waiting=len(demand.waiting),
-            oldest_wait=self._oldest_wait([*demand.waiting, *demand.oldest_tied.values()]),
+            waiting=len(demand.waiting) + len(demand.tied),
+            oldest_wait=self._oldest_wait(demand.waiting + demand.tied),
             lacking_pods=lacking,
             estimated=is_estimated,
             pod_capacity=dict(islice(capacity.items(), _MAX_RESOURCES_OF_NEW_POD)),
@@ -170,7 +170,7 @@ class PoolSurvey:
 
     async def _shares_of(self, use: "_PoolUse", demand: PoolDemand) -> list[RuntimeShare]:
         waiting: dict[str, list[Item]] = defaultdict(list)
-        for run in demand.waiting:
+        for run in demand.waiting + demand.tied:
             if run.share is not None:
                 waiting[run.share].append(run)
         blocked = Counter(run.share for run, _reason in demand.blocked if run.share is not None)
@@ -180,9 +180,7 @@ class PoolSurvey:
             used = {resource: min(units, MAX_UNITS) for resource, units in use.used_by_share[name].items()}
             runs = waiting[name]
             placed = use.placed_by_share[name]
-            tied = demand.oldest_tied.get(name)
-            oldest_wait = self._oldest_wait([*runs, tied] if tied else runs)
-            shares.append(RuntimeShare(name, placed, used, len(runs), oldest_wait, blocked[name]))
+            shares.append(RuntimeShare(name, placed, used, len(runs), self._oldest_wait(runs), blocked[name]))
         return sorted(shares, key=lambda share: (-use.largest_fraction(share.used), -share.waiting, share.name))
 
     def _oldest_wait(self, runs: Sequence[Item]) -> float:
