@@ -4,10 +4,11 @@ import asyncio
 import sys
 from collections import Counter
 
-from testkit.busy.world import play
+from testkit.busy import gangs, world
 
 
-def main(seeds: str) -> int:
+def main(seeds: str, subject: str = "runs") -> int:
+    play = {"runs": world.play, "gangs": gangs.play}[subject]
     first, _, last = seeds.partition("-")
     counts = Counter()
     for seed in range(int(first), int(last or first) + 1):
@@ -22,4 +23,4 @@ def main(seeds: str) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1]))
+    sys.exit(main(*sys.argv[1:]))

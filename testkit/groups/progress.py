@@ -27,6 +27,17 @@ async def after(harness: Harness, seconds: float) -> int:
     return await harness.drive()
 
 
+async def after_binds(harness: Harness, seconds: float = 0) -> int:
+    """Like `after`, and also finish the binds that wait for the writes to their claims."""
+    attempts = await after(harness, seconds)
+    for _ in range(100):
+        await harness.rest()
+        attempts += await harness.drive()
+        if not harness.reservations:
+            return attempts
+    raise AssertionError(f"not bound: {harness.reservations}")
+
+
 async def quiet(harness: Harness, seconds: float = 1.0) -> None:
     """Advance the clock, finish the pending writes, and deliver their watch events."""
     await harness.advance(seconds)

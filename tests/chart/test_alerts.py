@@ -37,6 +37,12 @@ NO_BINDS: Final = {'kruntimes_scheduler_sync_total{result="scheduled"}': "0+60x3
 SLOW: Final = 'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le="0.005"}'
 
 
+def group_decisions(quick):
+    buckets = {"0.25": quick, "1.0": "0+20x60", "+Inf": "0+20x60"}
+    name = "berth_scheduling_cycle_duration_seconds_bucket"
+    return {f'{name}{{phase="decide_group",le="{le}"}}': values for le, values in buckets.items()}
+
+
 @pytest.mark.parametrize(
     ("series", "firing"),
     [
@@ -88,6 +94,8 @@ SLOW: Final = 'berth_scheduling_cycle_duration_seconds_bucket{phase="decide",le=
             {'berth_event_loop_lag_seconds_bucket{le="2.5"}': "0+240x9 2399+240x50"}, set(), id="an old stall"
         ),
         pytest.param({SLOW: "0+50x60"}, {"BerthDecidesSlowly"}, id="slow decisions"),
+        pytest.param(group_decisions(quick="0+4x60"), {"BerthDecidesSlowly"}, id="slow groups"),
+        pytest.param(group_decisions(quick="0+19x60"), set(), id="a large gang now and then"),
         pytest.param({"process_resident_memory_bytes": "700+1x60"}, {"BerthNearsItsMemoryLimit"}, id="growing"),
         pytest.param({"berth_memory_limit_bytes": "0x60"}, set(), id="no memory limit"),
         pytest.param({"berth_overcommitted_candidates": "1x60"}, {"BerthCandidatesAreOvercommitted"}, id="too full"),

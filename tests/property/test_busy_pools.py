@@ -6,6 +6,7 @@ import pytest
 
 from berth_server.driver.four_calls import FourCallDriver
 from berth_server.driver.loop import Driver
+from testkit.busy import gangs
 from testkit.busy.world import SHAPES, play
 
 NEVER_FIT = ("typo", "orphan")
@@ -29,3 +30,11 @@ async def test_each_place_goes_to_the_first_run_that_fits(seed, part, driver):
     assert [event for event in WANT_EVENTS if not counts[event]] == []
     assert counts["placed"] > 500
     assert counts["cycles"] <= 10 * counts["placed"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("features", range(7, -1, -1), ids=lambda bits: f"kept room, preemption, claims: {bits:03b}")
+async def test_a_full_cluster_of_gangs_keeps_its_order_at_little_cost(seed, features):
+    counts = await gangs.play(8 * seed + features)
+    assert counts["started"] >= 15
+    assert counts["quiet passes"] >= 5

@@ -63,10 +63,12 @@ groups:
         expr: >-
           histogram_quantile(0.99, sum by (le)
           (rate(berth_scheduling_cycle_duration_seconds_bucket{phase="decide",job="berth-metrics",namespace="berth"}[5m]))) > 0.1
+          or histogram_quantile(0.9, sum by (le)
+          (rate(berth_scheduling_cycle_duration_seconds_bucket{phase="decide_group",job="berth-metrics",namespace="berth"}[5m]))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The 99th percentile of Berth's scheduling decisions exceeds 0.1 s.
+          summary: The 99th percentile of Berth's decisions exceeds 0.1 s, or the 90th for groups exceeds 0.5 s.
           description: Berth has too little CPU for this cluster. Raise the container's CPU request and remove any CPU limit.
       - alert: BerthEventLoopStalls
         expr: >-

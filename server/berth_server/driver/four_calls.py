@@ -15,6 +15,7 @@ from berth_server.api.errors import POSTPONED, PlacementError, Reason
 from berth_server.api.requests import FilterRequest, ReserveRequest, ScoreRequest
 from berth_server.api.results import PoppedItem
 from berth_server.driver.loop import Driver
+from berth_server.driver.plan_order import PlanOrder
 from berth_server.objects.candidate import CandidateRef
 
 TRIES: Final = 3
@@ -26,12 +27,12 @@ class FourCallDriver(Driver):
     """A Driver that does not call Plan."""
 
     @override
-    async def _place_item(self, popped: PoppedItem) -> None:
+    async def _place_item(self, popped: PoppedItem, order: PlanOrder) -> None:
         """Filter, Score, Reserve and Bind. If the candidate is lost in between, start again."""
         # Only for Runs does the server hold back the later items after a conflict.
         may_overlap = self._pipelined and popped.is_independent and popped.item.kind == "Run"
         reservation_id = None
-        async with self._plan_order.shared_lock() if may_overlap else self._plan_order.exclusive_lock():
+        async with order.shared_lock() if may_overlap else order.exclusive_lock():
             for _ in range(TRIES):
                 async with self._choosing:
                     if may_overlap:

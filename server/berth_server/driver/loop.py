@@ -8,12 +8,12 @@ A queue entry is an item or a tree of groups. An attempt is the work on one entr
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
 from berth_server.api.errors import PlacementError
-from berth_server.api.ports import STALL_SECONDS, Placing
+from berth_server.api.ports import STALL_SECONDS, Placing, PopsBystanders
 from berth_server.api.requests import BindGroupRequest, BindRequest, GroupRef, PlanRequest, ReserveGroupRequest
 from berth_server.api.results import PoppedItem
 from berth_server.driver.error_log import log_fields, log_placement_error
@@ -61,6 +61,8 @@ class Driver:
         self._pipelined = pipelined
         self._monotonic = monotonic
         self._plan_order = PlanOrder()
+        self._order_of_bystanders = PlanOrder()
+        self._bystanders = service if isinstance(service, PopsBystanders) else None
         self._time_slice_end = 0.0
         """The monotonic time at which the current batch has used up its TIME_SLICE_SECONDS."""
 
@@ -74,10 +76,21 @@ class Driver:
         while True:
             await self.step(wait=WAIT_SECONDS)
             # Pop no further while plans wait for their turn. Each freed place would postpone all of those plans.
-            await self._plan_order.wait_for_exclusive_plans()
+            await self._wait_for_plans()
             # Stop popping at the limit. Further binds would only wait for the writer while keeping their attempts open.
             while self._is_at_limit():
                 await self._wait_for_an_attempt_to_end()
+
+    async def _wait_for_plans(self) -> None:
+        """Wait for the popped entries' plans. Those of gangs can take long, so place the unrelated items meanwhile."""
+        while self._bystanders and self._plan_order.is_locked:
+            if not self._is_at_limit():
+                self._start(self._bystanders.pop_bystanders(BATCH), are_bystanders=True)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(TIME_SLICE_SECONDS):
+                    await self._plan_order.wait_for_exclusive_plans()
+        await self._plan_order.wait_for_exclusive_plans()
+        await self._order_of_bystanders.wait_for_exclusive_plans()
 
     def _is_at_limit(self) -> bool:
         """Whether MAX_BINDS attempts are open, not counting those whose bind has stalled.
@@ -110,23 +123,28 @@ class Driver:
             return 0
 
         self._time_slice_end = self._monotonic() + TIME_SLICE_SECONDS
-        for popped in batch:
-            attempt = asyncio.create_task(self._place(popped), name=f"drive {popped.item.name}")
-            self._open_attempts.add(attempt)
+        self._start(batch)
         await asyncio.sleep(0)  # let the new tasks start
         return len(batch)
+
+    def _start(self, batch: Sequence[PoppedItem], *, are_bystanders: bool = False) -> None:
+        for popped in batch:
+            attempt = asyncio.create_task(
+                self._place(popped, is_bystander=are_bystanders), name=f"drive {popped.item.name}"
+            )
+            self._open_attempts.add(attempt)
 
     async def settle(self) -> None:
         """Wait until all popped entries are done."""
         await self._open_attempts.drain()
 
-    async def _place(self, popped: PoppedItem) -> None:
+    async def _place(self, popped: PoppedItem, *, is_bystander: bool = False) -> None:
         """Run one attempt."""
         try:
             if popped.is_group:
                 await self._place_group(popped)
             else:
-                await self._place_item(popped)
+                await self._place_item(popped, self._order_of_bystanders if is_bystander else self._plan_order)
         except PlacementError as error:
             log_placement_error(self._log, popped, error)
         except Exception:  # noqa: BLE001 -- a bug: this attempt ends as an error, the others go on
@@ -134,8 +152,8 @@ class Driver:
         finally:
             await self._done(popped)
 
-    async def _place_item(self, popped: PoppedItem) -> None:
-        """Plan the item under the lock of `_plan_order`, and then bind it.
+    async def _place_item(self, popped: PoppedItem, order: PlanOrder) -> None:
+        """Plan the item under the lock of `order`, and then bind it.
 
         With an exclusive lock, the bind is sent before the next item is planned, because this task is not suspended
         between the release of the lock and the call of Bind. Otherwise the next plan could invalidate this reservation:
@@ -143,7 +161,7 @@ class Driver:
         """
         # An item is independent if its placement stays valid wherever later items are placed.
         may_overlap = self._pipelined and popped.is_independent
-        lock = self._plan_order.shared_lock() if may_overlap else self._plan_order.exclusive_lock()
+        lock = order.shared_lock() if may_overlap else order.exclusive_lock()
         async with lock:
             await self._yield_if_batch_is_slow()
             plan = await self._service.plan(PlanRequest(popped.item, self._owner, attempt_id=popped.attempt_id))

@@ -15,10 +15,16 @@ class PlanOrder:
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
         """Every plan waits here first. An asyncio lock serves its waiters in the order of their arrival."""
+        self._exclusive_plans = 0
         self._overlapping_plans = 0
         self._no_overlapping_plans = asyncio.Event()
         """Set exactly while `_overlapping_plans` is 0."""
         self._no_overlapping_plans.set()
+
+    @property
+    def is_locked(self) -> bool:
+        """Whether an exclusive plan is under way, or waits for its start."""
+        return self._exclusive_plans > 0
 
     async def wait_for_exclusive_plans(self) -> None:
         """Return when all exclusive plans that have been requested so far have ended."""
@@ -28,9 +34,13 @@ class PlanOrder:
     @asynccontextmanager
     async def exclusive_lock(self) -> AsyncIterator[None]:
         """Wait until all earlier plans have ended, and keep later plans waiting until this one ends."""
-        async with self._lock:
-            await self._no_overlapping_plans.wait()
-            yield
+        self._exclusive_plans += 1
+        try:
+            async with self._lock:
+                await self._no_overlapping_plans.wait()
+                yield
+        finally:
+            self._exclusive_plans -= 1
 
     @asynccontextmanager
     async def shared_lock(self) -> AsyncIterator[None]:

@@ -161,8 +161,8 @@ class CountsDevices(Protocol):
         """Count what the item can get at most on each row. With `stays`, only the items with those UIDs keep theirs."""
         ...
 
-    def reaches_devices(self, view: View, row: int) -> bool:
-        """Whether the row can reach any device."""
+    def rows_with_devices(self, view: View) -> NDArray[np.bool_]:
+        """Return the rows that can reach any device."""
         ...
 
 

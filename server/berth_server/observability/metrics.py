@@ -38,7 +38,7 @@ ACTIVATION_CAUSES: Final = (
 )
 STANDING_CHANGES: Final = ("created", "moved", "ended", "displaced", "given_up")
 PREEMPTION_RESULTS: Final = ("scheduled", "displaced", "timed_out", "cancelled", "failed")
-CYCLE_PHASES: Final = ("decide", "pre_bind", "bind")
+CYCLE_PHASES: Final = ("decide", "decide_group", "pre_bind", "bind")
 QUEUES: Final = ("active", "backoff", "unschedulable", "gated")
 WATCH_RESTART_CAUSES: Final = ("gone", "error", "closed")
 EVENT_RESULTS: Final = ("sent", "dropped", "failed")

@@ -131,6 +131,11 @@ class PlacementService(Service):
         with self._as_leader():
             return await self.queueing.work.pop(max_items=max_items, wait=wait, lease=lease)
 
+    def pop_bystanders(self, max_items: int) -> Sequence[results.PoppedItem]:
+        """Take the items that may be planned beside the attempts in flight. Implements `PopsBystanders`."""
+        with self._as_leader():
+            return self.queueing.work.take(max_items, only_bystanders=True)
+
     @override
     async def plan(self, request: PlanRequest) -> results.PlanResult:
         """Filter, score and reserve in one step. If nothing fits, record why, and what will wake the item."""

@@ -85,6 +85,11 @@ class ActiveQueue:
     def __len__(self) -> int:
         return self._size
 
+    def __iter__(self) -> Iterator[str]:
+        for level in self._levels.values():
+            for heap in level.pools.values():
+                yield from heap
+
     def push(self, entry: QueueEntry) -> None:
         """Add an entry that is not yet in the queue."""
         number = entry.level

@@ -86,6 +86,10 @@ class Backlog:
         index = int(self._is_open.argmax())
         return self._heads[index][3] if self._is_open[index] else None
 
+    def all_open(self) -> list[str]:
+        """Return the UIDs of the open heads."""
+        return [self._heads[index][3] for index in np.flatnonzero(self._is_open).tolist()]
+
     def first_open(self) -> Order | None:
         """Return the live order of the open head that goes first."""
         version = self.shares.version()

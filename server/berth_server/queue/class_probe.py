@@ -34,7 +34,7 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.entry import EntryState
-from berth_server.queue.events import QueueingHint
+from berth_server.queue.events import Place, QueueingHint
 from berth_server.queue.offers import Offers
 from berth_server.queue.record import EntryRecord
 from berth_server.queue.subqueues import SubQueues
@@ -165,11 +165,11 @@ class ClassProbe:
         """Clear the classes that one event has woken. Return how many were activated or put in line."""
         return sum(self.clear_class(entry_class, now, is_alone=len(classes) == 1) for entry_class in classes)
 
-    def clear_class_of(self, record: EntryRecord, now: float, places: Iterable[str]) -> None:
+    def clear_class_of(self, record: EntryRecord, now: float, places: Iterable[Place]) -> None:
         """Clear the class of an unschedulable entry, which has missed events in these places."""
         entry_class = self._waiting_class(record)
         assert entry_class is not None
-        if any(map(entry_class.is_affected_on, places)):
+        if any(map(entry_class.reach.includes, places)):
             self.clear_class(entry_class, now)
 
     def clear_class(self, entry_class: EntryClass, now: float, *, is_alone: bool = True) -> bool:

@@ -6,7 +6,7 @@ is released in its pool, but not when a Namespace changes.
 Events are coarse on purpose, so that the queue stores little. Each names a type of change and a pool, never an object.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from enum import Enum
 from typing import Final
 
@@ -15,6 +15,7 @@ from msgspec import Struct
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.frozen import Frozen
+from berth_server.objects.item import Item
 
 
 class Scope(Enum):
@@ -40,8 +41,16 @@ class ClusterEvent(Struct, frozen=True):
     pool: PoolKey
 
 
-ANYWHERE: Final = ""
-"""An event's *place* is the UID of the candidate on which it has happened, or else this."""
+class Place(Struct, frozen=True):
+    """Where an event has happened. Only the entries that are costly to try look at this."""
+
+    candidate: str
+    """The candidate's UID, or "" if that is not known."""
+    neighbours: Sequence[Item] | None = None
+    """The items that have come or gone there, or None if the candidate itself has changed."""
+
+
+ANYWHERE: Final = Place("")
 
 EventIndexKey = tuple[ChangeKind, str, str]
 """An index key: (type of change, kind of the affected items, namespace of their pools)."""

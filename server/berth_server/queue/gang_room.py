@@ -11,7 +11,7 @@ import numpy as np
 from berth_server.queue.backlog import Backlog
 from berth_server.queue.entry import QueueEntry
 from berth_server.queue.events import ANYWHERE
-from berth_server.queue.screen import Reach, Room
+from berth_server.queue.screen import Room
 from berth_server.queue.subqueues import SubQueues
 
 _MOST_PLACES: Final = 256
@@ -36,36 +36,43 @@ class GangRoom:
     def note(self, backlog: Backlog, place: str) -> None:
         """Note an event that may have given the backlog more room."""
         places = self._places.setdefault(backlog, set())
-        places.add(place if len(places) < _MOST_PLACES else ANYWHERE)
+        places.add(place if len(places) < _MOST_PLACES else ANYWHERE.candidate)
 
     def forget(self, backlog: Backlog) -> None:
         """Forget a backlog that has no classes left."""
         self._places.pop(backlog, None)
         self._last_rooms.pop(backlog, None)
 
-    def take(self, later: QueueEntry | None, reach: Reach) -> list[QueueEntry]:
-        """Return the gangs of which a member may fit in newly freed room, in queue order.
+    def take(self, later: QueueEntry | None, could_take: Callable[[str], bool]) -> tuple[list[QueueEntry], set[str]]:
+        """Return the gangs of which a member may fit in freed room, in queue order, and the candidates of that room.
 
-        Those that are behind the `later` entry, or whose new room is beyond its `reach`, may be left for the next call.
+        Those that are behind the `later` entry, or of whose new room it `could_take` none, may be left for later.
         """
         uids: list[str] = []
+        freed: set[str] = set()
         for backlog, places in list(self._places.items()):
             first_uid = backlog.first_woken()
             if first_uid is None:
                 self.forget(backlog)
-            elif self._goes_before(first_uid, later) and any(map(reach, places)):
-                uids += self._take_from(backlog, self._free_room_of(first_uid), reach)
-        return sorted((self._queues.records[uid].entry for uid in uids), key=self._queues.shares.order_of)
+            elif self._goes_before(first_uid, later) and any(map(could_take, places)):
+                gangs, candidates = self._compare_rooms(backlog, self._free_room_of(first_uid))
+                if any(map(could_take, candidates)):
+                    uids += gangs
+                    freed |= candidates
+                elif gangs:
+                    self._places[backlog] = candidates
+        return sorted((self._queues.records[uid].entry for uid in uids), key=self._queues.shares.order_of), freed
 
     def _goes_before(self, uid: str, later: QueueEntry | None) -> bool:
         gang = self._queues.records[uid].entry
         order_of = self._queues.shares.order_of
         return later is None or (gang.pool in later.all_pools and order_of(gang) < order_of(later))
 
-    def _take_from(self, backlog: Backlog, room: Room | None, reach: Reach) -> list[str]:
+    def _compare_rooms(self, backlog: Backlog, room: Room | None) -> tuple[list[str], set[str]]:
+        """Return the UIDs of the gangs that can use what was freed, and those of the freed candidates."""
         places = self._places.pop(backlog)
         if room is None:
-            return []  # the footprint is outdated, and its successor is noted again
+            return [], set()  # the footprint is outdated, and its successor is noted again
         is_freed = np.ones(len(room.uids), np.bool_)
         last = self._last_rooms.get(backlog)
         if last is not None and last.uids is room.uids:
@@ -74,9 +81,4 @@ class GangRoom:
 
         rows_with_room = np.flatnonzero(room.free.all(axis=0)).tolist()
         rows = [row for row in rows_with_room if is_freed[row] or room.uids[row] in places]
-        gangs = backlog.woken_that_fit_once(room.free[:, rows])
-        freed = {room.uids[row] for row in rows}
-        if gangs and not any(map(reach, freed)):
-            self._places[backlog] = freed
-            return []
-        return gangs
+        return backlog.woken_that_fit_once(room.free[:, rows]), {room.uids[row] for row in rows}

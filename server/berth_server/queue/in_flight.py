@@ -1,18 +1,20 @@
 """Remembers the cluster events that an entry misses while it is being tried."""
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.entry import QueueEntry
-from berth_server.queue.events import ANYWHERE, ClusterEvent, EventIndexKey, QueueingHint, Scope, index_key
+from berth_server.queue.events import ANYWHERE, ClusterEvent, EventIndexKey, Place, QueueingHint, Scope, index_key
 
 if TYPE_CHECKING:
     from berth_server.objects.changes import ChangeKind
 
 _NEVER: Final = 0
 """The position of an event that is not in the log. The first event has position 1."""
+_MOST_PLACES: Final = 256
 
 
 class InFlightLog:
@@ -39,8 +41,8 @@ class InFlightLog:
         """The latest position of each event, in ascending order."""
         self._newest: dict[EventIndexKey, int] = {}
         """The latest position for each (type of change, kind of item, namespace)."""
-        self._places: OrderedDict[tuple[ChangeKind, str], int] = OrderedDict()
-        """The latest position for each (type of change, place), in ascending order."""
+        self._places: deque[tuple[ChangeKind, Place]] = deque(maxlen=_MOST_PLACES)
+        """The type and the place of the latest events, the newest first."""
 
     def __len__(self) -> int:
         return len(self._events)
@@ -55,7 +57,7 @@ class InFlightLog:
         self._snapshots.discard(attempt)
         self._trim()
 
-    def append(self, event: ClusterEvent, place: str = ANYWHERE) -> None:
+    def append(self, event: ClusterEvent, place: Place = ANYWHERE) -> None:
         """Keep `event` for the attempts in flight, if any."""
         if not self._snapshots:
             return
@@ -63,14 +65,15 @@ class InFlightLog:
         self._events[event] = self._position
         self._events.move_to_end(event)
         self._newest[index_key(event.kind, event.pool)] = self._position
-        self._places[event.kind, place] = self._position
-        self._places.move_to_end((event.kind, place))
+        self._places.appendleft((event.kind, place))
 
-    def missed_places(self, attempt: int, hints: frozenset[QueueingHint]) -> set[str]:
+    def missed_places(self, attempt: int, hints: frozenset[QueueingHint]) -> list[Place]:
         """Return where changes of the hints' types have happened after the attempt's snapshot."""
+        missed_count = self._position - self._snapshots[attempt]
+        if missed_count > len(self._places):
+            return [ANYWHERE]
         kinds = {hint.kind for hint in hints}
-        snapshot = self._snapshots[attempt]
-        return {place for (kind, place), position in self._places.items() if position > snapshot and kind in kinds}
+        return [place for kind, place in islice(self._places, missed_count) if kind in kinds]
 
     def has_missed_event(self, attempt: int, entry: QueueEntry, hints: frozenset[QueueingHint]) -> bool:
         """Whether an event that matches `hints` for `entry` happened after the attempt's snapshot."""
@@ -95,8 +98,8 @@ class InFlightLog:
     def _trim(self) -> None:
         """Drop the events that every attempt in flight has already seen."""
         seen_by_all = self._oldest_snapshot()
-        while self._places and next(iter(self._places.values())) <= seen_by_all:
-            self._places.popitem(last=False)
+        if seen_by_all == self._position:
+            self._places.clear()
         while self._events:
             event, position = next(iter(self._events.items()))
             if position > seen_by_all:

@@ -27,13 +27,14 @@ from berth_server.objects.changes import FREEING
 from berth_server.objects.frozen import Mutable
 from berth_server.queue.backlog import Backlog, Heads
 from berth_server.queue.backoff import LIMIT
-from berth_server.queue.events import ANYWHERE, ClusterEvent, QueueingHint, Scope
+from berth_server.queue.events import ANYWHERE, ClusterEvent, Place, QueueingHint, Scope
 from berth_server.queue.gang_room import GangRoom
 from berth_server.queue.order import Order
 from berth_server.queue.precedence import SCREENED_WORK
-from berth_server.queue.screen import Footprint, Room
+from berth_server.queue.screen import EVERYTHING, Footprint, Room
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import EntryClass, HintTable
+from berth_server.queue.wait import WaitReason
 
 if TYPE_CHECKING:
     from berth_server.queue.screen import Screen
@@ -174,7 +175,7 @@ class Offers:
             self.to_search[pool] = None
             self._notify()
 
-    def happened(self, event: ClusterEvent, place: str) -> None:
+    def happened(self, event: ClusterEvent, place: Place) -> None:
         """Search the classes in line again that the event may help."""
         lines = self._lines.get((event.pool.kind, event.pool.namespace))
         if not lines:
@@ -184,16 +185,16 @@ class Offers:
         for pool, line in lines.items():
             matching = from_own_pool if event.pool.name in ("", pool.name) else from_other_pool
             for backlog in line.backlogs.values():
-                if backlog.hints.isdisjoint(matching) or (backlog.reach and not backlog.reach(place)):
+                if backlog.hints.isdisjoint(matching) or not backlog.reach.includes(place):
                     continue
                 if backlog.reopen():
                     self._search_again(pool, line, backlog, place)
 
-    def _search_again(self, pool: PoolKey, line: _Line, backlog: Backlog, place: str) -> None:
+    def _search_again(self, pool: PoolKey, line: _Line, backlog: Backlog, place: Place) -> None:
         line.searched[backlog] = None
         self._ask_for_search(pool)
         if backlog.is_of_trees:
-            self.gang_room.note(backlog, place)
+            self.gang_room.note(backlog, place.candidate)
         if not backlog.is_counted:
             self.ask_for_refresh(pool)
 
@@ -229,6 +230,11 @@ class Offers:
         """Whether a class in the pool's line may still fit."""
         line = self._line_of(pool)
         return line is not None and bool(line.searched)
+
+    def open_in(self, pool: PoolKey) -> list[str]:
+        """Return the UIDs of the heads in the pool's line that may still fit."""
+        line = self._line_of(pool)
+        return [uid for backlog in line.searched for uid in backlog.all_open()] if line else []
 
     # --- who is in line ---------------------------------------------------------------------------------------------
 
@@ -285,7 +291,9 @@ class Offers:
 
     def pool_to_refresh(self) -> PoolKey | None:
         """Return a pool that is to be refreshed, and whose search has ended."""
-        return next((pool for pool in self._to_refresh if not self.is_searching(pool)), None)
+        # The attempt would cut the backoff of the pool's woken gangs short.
+        idle = (pool for pool in self._to_refresh if not self._queues.precedence.has_woken_in(pool))
+        return next((pool for pool in idle if not self.is_searching(pool)), None)
 
     def take_refresh(self) -> EntryClass | None:
         """Return a class that is to be tried for the sake of its message."""
@@ -305,8 +313,10 @@ class Offers:
             return
         entry = self._queues.records[rejected_uid].entry
         footprint = self.screen.footprint(entry, entry_class.wait)
-        needs_attempts = footprint is None and entry_class.is_of_groups
-        entry_class.reach = self.screen.reach(entry, entry_class.wait) if needs_attempts else None
+        needs_attempts = (
+            footprint is None and entry_class.is_of_groups and entry_class.wait.reason is WaitReason.UNSCHEDULABLE
+        )
+        entry_class.reach = self.screen.reach(entry) if needs_attempts else EVERYTHING
         if footprint is None:
             self._unfile(entry_class)
         elif entry_class.heads is None or entry_class.heads.footprint != footprint:

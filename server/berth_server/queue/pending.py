@@ -23,14 +23,17 @@ be tried now is skipped. An entry whose wait says nothing about equal entries, s
 """
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
+from functools import partial
+from itertools import islice
 from typing import Final
 
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
 from berth_server.queue.backoff import Jitter
+from berth_server.queue.bystanders import Bystanders
 from berth_server.queue.class_probe import ClassProbe, no_signature
 from berth_server.queue.entry import EntryState, PendingRow, Popped, QueueEntry
-from berth_server.queue.events import ANYWHERE, ClusterEvent, QueueingHint, QueueingHints
+from berth_server.queue.events import ANYWHERE, ClusterEvent, Place, QueueingHint, QueueingHints
 from berth_server.queue.offers import Offers
 from berth_server.queue.order import Shares
 from berth_server.queue.outranking import Outranking
@@ -58,7 +61,7 @@ class PendingQueue(QueueReads):
     - An event that arrives during an attempt is logged, and `done` applies it, so no wake-up is lost.
     """
 
-    __slots__ = ("_classes", "_hints", "_jitter", "_outranking")
+    __slots__ = ("_bystanders", "_classes", "_hints", "_jitter", "_outranking")
 
     def __init__(
         self,
@@ -85,6 +88,7 @@ class PendingQueue(QueueReads):
         """Decides which class is tried next."""
         self._classes = ClassProbe(self._queues, self._offers, signature, schedule_wakeup)
         """Decides which member of a class is tried next."""
+        self._bystanders = Bystanders(self._queues, self._offers)
         self._outranking = Outranking(self._queues, self._offers, self._hints, order_lapsed)
 
     def screen_with(self, screen: Screen) -> None:
@@ -151,6 +155,7 @@ class PendingQueue(QueueReads):
         record = self._queues.records.pop(uid, None)
         if record is not None:
             self._queues.leave(record)
+            self._queues.trees -= record.entry.is_group
             self._classes.forget(record, now)
             self.shares.set_due(uid, is_due=False)
             self.shares.count_entry(record.entry, -1)
@@ -174,7 +179,7 @@ class PendingQueue(QueueReads):
         self._activate(record, now, reset=reset)
         return True
 
-    def happened(self, event: ClusterEvent, now: float, place: str = ANYWHERE) -> int:
+    def happened(self, event: ClusterEvent, now: float, place: Place = ANYWHERE) -> int:
         """Clear the classes that wait for `event`, and return how many were activated or put in line.
 
         The event is also logged for the attempts in flight, which check it when they are done.
@@ -186,7 +191,7 @@ class PendingQueue(QueueReads):
         woken = self._queues.waiting.woken_by(event)
         if not woken:
             return 0
-        return self._classes.clear_classes([each for each in woken if each.is_affected_on(place)], now)
+        return self._classes.clear_classes([each for each in woken if each.reach.includes(place)], now)
 
     def refresh(self, uid: str, now: float) -> None:
         """Give the entry's class an attempt for the sake of its message, if it was ruled out without one."""
@@ -202,6 +207,7 @@ class PendingQueue(QueueReads):
 
     def _store(self, record: EntryRecord) -> EntryRecord:
         self._queues.records[record.entry.uid] = record
+        self._queues.trees += record.entry.is_group
         self.shares.count_entry(record.entry, 1)
         return record
 
@@ -215,6 +221,7 @@ class PendingQueue(QueueReads):
 
     def _activate(self, record: EntryRecord, now: float, *, reset: bool) -> None:
         """Activate this very entry, as after a change of its item. For an entry in flight, leave that to `done`."""
+        record.reach = None
         if record.state is EntryState.IN_FLIGHT:
             record.was_activated_in_flight = True
             record.must_reset_at_done |= reset
@@ -271,6 +278,7 @@ class PendingQueue(QueueReads):
         true.
         """
         self.pass_time(now)
+        is_bystander = partial(self._bystanders.includes, must_pause=must_pause)
         popped: list[Popped] = []
         while len(popped) < limit:
             self._classes.review_probes(now)
@@ -278,15 +286,17 @@ class PendingQueue(QueueReads):
                 self._classes.make_offer(pool, now)
                 if must_pause():
                     break
-            record = self._queues.take_next(now)
+            record = self._queues.take_next(now, is_bystander)
             if record is None and not popped and (outdated := self._offers.take_refresh()):
                 self._classes.refresh(outdated, now)
-                record = self._queues.take_next(now)
+                record = self._queues.take_next(now, is_bystander)
             if record is None:
                 break
+            if popped and popped[-1].entry.is_group and is_bystander(record):
+                self._queues.enter(record, record.state)  # in this batch, it would wait for the trees
+                break
 
-            is_passed_over = self._classes.try_to_join_class(record, now) or self._try_to_brake(record, brake, now)
-            if is_passed_over:
+            if self._is_passed_over(record, brake, now):
                 if must_pause():
                     break
                 continue
@@ -295,6 +305,23 @@ class PendingQueue(QueueReads):
             if self._must_end_batch_after(record, must_pause):
                 break
         return popped
+
+    def pop_bystanders(
+        self, now: float, limit: int, brake: _Brake | None, must_pause: Callable[[], bool]
+    ) -> list[Popped]:
+        """Like `pop`, for the items that may be planned beside the attempts in flight. See `queue.bystanders`."""
+        if not self._queues.trees:
+            return []  # as in a burst of Pods, which must not pay for the comparison
+        popped = []
+        for record in islice(self._bystanders.among_active(must_pause), limit):
+            self._queues.leave(record)
+            record.is_bystander = True
+            if not self._is_passed_over(record, brake, now):
+                popped.append(self._start_attempt(record, now))
+        return popped
+
+    def _is_passed_over(self, record: EntryRecord, brake: _Brake | None, now: float) -> bool:
+        return self._classes.try_to_join_class(record, now) or self._try_to_brake(record, brake, now)
 
     def _try_to_brake(self, record: EntryRecord, brake: _Brake | None, now: float) -> bool:
         """Let a popped entry wait without an attempt, if `brake` has a wait for it. Return whether the entry waits."""
@@ -311,6 +338,7 @@ class PendingQueue(QueueReads):
         record.must_be_tried = False
         record.started_at = now
         record.work = 0
+        record.has_reserved = False
         self._queues.enter(record, EntryState.IN_FLIGHT)
         self._classes.start_probe_timeout(record, now)
         return Popped(record.attempt, record.entry)
@@ -360,12 +388,16 @@ class PendingQueue(QueueReads):
     def is_outranked(self, attempt: int, now: float) -> bool:
         """Whether the attempt must be postponed, because an earlier, woken entry would be planned after it."""
         record = self._queues.in_flight.get(attempt)
-        if record is None:
+        if record is None or (record.is_bystander and self._is_still_bystander(record, now)):
             return False
         if not self.shares.has_competitor(record.entry):
             return self._is_outranked(record, (), now)
         with self._queues.at_turn_of(record) as popped_later:
             return self._is_outranked(record, popped_later, now)
+
+    def _is_still_bystander(self, record: EntryRecord, now: float) -> bool:
+        self._classes.make_offer(record.entry.pool, now)  # a place may have been freed since the Pop
+        return self._bystanders.includes(record, _never)
 
     def _is_outranked(self, record: EntryRecord, popped_later: Sequence[EntryRecord], now: float) -> bool:
         self._classes.review_probes(now)
@@ -385,6 +417,7 @@ class PendingQueue(QueueReads):
         record = self._queues.in_flight.get(attempt)
         if record is not None:
             self._queues.waits_before_done.pop(attempt, None)
+            record.has_reserved = True
             self._queues.note_planned(attempt)
             self._classes.record_success(record, now)
 
@@ -402,7 +435,7 @@ class PendingQueue(QueueReads):
 
         hints = self._hints.of_wait(wait)
         has_missed_event = self._queues.log.has_missed_event(attempt, record.entry, hints)
-        missed_places = self._queues.log.missed_places(attempt, hints) if record.entry.is_group else {ANYWHERE}
+        missed_places = self._queues.log.missed_places(attempt, hints) if record.entry.is_group else [ANYWHERE]
         self._queues.leave(record)
         self._charge_if_wasted(record, wait, now)
         if self._has_other_cause(record, wait):

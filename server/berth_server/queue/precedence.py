@@ -79,6 +79,10 @@ class Precedence:
         """Return the UIDs of the woken entries."""
         return list(self._woken)
 
+    def has_woken_in(self, pool: "PoolKey") -> bool:
+        """Whether the pool has a woken entry."""
+        return pool in self._heaps
+
     def ahead_of(self, entry: QueueEntry, now: float) -> str | None:
         """Return the UID of the woken entry to try before `entry`. None if there is none, or too little allowance."""
         first = self.first_woken_in_pools_of(entry)

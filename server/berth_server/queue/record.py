@@ -17,6 +17,7 @@ from math import inf
 from berth_server.objects.frozen import Mutable
 from berth_server.queue.backoff import PREEMPTOR_BACKOFF, Jitter, backoff, limit_of
 from berth_server.queue.entry import EntryState, QueueEntry
+from berth_server.queue.screen import Reach
 from berth_server.queue.unschedulable import ClassId, Signature
 from berth_server.queue.wait import FAILED, IMMEDIATE, NOT_TRIED, REJECTED, Wait, WaitReason
 
@@ -40,6 +41,9 @@ class EntryRecord(Mutable, eq=False):
     # The attempt in flight.
     attempt: int = 0
     """The ID of the attempt in flight."""
+    is_bystander: bool = False
+    """Whether the attempt has passed earlier entries, which it cannot affect."""
+    has_reserved: bool = False
     was_activated_in_flight: bool = False
     """Whether the entry was activated while in flight. This takes effect when the attempt is done."""
     must_reset_at_done: bool = False
@@ -52,6 +56,10 @@ class EntryRecord(Mutable, eq=False):
     """Whether this very entry was activated, as by a change of its item. It is tried even if its class is blocked."""
     was_ever_unschedulable: bool = False
     """Whether the entry has ever been unschedulable, or is a postponed Run. Only such an entry gets precedence."""
+    reach: Reach | None = None
+    """Set by `queue.bystanders` on first use, until the entry changes."""
+    has_rival: bool = False
+    """Whether the entry was found to be no bystander. It is not examined again."""
 
     # The latest attempt, which may have ended.
     started_at: float = 0.0

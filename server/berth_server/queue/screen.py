@@ -3,18 +3,33 @@
 `placement.queueing.screening` answers, and `queue.offers` uses the answers.
 """
 
-from collections.abc import Callable, Hashable, Mapping, Sequence
-from typing import Any, Protocol
+from collections.abc import Hashable, Mapping, Sequence
+from typing import Any, Final, Protocol
 
 import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.objects.frozen import Frozen
 from berth_server.queue.entry import QueueEntry
+from berth_server.queue.events import Place
 from berth_server.queue.wait import Wait
 
-Reach = Callable[[str], bool]
-"""Says whether a change on the candidate with a UID can matter. For a gang that needs GPUs, a CPU Node cannot."""
+
+class Reach:
+    """What can matter to a waiting entry. For a gang that needs GPUs, a CPU Node cannot. Here everything can."""
+
+    def includes(self, place: Place) -> bool:
+        """Whether an event in this place may let the entry fit."""
+        del place
+        return True
+
+    def is_apart_from(self, later: "Reach") -> bool:
+        """Whether no placement of the `later` entry can change where this entry fits."""
+        del later
+        return False
+
+
+EVERYTHING: Final = Reach()
 
 
 class Pin(Frozen):
@@ -45,8 +60,8 @@ class Footprint(Frozen):
     """How many times that must be so."""
     claims: frozenset[Hashable] = frozenset()
     """The keys of the related objects from which the amounts were read."""
-    reach: Reach | None = None
-    """That of the whole sort. None means all candidates."""
+    reach: Reach = EVERYTHING
+    """That of the whole sort."""
 
     @property
     def is_counted(self) -> bool:
@@ -87,8 +102,8 @@ class Screen(Protocol):
         """Return what the entry needs. A counted entry has a footprint only if the room is too little for it."""
         ...
 
-    def reach(self, entry: QueueEntry, wait: Wait) -> Reach | None:
-        """Return the reach of a tree that has no footprint."""
+    def reach(self, entry: QueueEntry) -> Reach:
+        """Return the entry's reach."""
         ...
 
     def room(self, uid: str, footprint: Footprint, *, after_evictions: bool = True) -> Room | None:

@@ -57,6 +57,7 @@ class SubQueues:
         "precedence",
         "records",
         "shares",
+        "trees",
         "waiting",
         "waits_before_done",
     )
@@ -73,6 +74,8 @@ class SubQueues:
         """The rejected entries that have been woken since. They go before later entries, even during a backoff."""
         self.records: dict[str, EntryRecord] = {}
         """All records, by the UID of their entry."""
+        self.trees = 0
+        """How many of them are of trees."""
         self._backoff: _Timers = LazyHeap()
         """The backoffs that end early when no entry is active."""
         self._full_backoff: _Timers = LazyHeap()
@@ -198,7 +201,7 @@ class SubQueues:
                 self.note_planned(record.attempt)
                 self.log.end(record.attempt)
 
-    def take_next(self, now: float) -> EntryRecord | None:
+    def take_next(self, now: float, is_bystander: Callable[[EntryRecord], bool]) -> EntryRecord | None:
         """Remove and return the entry to try next: the first in line, unless a woken entry must go before it.
 
         The entry is then in no container, so the caller must `enter` it again. It stays in `precedence`.
@@ -209,7 +212,8 @@ class SubQueues:
         first.has_cut_backoff = False
 
         predecessor = self._predecessor_in_backoff(first, now)
-        if predecessor is None:
+        first.is_bystander = predecessor is not None and predecessor.entry.is_group and is_bystander(first)
+        if predecessor is None or first.is_bystander:
             return first
         self.enter(first, first.state)  # puts it back
         self._cut_backoff(predecessor)
@@ -224,6 +228,7 @@ class SubQueues:
         """Take a woken entry out of its backoff, even a full one. Unlike `leave`, this keeps the entry's precedence."""
         self._remove_from_container(record)
         record.has_cut_backoff = True
+        record.is_bystander = False
 
     def _predecessor_in_backoff(self, record: EntryRecord, now: float) -> EntryRecord | None:
         """Return the woken entry in backoff that must be tried before that of `record`, if there is one.
@@ -278,6 +283,10 @@ class SubQueues:
     def active_uids(self) -> Iterator[str]:
         """Yield the UIDs of the active entries in pop order, as they are when the iteration starts."""
         return self._active.in_order()
+
+    def unordered_active(self) -> Iterator[str]:
+        """Yield the UIDs of the active entries. The queue must not change meanwhile."""
+        return iter(self._active)
 
     def first_active(self, pool: PoolKey, count: int) -> Iterator[QueueEntry]:
         """Yield a pool's first active entries at each level."""

@@ -25,7 +25,6 @@ from berth_server.state.refusals import REFUSAL
 
 AVAILABLE: Final = 0
 """The availability of a candidate that accepts items. Any other value is a code for the reason why it does not."""
-_OF_OTHER_OBJECTS: Final = frozenset({ChangeKind.TARGET_ADDED, ChangeKind.TARGET_REMOVED, ChangeKind.RELATED_CHANGED})
 
 
 class StateEvent(Struct, frozen=True):
@@ -39,13 +38,6 @@ class StateEvent(Struct, frozen=True):
     subject: str = ""
     candidate: str = ""
     """If the subject is a placed item, the UID of its candidate."""
-
-    @property
-    def place(self) -> str:
-        """The UID of the only candidate on which something has changed, or "" if that is not known."""
-        if self.change in _OF_OTHER_OBJECTS:
-            return self.candidate
-        return self.subject
 
     @staticmethod
     def of_namespace(change: ChangeKind, pool: PoolKey, subject: str, candidate: str = "") -> "StateEvent":
@@ -83,7 +75,7 @@ def kept_place_ended(pool: PoolKey, subject: str = "") -> list[StateEvent]:
     """
     return [
         StateEvent(ChangeKind.CAPACITY_RELEASED, pool, subject),
-        StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, pool, subject, subject),  # host ports and anti-affinity
+        StateEvent.of_namespace(ChangeKind.TARGET_REMOVED, pool, subject),  # host ports and anti-affinity
         StateEvent.of_namespace(ChangeKind.RELATED_CHANGED, pool, subject),  # volumes and devices
     ]
 

@@ -38,6 +38,7 @@ from berth_server.api.ports.service import (
     Decided,
     GroupDecided,
     Placing,
+    PopsBystanders,
     Service,
 )
 
@@ -62,6 +63,7 @@ __all__ = [
     "OutcomeUnknownError",
     "Outgoing",
     "Placing",
+    "PopsBystanders",
     "Recorder",
     "RefusedError",
     "Service",

@@ -5,7 +5,7 @@ is the reservation of an item, or all reservations of a tree, before it is bound
 """
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol, runtime_checkable
 
 if TYPE_CHECKING:
     from berth_server.api import group_results, requests, results
@@ -147,6 +147,15 @@ class GroupDecided(Protocol):
     @property
     def held(self) -> int:
         """The number of members that are reserved and ready to bind."""
+        ...
+
+
+@runtime_checkable
+class PopsBystanders(Protocol):
+    """What a driver can also use if it runs inside the server."""
+
+    def pop_bystanders(self, max_items: int) -> "Sequence[results.PoppedItem]":
+        """Pop the items whose plans cannot affect the earlier entries, and so need not wait for theirs."""
         ...
 
 

@@ -19,7 +19,7 @@ from berth_server.framework.cycle_state import guarded
 from berth_server.framework.standing import capacity_for_one_item, capacity_not_kept
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.needs import MAX_CLASSES, Need, OnePer, Resource, TreeNeeds
-from berth_server.groups.model.outcome import EVERYWHERE, Region
+from berth_server.groups.model.outcome import Region
 from berth_server.groups.model.tree import Tree, pending_members
 from berth_server.objects.item import Item
 from berth_server.objects.quantity import MAX_UNITS
@@ -92,7 +92,9 @@ class Supply:
 
     def meets(self, need: Need) -> bool:
         """Whether the cluster may have the places."""
-        return bool(self.regions_that_meet(need, [EVERYWHERE]))
+        domain_of_row = domain_of_rows(self.cycle(need.examples[0]).view, need.key)
+        places_by_domain = np.bincount(domain_of_row, _places(need, self.free(need, domain_of_row)))
+        return bool((places_by_domain // need.count).sum() >= need.domains)
 
     def regions_that_meet(self, need: Need, regions: Sequence[Region]) -> list[Region]:
         """Return the regions that may have the places. The regions must not overlap."""
@@ -132,8 +134,10 @@ class Supply:
                     break  # the rows that stand for their domains need not suit a second label
         return free
 
-    def distinct(self, members: Iterable[Item]) -> list[Item]:
+    def distinct(self, members: Sequence[Item]) -> Sequence[Item]:
         """Return one of the members for each `access_of` and run time."""
+        if len(members) == 1:
+            return members
         return list({(access_of(self.cycle(item)), item.max_run_time): item for item in members}.values())
 
     def _rows_passing(self, cycle: Cycle) -> Mask:
@@ -224,23 +228,21 @@ def _one_per_domain(view: View, label: str, has_place: Mask, cell_of_row: Rows) 
 # --- the rows and copies of one member ----------------------------------------------------------------------------
 
 
-def could_use(cycle: Cycle, amounts: Mapping[Resource, int], candidate_uid: str) -> bool:
-    """Whether the cycle's item, which takes `amounts`, might fit on the candidate if that were empty."""
+def usable_rows(cycle: Cycle, amounts: Mapping[Resource, int]) -> Mask:
+    """Return the rows on which the cycle's item, which takes `amounts`, might fit if they were empty."""
     columns = cycle.view.columns
     counter = cycle.profile.device_counter
-    row = columns.row_of_uid.get(candidate_uid)
-    if row is None:
-        return False
+    by_devices = device_types_of_resources(cycle)
+    usable = rows_passing_fixed_filters(cycle).copy()
     for resource, amount in amounts.items():
-        if isinstance(resource, str):
-            index = columns.resources.get(resource)
-            if index is not None and columns.capacity.item(index, row) >= amount:
-                continue
-            if resource not in device_types_of_resources(cycle):
-                return False
-        if counter and not isinstance(resource, OnePer) and not counter.reaches_devices(cycle.view, row):
-            return False
-    return bool(rows_passing_fixed_filters(cycle)[row])
+        if isinstance(resource, OnePer):
+            continue
+        index = columns.resources.get(resource) if isinstance(resource, str) else None
+        has_enough = index is not None and columns.capacity[index] >= amount
+        if resource in by_devices or not isinstance(resource, str):
+            has_enough |= counter is None or counter.rows_with_devices(cycle.view)
+        usable &= has_enough
+    return usable
 
 
 def rows_passing_fixed_filters(cycle: Cycle) -> Mask:

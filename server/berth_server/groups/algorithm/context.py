@@ -92,9 +92,13 @@ class PlacementContext:
 
         With `indexes_only`, fill only the caches that items share.
         """
+        previous = None
         for number, item in enumerate(members, 1):
-            for _step in self.profile_of(item).warm_up(item, self._state, indexes_only=indexes_only):
-                await self.pause()
+            # The status names the claims that were made from templates.
+            if previous is None or item.spec is not previous.spec or item.status != previous.status:
+                for _step in self.profile_of(item).warm_up(item, self._state, indexes_only=indexes_only):
+                    await self.pause()
+            previous = item
             if number % CHUNK == 0:
                 await self.pause()
 
@@ -122,6 +126,10 @@ class PlacementContext:
         """
         has_kept_place = item.nominated or self._state.kept_places.is_nominee(item.uid)
         return bool(has_kept_place or candidates_that_refused(item, self._refusals))
+
+    def is_recipient(self, item: Item) -> bool:
+        """Whether the member may use the capacity of a standing reservation. One that has joined since may not."""
+        return self._state.kept_places.is_recipient(item.uid)
 
     def count_refused(self, placed: Iterable[Placed]) -> int:
         """Count the members that are placed on a candidate that has earlier refused them, or a similar item."""

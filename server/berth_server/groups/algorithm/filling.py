@@ -19,6 +19,7 @@ from berth_server.framework.contracts import NO_ROW, Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.feasibility import Prospect
+from berth_server.groups.algorithm.likeness import Likeness
 from berth_server.groups.algorithm.members import choose_claims, feasible_among, uids_best_first
 from berth_server.groups.model.outcome import Placed, Refused, Region
 from berth_server.groups.model.tree import Leaf
@@ -85,9 +86,13 @@ async def fill(
     placed: list[Placed] = []
     refused: list[Refused] = []
     spare_members = len(leaf.pending) - leaf.needed  # so many may be refused without missing the minimum
+    like_refused: set[int] = set()
     for item in leaf.pending:
         if len(refused) > spare_members:
             break
+        if id(item) in like_refused and item.uid not in leaf.required:
+            refused.append(Refused(item, None))
+            continue
         await context.pause()
         cycle = context.cycle(item)
         rows = context.rows(cycle.view, region)
@@ -97,15 +102,26 @@ async def fill(
         row = _choose_row(cycle, rows, codes)
         if row != NO_ROW:
             placed.append(_place_member(context, item, cycle, row))
+            like_refused.clear()
             continue
 
         is_first_refusal = not refused
         refused.append(Refused(item, explain(cycle, rows, codes, is_first_refusal)))
         if item.uid in leaf.required:  # no other member can replace it, as with the master among workers
             return Filled(Prospect.HOPELESS, placed, refused)
+        if is_first_refusal and spare_members > 1 and explain is unexplained and not first_candidate:
+            like_refused = _members_like(item, context, leaf)
 
     has_minimum = len(placed) >= leaf.needed
     return Filled(Prospect.ENOUGH if has_minimum else Prospect.HOPELESS, placed, refused)
+
+
+def _members_like(member: Item, context: PlacementContext, leaf: Leaf) -> set[int]:
+    """Return the `id` of each member that fits nowhere either. A gang that gathers places may have dozens."""
+    if any(map(context.has_own_preferences, leaf.pending)):
+        return set()
+    classes = (set(map(id, alike)) for alike in Likeness(context, leaf.pending).classify(leaf.pending))
+    return next(ids for ids in classes if id(member) in ids)
 
 
 def _limit_to_candidate(cycle: Cycle, rows: Rows, candidate: str) -> Rows:

@@ -20,7 +20,7 @@ class Likeness:
 
     def __init__(self, context: PlacementContext, members: Sequence[Item]) -> None:
         """Pass all pending members, because one member's rule can tell two others apart. Raises PluginError."""
-        self._traits: dict[int, list[Hashable]] = {id(item): [] for item in members}
+        self._traits: dict[int, list[Hashable]] = {id(item): [context.is_recipient(item)] for item in members}
         for example in {(item.pool, item.scheduler): item for item in members}.values():
             view = context.trial.view(example)
             of_kind = [item for item in members if item.kind == example.kind]

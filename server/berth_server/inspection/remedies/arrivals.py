@@ -17,8 +17,11 @@ import numpy as np
 
 from berth_server.api.errors import PlacementError
 from berth_server.framework.advice import MAX_ADDED, Ladder, Proposal
+from berth_server.framework.contracts import PluginError
+from berth_server.groups.algorithm.bounds import Supply
+from berth_server.groups.algorithm.needs import Need, TreeNeeds
 from berth_server.groups.model.outcome import Placed
-from berth_server.groups.model.tree import Leaf
+from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.inspection.remedies import search
 from berth_server.inspection.remedies.backlog import Backlogs, WaitingWork
 from berth_server.inspection.remedies.proof import PendingProver
@@ -28,6 +31,7 @@ from berth_server.objects.advice import Remedy
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.quantity import MAX_UNITS
+from berth_server.placement.groups.trees import Trees
 from berth_server.state.wanted import requested_amounts
 
 _NOT_COUNTED: Final = "This leaves out the other work in the queue, which may take these Nodes first."
@@ -167,7 +171,7 @@ class _Arrivals:
 class _Queue:
     """Places the waiting work on the fork of one play.
 
-    To evaluate all work after each Node would take too long. So work is skipped if its requests rule it out.
+    To evaluate all work after each Node would take too long. So work is skipped if a count rules it out.
     """
 
     def __init__(
@@ -184,6 +188,8 @@ class _Queue:
         """Those of the lone Pods that have failed since the latest Node came."""
         self._room_by_requests: dict[Requests, float] = {}
         """How many Pods with these requests the whole pool has room for, until the fork changes."""
+        self._needs: dict[str, list[Need]] = {}
+        """By the UID of a tree. The need that was last found unmet comes first."""
 
     async def find_unsuited(self, empty_node: Candidate) -> None:
         """Note the work that no copy of this Node takes, such as that for other hardware."""
@@ -262,6 +268,7 @@ class _Queue:
                 waiting.append(work)
             elif unplaced and (rest := await self._backlogs.work_of(unplaced[0])):
                 waiting.append(rest)
+                self._needs.pop(rest.entry.uid, None)
         self.waiting = waiting
 
     def _free_on(self, node: Candidate) -> dict[str, int]:
@@ -282,7 +289,27 @@ class _Queue:
                 by_node = copies.min(axis=0, where=(amounts > 0) & (columns.capacity > 0), initial=MAX_UNITS)
                 self._room_by_requests[requests] = float(by_node.sum(dtype=np.float64))
             room += min(count, self._room_by_requests[requests])
-        return room >= (work.tree.needed if isinstance(work.tree, Leaf) else 1)
+        if room < (work.tree.needed if isinstance(work.tree, Leaf) else 1):
+            return False
+        try:
+            return work.tree is None or self._meets_needs(work, work.tree)
+        except PluginError:
+            return True
+
+    def _meets_needs(self, work: WaitingWork, tree: Tree) -> bool:
+        """Make the count of the real queue. It costs more, but knows racks, taints, kept room and devices."""
+        context = Trees(self._reader).context(self._prover.read.profile)
+        if work.entry.uid not in self._needs:
+            has_kept_places = any(map(context.has_own_preferences, work.members))
+            self._needs[work.entry.uid] = [] if has_kept_places else list(TreeNeeds(context, tree).of_minimum())
+        needs = self._needs[work.entry.uid]
+        supply = Supply(context)
+        for position, need in enumerate(needs):
+            self._prover.effort.spend(search.WORK_PER_COUNT)
+            if not supply.meets(need):
+                needs.insert(0, needs.pop(position))
+                return False
+        return True
 
 
 def _has_room(free: dict[str, int], work: WaitingWork) -> bool:

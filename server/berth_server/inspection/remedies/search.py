@@ -35,6 +35,8 @@ WORK_PER_COPIED_OBJECT: Final = 50
 """The work to put an item or a candidate into a fork."""
 WORK_PER_CYCLE: Final = 2000
 """The work to create and schedule one Pod in a rehearsal, apart from filtering the candidates."""
+WORK_PER_COUNT: Final = 200
+"""The work to count the places for one need of a gang."""
 WORK_PER_ENTRY: Final = 20
 """The work to put one entry of a backlog in order."""
 WORK_PER_SKIPPED_ENTRY: Final = 10

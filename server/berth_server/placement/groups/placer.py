@@ -98,6 +98,7 @@ class GroupPlacer:
         self._reservations = context.reservations
         self._attempts = context.attempts
         self._tracer = context.telemetry.tracer
+        self._durations = context.telemetry.metrics.cycle_duration
         self._warm_ups = cycle.warm_ups
         self._trees = Trees(self._reader)
         self._ownership = TreeOwnership(self._reader, self._trees)
@@ -118,7 +119,9 @@ class GroupPlacer:
         lock_key = _NO_ROOT if root is None else root.uid
         async with self._locks.setdefault(lock_key, asyncio.Lock()):
             with self._tracer.span("group_cycle"):
+                began = self._reader.clock.monotonic()
                 result = await self._run_cycles_until_no_conflict(named_group, root, request)
+                self._durations["decide_group"].observe(self._reader.clock.monotonic() - began)
                 if request.attempt_id and isinstance(named_group, Group):
                     reason, message = explain_missing_verdict(result.outcome)
                     self._report_missing_verdict(named_group.uid, reason, message)
@@ -312,8 +315,8 @@ class GroupPlacer:
         root = self._trees.root(named_group)
         return root is not None and bool(self._reservations.of_group(root.uid))
 
-    async def would_fit(self, root: Group) -> bool:
-        """Whether an attempt on the tree would reserve capacity now. Changes nothing."""
+    async def dry_run(self, root: Group) -> Wait | bool:
+        """Return whether an attempt would reserve capacity now, or the wait if the filters reject the tree."""
         pause = ShortSteps(self._reader.clock)
         selected_run = self._select_run_of_waiting_caller(root)
         ready = await self._trees.assembled_in_steps(root, pause, selected_run)
@@ -325,9 +328,10 @@ class GroupPlacer:
             return False
 
         # `skip` leaves out the domains that cannot win.
-        outcome = await evaluate(self._trees.context(_OWN_PROFILES, pause), ready.tree, skip=True)
+        rejections = Rejections(self._reader.kinds)
+        outcome = await evaluate(self._trees.context(_OWN_PROFILES, pause), ready.tree, rejections, skip=True)
         if not outcome.fits:
-            return False
+            return build_wait_without_placement(ready, outcome, rejections)
         return not await find_not_judged_verdict(self._reader, outcome.placed, _OWN_PROFILES, pause)
 
 

@@ -8,7 +8,7 @@ For example, a gang needs 8 whole Nodes in one rack, and a Node for its launcher
 about the gang is looked at.
 """
 
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import chain
@@ -21,16 +21,14 @@ from berth_server.groups.algorithm.bounds import (
     Evictable,
     Supply,
     access_of,
-    could_use,
     device_types_of_resources,
     domain_of_rows,
     rows_passing_filters,
     rows_passing_fixed_filters,
 )
 from berth_server.groups.algorithm.likeness import Likeness
-from berth_server.groups.algorithm.needs import MAX_CLASSES, Need, OnePer, Resource, TreeNeeds
-from berth_server.groups.model.assembly import ReadyTree
-from berth_server.groups.model.tree import Leaf, Tree, pending_members
+from berth_server.groups.algorithm.needs import MAX_CLASSES, Need, OnePer, TreeNeeds
+from berth_server.groups.model.tree import pending_members
 from berth_server.kinds.pod.devices.counting import DeviceType, claims_of, has_leftovers
 from berth_server.kinds.pod.devices.stored import ResourceClaim
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
@@ -40,8 +38,9 @@ from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.rejections import find_refusal
 from berth_server.placement.groups.trees import Trees
+from berth_server.placement.queueing.reach import Member, MembersReach, tree_of
 from berth_server.queue.entry import QueueEntry
-from berth_server.queue.screen import Footprint, Reach, Room
+from berth_server.queue.screen import Footprint, Room
 from berth_server.state.cluster import ClusterState
 
 
@@ -84,15 +83,15 @@ class Counting:
 
     def footprint(self, entry: QueueEntry) -> Footprint | None:
         """Return the footprint of an unmet need, or None if only an attempt can tell."""
-        tree = self._tree_of(entry)
-        if tree is None:
+        tree = tree_of(self._reader, entry)
+        members = [] if tree is None else pending_members(tree)
+        if tree is None or not all(map(self._has_no_place, members)):
             return None
         needs = TreeNeeds(self._trees.context(""), tree)
         examples = [each.members[0] for each in needs.classes]
         if any(map(self._waits_for_more_than_room, examples)):
             return None
 
-        members = pending_members(tree)
         evicts = self._victims is not None and self._victims.may_evict(self._state.groups.get(entry.uid), members)
         # The queue routes only the events of the entry's own pool, and the domains of Runtime Pods have other events.
         routed = [
@@ -107,20 +106,6 @@ class Counting:
             if not supply.meets(watched.need):
                 return self._footprint_of(watched, supply, members)
         return None
-
-    def _tree_of(self, entry: QueueEntry) -> Tree | None:
-        """Return what the entry's attempt would place, unless a member has a place of its own."""
-        tree: Tree
-        if item := self._state.items.get(entry.uid):
-            tree = Leaf(item.name, minimum=1, pending=(item,))
-        else:
-            root = self._state.groups.get(entry.uid)
-            ready = root and self._trees.assembled(root)
-            if not isinstance(ready, ReadyTree) or ready.runs:
-                return None
-            tree = ready.tree
-        members = pending_members(tree)
-        return tree if members and all(map(self._has_no_place, members)) else None
 
     def _has_no_place(self, item: Item) -> bool:
         return not (item.nominated or item.uid in self._state.reserved or self._state.kept_places.is_nominee(item.uid))
@@ -146,7 +131,7 @@ class Counting:
         need = watched.need
         # All entries of the sort share one reach, whatever their amounts are.
         any_amount = dict.fromkeys(need.amounts, 1)
-        reach = partial(self._could_use, [(item, any_amount) for item in need.examples])
+        reaching = [Member(item, any_amount) for item in need.examples]
         return Footprint(
             self._sort_of(watched, supply),
             amounts=(*need.amounts.values(), 1),
@@ -155,7 +140,7 @@ class Counting:
             domains=need.domains,
             watched=watched,
             claims=self._claim_keys(members),
-            reach=None if watched.filters else reach,
+            reach=MembersReach(self._reader, reaching, minds_neighbours=bool(watched.filters)),
         )
 
     def _claim_keys(self, members: Sequence[Item]) -> frozenset[Hashable]:
@@ -227,26 +212,6 @@ class Counting:
         resources = [each for each in watched.need.amounts if isinstance(each, str)]
         evictable = self._victims.evictable_for(example, resources)
         return evictable and Supply(context, evictable=evictable)
-
-    # --- which events matter ----------------------------------------------------------------------------------------
-
-    def reach(self, entry: QueueEntry) -> Reach | None:
-        """Return the entry's reach, or None if affinity, spreading or a volume makes other candidates matter."""
-        tree = self._tree_of(entry)
-        if tree is None:
-            return None
-        context = self._trees.context("")
-        sizes = [(each.members[0], each.amounts) for each in TreeNeeds(context, tree).classes]
-        if len(sizes) > MAX_CLASSES**2:
-            return None  # the filters would block the event loop
-        if any(not context.is_independent(item) or _in_the_way(context.cycle(item)) for item, _amounts in sizes):
-            return None
-        return partial(self._could_use, sizes)
-
-    def _could_use(self, sizes: Sequence[tuple[Item, Mapping[Resource, int]]], candidate_uid: str) -> bool:
-        if candidate_uid not in self._state.candidates:
-            return True
-        return any(could_use(self._reader.new_cycle(item), amounts, candidate_uid) for item, amounts in sizes)
 
 
 def _in_the_way(cycle: Cycle) -> list[str]:

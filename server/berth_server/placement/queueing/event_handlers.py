@@ -21,7 +21,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.updates import Update
 from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.status.reporter import Reporter
-from berth_server.queue.events import ANYWHERE, ClusterEvent
+from berth_server.queue.events import ANYWHERE, ClusterEvent, Place
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import WaitReason
 from berth_server.state.events import StateEvent
@@ -85,10 +85,23 @@ class EventHandlers:
             self._queue.unpin(self._causes_of_pins(change), self._reader.clock.monotonic())
         if len(change.events) < MANY_EVENTS:
             for event in change.events:
-                self._apply_event(event, event.place)
+                self._apply_event(event, self._place_of(event, change))
         else:
             for event in _without_duplicates(change.events):
                 self._apply_event(event, ANYWHERE)
+
+    def _place_of(self, event: StateEvent, change: Update) -> Place:
+        match event.change:
+            case ChangeKind.CAPACITY_RELEASED:
+                return Place(event.subject, neighbours=())
+            case ChangeKind.TARGET_ADDED | ChangeKind.TARGET_REMOVED:
+                versions = change.before, self._reader.state.items.get(event.subject)
+                neighbours = [item for item in versions if item is not None and item.uid == event.subject]
+                return Place(event.candidate, neighbours) if neighbours else ANYWHERE
+            case ChangeKind.RELATED_CHANGED:
+                return ANYWHERE
+            case _:
+                return Place(event.subject)
 
     def _causes_of_pins(self, change: Update) -> Iterator[Hashable]:
         """Yield the related object that has changed, and the labels of new targets. See `queue.screen.Pin`."""
@@ -154,7 +167,7 @@ class EventHandlers:
         for item in self._groups.group_changed(change.group, by_controller=change.by_controller):
             self._enqueue(item)
 
-    def _apply_event(self, event: StateEvent, place: str) -> None:
+    def _apply_event(self, event: StateEvent, place: Place) -> None:
         """Wake the entries whose queueing hints match a cluster event, and count them in the metrics."""
         if event.change is ChangeKind.CANDIDATE_REMOVED:
             self._reservations.candidate_gone(event.subject)

@@ -19,8 +19,9 @@ from berth_server.kinds.pod.devices.extended import delegated_resources
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.queueing.counting import Counting, Victims, alike_run_times
+from berth_server.placement.queueing.reach import reach_of
 from berth_server.queue.entry import QueueEntry, Rank
-from berth_server.queue.screen import Footprint, Reach, Room, Screen
+from berth_server.queue.screen import EVERYTHING, Footprint, Reach, Room, Screen
 from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.pool import NOT_ADVERTISED
 from berth_server.state.view import Rows
@@ -46,11 +47,10 @@ class Screening(Screen):
         return None
 
     @override
-    def reach(self, entry: QueueEntry, wait: Wait) -> Reach | None:
-        if wait.reason is WaitReason.UNSCHEDULABLE:
-            with suppress(PluginError):
-                return self._counting.reach(entry)
-        return None
+    def reach(self, entry: QueueEntry) -> Reach:
+        with suppress(PluginError):
+            return reach_of(self._reader, entry)
+        return EVERYTHING
 
     def _footprint_of_item(self, cycle: Cycle) -> Footprint | None:
         item = cycle.item

@@ -57,13 +57,16 @@ class WorkQueue:
                 return popped
             await self.notifier.until(deadline)
 
-    def take(self, max_items: int, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
+    def take(
+        self, max_items: int, lease: float = LEASE_SECONDS, *, only_bystanders: bool = False
+    ) -> Sequence[results.PoppedItem]:
         """Pop up to `max_items` entries without waiting."""
         self.has_driver = True
         now = self._reader.clock.monotonic()
         # While binds succeed, the queue need not ask `_brake` about each entry.
         brake = None if self._health.has_no_troubled_binds else self._brake
-        entries = self._queue.pop(now, max_items, brake, ShortSteps(self._reader.clock).is_used_up)
+        pop = self._queue.pop_bystanders if only_bystanders else self._queue.pop
+        entries = pop(now, max_items, brake, ShortSteps(self._reader.clock).is_used_up)
         begun = [self._begin(popped, now, lease) for popped in entries]
         self._reporter.schedule_messages()
         self.popped += len(begun)

@@ -4,6 +4,9 @@ Normally a queueing hint (a rule that names the cluster events that can help) ac
 greedily, so an event that matches no hint can still help: it sends an earlier member elsewhere, which leaves space for
 a later member. So it is not necessarily a bug if this sweep finds a tree that fits. Each such tree is counted in a
 metric and logged.
+
+A tree that the queue rules out by counting gets no attempts, so its status grows old. The sweep has it tried if it
+waits for other reasons by now.
 """
 
 import asyncio
@@ -16,6 +19,7 @@ from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.queue.pending import PendingQueue
+from berth_server.queue.wait import Wait
 
 TREES_A_SWEEP: Final = 16
 
@@ -28,7 +32,7 @@ class GroupSweeper:
     _queue: PendingQueue
     _telemetry: Telemetry
     _entries: GroupEntries
-    _would_fit: Callable[[Group], Awaitable[bool]]
+    _dry_run: Callable[[Group], Awaitable[Wait | bool]]
     _unchecked_roots: list[Group] = field(default_factory=list)
     """The roots that the current pass has yet to check. When the list is empty, the next pass begins."""
 
@@ -37,9 +41,13 @@ class GroupSweeper:
         activated = 0
         for root in self._take_next_batch():
             await asyncio.sleep(0)
-            if await self._waits_although_it_fits(root):
+            result = await self._result_if_waiting(root)
+            shown = self._queue.wait_of(root.uid)
+            if result is True:
                 self._activate(root)
                 activated += 1
+            elif result and shown and set(result.reasons) != set(shown.reasons):
+                self._queue.refresh(root.uid, self._reader.clock.monotonic())
         return activated
 
     def _take_next_batch(self) -> list[Group]:
@@ -50,13 +58,12 @@ class GroupSweeper:
         self._unchecked_roots = self._unchecked_roots[TREES_A_SWEEP:]
         return batch
 
-    async def _waits_although_it_fits(self, root: Group) -> bool:
+    async def _result_if_waiting(self, root: Group) -> Wait | bool:
         if not self._queue.waits_for_event(root.uid):
             return False
-        if not await self._would_fit(root):
-            return False
+        result = await self._dry_run(root)
         # The dry run pauses, and an event may have woken the tree meanwhile.
-        return self._queue.waits_for_event(root.uid)
+        return self._queue.waits_for_event(root.uid) and result
 
     def _activate(self, root: Group) -> None:
         self._entries.retry_now(root.uid)

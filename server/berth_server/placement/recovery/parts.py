@@ -22,7 +22,7 @@ class RecoveryParts:
         reader = context.reader
         telemetry = context.telemetry
         self.sweeper = Sweeper(reader, context.queue, telemetry, cycle.warm_ups)
-        self.group_sweeper = GroupSweeper(reader, context.queue, telemetry, entries, groups.placer.would_fit)
+        self.group_sweeper = GroupSweeper(reader, context.queue, telemetry, entries, groups.placer.dry_run)
         self.conflicts = ConflictReporter(reader, telemetry)
         failing_pods = FailingPods(context) if context.given.pauses_failing_pods else None
         self.rescuer = Rescuer(reader, writes.reconciler, telemetry, failing_pods)

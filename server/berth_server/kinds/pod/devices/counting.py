@@ -10,12 +10,13 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 from typing_extensions import override
 
 from berth_server.framework.fast_paths import CountsDevices
 from berth_server.kinds.pod.devices.caveats import find_unevaluable_claims
 from berth_server.kinds.pod.devices.claim_writes import has_unneeded_allocation
-from berth_server.kinds.pod.devices.claims import Claim, allocation_of
+from berth_server.kinds.pod.devices.claims import Claim, Option, allocation_of
 from berth_server.kinds.pod.devices.extended import delegated_resources, find_extended_claim
 from berth_server.kinds.pod.devices.index import DeviceIndex
 from berth_server.kinds.pod.devices.inventory import Device, DeviceId, Site
@@ -28,6 +29,7 @@ from berth_server.kinds.pod.devices.selectors import first_objection
 from berth_server.kinds.pod.devices.site_map import UNKNOWN
 from berth_server.kinds.pod.devices.usage import devices_of, uses_of
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
+from berth_server.objects.assumptions import ClaimKey
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import View
@@ -66,11 +68,11 @@ class DeviceCounter(CountsDevices):
     ) -> Int64s:
         if stays is None:
             return _free_devices(device_type, item, view)
-        return _devices_after_evictions(device_type, view, stays)
+        return _devices_after_evictions(device_type, item, view, stays)
 
     @override
-    def reaches_devices(self, view: View, row: int) -> bool:
-        return bool(view.index(DeviceIndex).site_map(view).site(row).devices)
+    def rows_with_devices(self, view: View) -> NDArray[np.bool_]:
+        return view.index(DeviceIndex).site_map(view).has_devices
 
 
 def _claimed_devices(item: Item, view: View) -> Counter[Hashable]:
@@ -85,8 +87,12 @@ def _claimed_devices(item: Item, view: View) -> Counter[Hashable]:
     for claim in claims:
         for option, *alternatives in claim.requests.options:
             if not alternatives and not option.admin:
-                needed[DeviceType(option.device_class, option.selectors, option.tolerations)] += max(option.count, 1)
+                needed[_type_of(option)] += max(option.count, 1)
     return needed
+
+
+def _type_of(option: Option) -> DeviceType:
+    return DeviceType(option.device_class, option.selectors, option.tolerations)
 
 
 def claims_of(item: Item, view: View) -> list[Claim]:
@@ -119,28 +125,45 @@ def _free_devices(device_type: DeviceType, item: Item, view: View) -> Int64s:
     # In a full cluster, most kept places have no free device.
     kept_sites = {site_map.site_of.item(row) for row, _recipient in view.kept_places}
     free_by_site = {number: counter.free_among(site_map.sites[number]) for number in kept_sites if counts[number]}
-    kept = _kept_from(item, view) if free_by_site else frozenset()
+    kept = frozenset().union(*_kept_from(item, view).values()) if free_by_site else frozenset()
     for number, free in free_by_site.items():
         counts[number] = counter.count(device for device in free if device.id not in kept)
     return counts[site_map.site_of]
 
 
-def _kept_from(item: Item, view: View) -> frozenset[DeviceId]:
+def _kept_from(item: Item, view: View) -> dict[ClaimKey, frozenset[DeviceId]]:
     taken = allocations_of_others(item, view, {claim.key for claim in claims_of(item, view)})
-    kept = (devices_of(taken[key]).allocation for key in taken.keys() - view.assumed(DYNAMIC_RESOURCES))
-    return frozenset().union(*map(_exclusive_devices, kept))
+    kept_keys = taken.keys() - view.assumed(DYNAMIC_RESOURCES)
+    return {key: _exclusive_devices(devices_of(taken[key]).allocation) for key in kept_keys}
 
 
-def _devices_after_evictions(device_type: DeviceType, view: View, stays: Callable[[str], bool]) -> Int64s:
-    """Count, for each Node, the devices that no Pod uses for whose UID `stays` is true."""
-    counter = _SiteCounter(device_type, view)
-    site_map = counter.index.site_map(view)
-    allocated = (claim for claim in counter.index.claims.values() if claim.allocation)
+def _devices_after_evictions(device_type: DeviceType, item: Item, view: View, stays: Callable[[str], bool]) -> Int64s:
+    """Count, for each Node, the devices that no Pod uses for whose UID `stays` is true, less those that are kept."""
+    claims = view.index(DeviceIndex).claims
+    allocated = (claim for claim in claims.values() if claim.allocation)
     staying = (claim for claim in allocated if any(stays(consumer.uid) for consumer in claim.consumers))
     uses = (use for claim in staying for use in uses_of(claim.allocation))
     taken = {device for device, share in uses if share is None}
-    counts = [counter.count(device for device in site.devices if device.id not in taken) for site in site_map.sites]
-    return np.array(counts, np.int64)[site_map.site_of]
+    # After evictions, a kept place may get other devices. If any of this type will do, it takes as many free ones.
+    kept_by_claim = _kept_from(item, view)
+    kept = frozenset().union(*(kept_by_claim[key] for key in kept_by_claim if _takes_any(claims.get(key), device_type)))
+
+    counter = _SiteCounter(device_type, view)
+    site_map = counter.index.site_map(view)
+    counts = np.zeros(len(site_map.sites), np.int64)
+    for number, site in enumerate(site_map.sites):
+        counts[number] = counter.count(device for device in site.devices if device.id not in taken)
+        if counts[number] and kept and all(device.reach.node_name and not device.counters for device in site.devices):
+            counts[number] -= sum(device.id in kept for device in site.devices)
+    return counts[site_map.site_of]
+
+
+def _takes_any(claim: Claim | None, device_type: DeviceType) -> bool:
+    """Whether the claim asks for nothing but a number of devices of this type."""
+    if claim is None or claim.allocation or claim.requests.spec.constraints:
+        return False
+    options = list(claim.requests.every_option())
+    return len(options) == 1 and _type_of(options[0]) == device_type and not options[0].capacity
 
 
 class _SiteCounter:

@@ -58,6 +58,8 @@ class SiteMap:
         self.sites: list[Site] = []
         self.site_of: Rows = np.zeros(0, np.intp)
         """For each Node's row, the number of its Site, which is an index into `sites`."""
+        self.has_devices: NDArray[np.bool_] = np.zeros(0, np.bool_)
+        """For each Node's row, whether its Site has any device."""
         self.cost_limit = SelectorCostLimit(())
         self._number_by_key: dict[_SiteKey, int] = {}
         self._numbers_by_pool: dict[DevicePoolId, list[int]] = {}
@@ -87,6 +89,7 @@ class SiteMap:
 
         self.sites = sites
         self.site_of = np.array(number_of_row, np.intp)
+        self.has_devices = np.array([bool(site.devices) for site in sites], np.bool_)[self.site_of]
         self._number_by_key = number_by_key
         self._numbers_by_pool = _site_numbers_by_pool(sites)
         self._results = {request_set: results.renumbered(old_numbers) for request_set, results in self._results.items()}

@@ -1,0 +1,142 @@
+"""Decides which events and which other items can matter to a waiting entry.
+
+For example, a gang needs GPUs. A Pod that ends on a CPU Node does not wake the gang, and a new Pod that tolerates no
+GPU Node need not wait for the gang's attempt. That changes if the gang's affinity or spreading selects such a Pod.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+import numpy as np
+from typing_extensions import override
+
+from berth_server.framework.contracts import PluginError
+from berth_server.groups.algorithm.bounds import Mask, usable_rows
+from berth_server.groups.algorithm.likeness import classify_by_spec
+from berth_server.groups.algorithm.needs import MAX_CLASSES, Resource, amounts_of
+from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.tree import Leaf, Tree
+from berth_server.kinds.pod.model.affinity import HOSTNAME
+from berth_server.kinds.pod.model.spec import needs_of
+from berth_server.kinds.pod.preemption import reach_of as keys_reached_by
+from berth_server.objects.item import Item
+from berth_server.placement.context.reader import Reader
+from berth_server.placement.groups.trees import Trees
+from berth_server.queue.entry import QueueEntry
+from berth_server.queue.events import Place
+from berth_server.queue.screen import EVERYTHING, Reach
+
+
+class Member(NamedTuple):
+    """Stands for the members that can use the same candidates."""
+
+    example: Item
+    amounts: Mapping[Resource, int]
+    keys: tuple[str, ...] = ()
+    """The topology keys of its groups. A candidate must have each."""
+
+
+def reach_of(reader: Reader, entry: QueueEntry) -> Reach:
+    """Return the reach of an item or a tree. Raises PluginError."""
+    tree = tree_of(reader, entry)
+    examples = [] if tree is None else list(_examples_with_keys(tree, ()))
+    if not 0 < len(examples) <= MAX_CLASSES**2:
+        return EVERYTHING  # with more, each event would cost too much
+    members = [Member(item, amounts_of(reader.new_cycle(item)), keys) for item, keys in examples]
+    return MembersReach(reader, members, minds_neighbours=True)
+
+
+def tree_of(reader: Reader, entry: QueueEntry) -> Tree | None:
+    """Return what the entry's attempt would place, or None if that is not one tree. An item is a tree of one."""
+    if item := reader.state.items.get(entry.uid):
+        return Leaf(item.name, minimum=1, pending=(item,))
+    root = reader.state.groups.get(entry.uid)
+    ready = root and Trees(reader).assembled(root)
+    return ready.tree if isinstance(ready, ReadyTree) and not ready.runs else None
+
+
+def _examples_with_keys(group: Tree, keys: tuple[str, ...]) -> Iterator[tuple[Item, tuple[str, ...]]]:
+    keys = (*keys, group.key) if group.key else keys
+    if isinstance(group, Leaf):
+        yield from ((alike[0], keys) for alike in classify_by_spec(group.pending))
+    else:
+        for child in group.children:
+            yield from _examples_with_keys(child, keys)
+
+
+class MembersReach(Reach):
+    """The candidates that some members could use. It reads the current state, so new Nodes do not outdate it."""
+
+    def __init__(self, reader: Reader, members: Sequence[Member], *, minds_neighbours: bool) -> None:
+        """Without `minds_neighbours`, only the members' room matters, and no affinity, spreading or shared claim."""
+        self._reader = reader
+        self._state = reader.state
+        self.members = members
+        self._minds_neighbours = minds_neighbours
+
+    @override
+    def includes(self, place: Place) -> bool:
+        candidate = self._state.candidates.get(place.candidate)
+        if candidate is None:
+            return True
+        pool = self._state.pools[candidate.pool]
+        row = pool.columns().row_of_uid[candidate.uid]
+        if any(self._rows_of(member)[row] for member in self.members if member.example.pool == pool.key):
+            return True
+        if not self._minds_neighbours:
+            return False
+        if place.neighbours is not None:
+            return any(map(self._is_affected_by, place.neighbours))
+        # The candidate may have joined a topology domain, with the items on it.
+        has_spreading = not all(map(self._is_independent, (member.example for member in self.members)))
+        return has_spreading or any(map(self._is_affected_by, self._state.items_placed_on(candidate.uid)))
+
+    @override
+    def is_apart_from(self, later: Reach) -> bool:
+        if not isinstance(later, MembersReach):
+            return False
+        for other in later.members:
+            rows = self._rows_of(other)
+            of_same_pool = (member for member in self.members if member.example.pool == other.example.pool)
+            if any((self._rows_of(member) & rows).any() for member in of_same_pool):
+                return False
+            if _has_claims(other.example) or self._is_affected_by(other.example):
+                return False
+        return True
+
+    def _rows_of(self, member: Member) -> Mask:
+        cycle = self._reader.new_cycle(member.example)
+        try:
+            rows = usable_rows(cycle, member.amounts)
+        except PluginError:
+            return np.ones(len(cycle.view.columns), np.bool_)
+        for key in member.keys:
+            rows &= cycle.view.topology(key).present
+        return rows
+
+    def _is_affected_by(self, other: Item) -> bool:
+        """Whether an item on a candidate that no member could use may change where a member fits."""
+        for example, _amounts, _keys in self.members:
+            if example.kind != other.kind:
+                continue
+            if example.pool.is_of_runs:
+                is_affected = not self._is_independent(example)
+            else:
+                has_defaults = self._reader.profile_of(example).couples_items
+                is_affected = has_defaults or bool(keys_reached_by(other, example)) or _repels_across_nodes(other)
+            if is_affected or set(example.claim_names) & set(other.claim_names):
+                return True
+        return False
+
+    def _is_independent(self, item: Item) -> bool:
+        return Trees(self._reader).context("").is_independent(item)
+
+
+def _repels_across_nodes(pod: Item) -> bool:
+    """Such a term may select a member other than the example."""
+    return any(term.topology_key != HOSTNAME for term in needs_of(pod).affinities.repelled)
+
+
+def _has_claims(item: Item) -> bool:
+    """A volume or a device may be within reach of Nodes that have nothing else in common."""
+    return not item.pool.is_of_runs and bool(needs_of(item).claims or needs_of(item).resource_claims)
