@@ -156,7 +156,6 @@ UNBOUNDED_METHODS = {"open", "read_bytes", "read_text", "load_cert_chain"}
 UNBOUNDED_FUNCTIONS = {"open", "safe_load", "safe_load_all", "FileIO", "GzipFile", "ZipFile", "TarFile"}
 UNBOUNDED_NAMES = {"click.File", "click.open_file", "os.fdopen", "yaml.load", "sys.stdin.read", "sys.stdin.buffer.read"}
 ALLOWED = {
-    "server/berth_server/rpc/reflection.py": ["read_bytes"],  # a file of the package
     "client/berth/manifests/limits.py": ["open"],
     "client/berth/pipes.py": ["FileIO", "open"],  # with a Budget, and limits on the time too
     "client/berth/manifests/archives.py": ["GzipFile", "ZipFile", "open", "open"],
@@ -166,6 +165,7 @@ ALLOWED = {
     "client/berth/revision.py": ["read_text"],
     "client/berth/ui/rendering.py": ["read_text"],
     "client/berth/ui/server.py": ["read_text", "read_text"],
+    "server/berth_server/rpc/reflection.py": ["read_bytes"],
     # One call locks a folder, and the other only writes.
     "server/berth_server/kube/client/kubeconfig_writer.py": ["open", "open"],
     # OpenSSL takes only paths. Each of these files has passed `read_bytes` first.
