@@ -236,9 +236,10 @@ async def test_an_old_session_whose_turn_has_come_does_not_wait_a_second_time(te
 
 
 @pytest.mark.parametrize("large", [{"mode": SESSION}, {"requests": {"runs": 2}}], ids=["session", "two slots"])
-async def test_room_is_gathered_where_tasks_end_and_not_behind_a_session(large):
+async def test_room_is_gathered_where_tasks_end_and_not_behind_a_long_session(large):
     held = runtime_pod("held", capacity={"runs": 4})
-    harness = await driven(POD, held, *RUNNING, team_run("s", on=held, mode=SESSION), team_run("r", age=400, **large))
+    session = team_run("s", on=held, age=900, mode=SESSION)
+    harness = await driven(POD, held, *RUNNING, session, team_run("r", age=400, **large))
     await checked_for(harness, 100)
     (standing,) = harness.service.state.kept_places.standings
     assert list(standing.kept) == [POD["metadata"]["uid"]]
