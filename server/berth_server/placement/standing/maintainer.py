@@ -46,6 +46,8 @@ class StandingMaintainer:
         self._rules = rules
         self._records = records
         self._concerns = Concerns(context)
+        self._has_autoscaler: bool | None = None
+        """As of the last check."""
 
     async def maintain_all(self, planner: StandingPlanner) -> list[int]:
         """Update or end each reservation. Return the priorities of the hard ones that were given up."""
@@ -59,6 +61,7 @@ class StandingMaintainer:
             if given_up is not None and not given_up.is_soft:
                 self._report_given_up(given_up)
                 given_up_priorities.append(given_up.priority)
+        self._has_autoscaler = planner.has_autoscaler
         return given_up_priorities
 
     def _report_given_up(self, standing: Standing) -> None:
@@ -141,8 +144,9 @@ class StandingMaintainer:
         if not self._concerns.has_changed(recipient, excluded_candidates):
             return True
         await self._concerns.watch(recipient, excluded_candidates, planner.pause)
+        old_plan = progress.plan
         alternative = await planner.soonest_plan(recipient, excluded_candidates, is_soft=progress.is_soft)
-        current_plan = await planner.revalidate(progress.plan, recipient, is_soft=progress.is_soft)
+        current_plan = await planner.revalidate(old_plan, recipient, is_soft=progress.is_soft)
         is_alternative_better = await self._should_move(recipient, current_plan, alternative, planner)
         plan = alternative if is_alternative_better else current_plan
         gathered = await gather_places(self._reader, recipient, planner.pause)
@@ -151,8 +155,8 @@ class StandingMaintainer:
         self._concerns.note_planned(recipient)
 
         old = self._standing_unless_replaced(uid, progress)
-        if old is None:
-            return True  # there is nothing left to end
+        if old is None or progress.plan is not old_plan:
+            return True  # it has ended during a pause, or has moved to a freed place
         # A soft reservation can go on without a plan, as long as some members of its gang fit right now.
         needs_plan = not progress.is_soft or not gathered
         if plan is None and needs_plan:
@@ -201,7 +205,7 @@ class StandingMaintainer:
         if progress is None or progress.is_soft or not has_unplanned_place(progress.plan, gathered):
             return
         old_plan = progress.plan
-        planner = StandingPlanner(self._reader, pause)
+        planner = StandingPlanner(self._reader, pause, has_autoscaler=self._has_autoscaler)
         closed = await self._rules.closed_candidates(recipient, planner, is_soft=False)
         try:
             plan = await with_free_places(self._reader, planner, recipient, old_plan, closed)
@@ -210,6 +214,8 @@ class StandingMaintainer:
             return  # the next check reviews the reservation
         old = self._standing_unless_replaced(uid, progress)
         if old is None or plan is old_plan or progress.plan is not old_plan:
+            return
+        if not self._rules.leaves_pool_open(self._rules.ranked_entry(recipient.entry, is_soft=False), plan.kept):
             return
         progress.plan = plan
         self._records.store_with_outlook(replace(old, kept=plan.kept, assignments=uid_pairs(plan.members)), outlook)

@@ -96,8 +96,10 @@ class StandingPlanner:
     The recipients also share one `pause`, because many short evaluations with a pause each would never yield.
     """
 
-    def __init__(self, reader: Reader, pause: Pause) -> None:
+    def __init__(self, reader: Reader, pause: Pause, *, has_autoscaler: bool | None = None) -> None:
         self.pause = pause
+        self.has_autoscaler = has_autoscaler
+        """None until that is known. Finding out takes a look at every Pod."""
         self._reader = reader
         self._state = reader.state
         self._forecast = Forecast(reader.state)
@@ -112,13 +114,14 @@ class StandingPlanner:
 
         The autoscaler would see the kept capacity as free, and add no Node for the Pods that the reservation blocks.
         """
-        if self._autoscaled_nodes is None:
+        nodes = self._state.candidates.values()
+        if self.has_autoscaler is None:
             items = list(self._state.items.values())
             autoscaler_pods = await ShortSteps(self._reader.clock).filtered(items, runs_autoscaler)
-            nodes = self._state.candidates.values()
-            has_autoscaler = bool(autoscaler_pods) or any(map(is_of_karpenter, nodes))
+            self.has_autoscaler = bool(autoscaler_pods) or any(map(is_of_karpenter, nodes))
+        if self._autoscaled_nodes is None:
             self._autoscaled_nodes = frozenset(
-                node.uid for node in nodes if is_autoscaled(node, has_autoscaler=has_autoscaler)
+                node.uid for node in nodes if is_autoscaled(node, has_autoscaler=self.has_autoscaler)
             )
         return self._autoscaled_nodes
 

@@ -24,13 +24,14 @@ from berth_server.placement.standing.reach import Reaches
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.queue.entry import QueueEntry
 from berth_server.state.kept_places import Standing
+from berth_server.state.shortfall import shortfall_of
 
 PERIOD_SECONDS: Final = 5.0
 """How often `StandingKeeper.check` must be called."""
 MAX_IN_A_POOL: Final = 64
 """Bounds the reservations that are no rivals, because each costs time. It is the highest `maxReservations`."""
 _GATHERING_SHARE: Final = 1 / 4
-"""On how many of a pool's Runtime Pods large Runs may gather slots at once."""
+"""On how many of a pool's Runtime Pods large Runs may gather slots, or another resource, at once."""
 
 
 class StandingRules:
@@ -155,7 +156,7 @@ class StandingRules:
     def leaves_pool_open(self, entry: QueueEntry, kept: Mapping[str, Requests] | None = None) -> bool:
         """Whether a hard reservation of `kept` would leave most Runtime Pods open. By default it keeps one more Pod."""
         if kept is None:
-            kept = {"": ((SLOTS, 2),) if entry.is_group or self._needs_several_slots(entry.uid) else ()}
+            kept = {"one more Pod": ((SLOTS, self._slots_of(entry)),)}
         rank = _Rank(is_soft=False, has_only_soft_plan=False, order=entry.order)
         return not any(self._closes_pool(pool, kept, self._ahead_of(entry, rank, pool)) for pool in entry.all_pools)
 
@@ -178,20 +179,34 @@ class StandingRules:
         return sum(self._reaches.is_rival(standing, uid) for standing in ahead) >= self.config.max_reservations
 
     def _closes_pool(self, key: PoolKey, kept: Mapping[str, Requests], ahead: Sequence[Standing]) -> bool:
-        """Whether slots would be gathered on over a quarter of the Runtime Pods. The first in line may do that."""
+        """Whether a resource would be gathered on over a quarter of the Runtime Pods. The first in line may do that."""
         pool = self._reader.state.pools.get(key)
-        if pool is None or not key.is_of_runs or not _gathers_slots(kept):
+        if pool is None or not key.is_of_runs:
             return False
-        gathering = [standing for standing in ahead if _gathers_slots(standing.kept)]
+        resources = self._gathered_resources(kept)
+        gathering = [standing for standing in ahead if resources & self._gathered_resources(standing.kept)]
         pods = {uid for standing in gathering for uid in standing.kept}
         return bool(pods) and len(pods | kept.keys()) > len(pool) * _GATHERING_SHARE
 
-    def _needs_several_slots(self, uid: str) -> bool:
-        item = self._reader.state.items.get(uid)
+    def _gathered_resources(self, kept: Mapping[str, Requests]) -> set[str]:
+        """Return what idles until the recipient has enough. A Run that waits for one slot and one GPU idles nothing."""
+        if sum(dict(requests).get(SLOTS, 0) for requests in kept.values()) > 1:
+            return {SLOTS}
+        state = self._reader.state
+        resources = set()
+        for uid in kept.keys() & state.candidates.keys():
+            capacity = state.candidates[uid].capacity or {}
+            bottlenecks = shortfall_of(kept[uid], capacity, state.occupancy.ledger.charges(uid)).bottlenecks
+            resources |= {resource for resource, amount in kept[uid] if amount > 1 and resource in bottlenecks}
+        return resources
+
+    def _slots_of(self, entry: QueueEntry) -> int:
+        """Return how many slots an entry needs. A session needs all of a Pod."""
+        item = self._reader.state.items.get(entry.uid)
         if item is None or not item.is_exclusive:
-            return item is not None and _gathers_slots({"": item.requests})
+            return dict((item or entry).requests).get(SLOTS, 0)
         columns = self._reader.state.view(item).columns
-        return SLOTS in columns.resources and bool((columns.capacity[columns.resources[SLOTS]] > 1).any())
+        return int(columns.capacity[columns.resources[SLOTS]].max()) if SLOTS in columns.resources else 0
 
     def _ahead_of(self, entry: QueueEntry, rank: "_Rank", pool: PoolKey) -> list[Standing]:
         return [each for each in self._standings_in(pool) if each.uid != entry.uid and _rank_of(each) < rank]
@@ -249,8 +264,3 @@ class _Rank(NamedTuple):
 
 def _rank_of(standing: Standing) -> _Rank:
     return _Rank(standing.is_soft, standing.is_soft and not standing.gathered, standing.order)
-
-
-def _gathers_slots(kept: Mapping[str, Requests]) -> bool:
-    """A Run that waits with one slot, as for a GPU, leaves the other slots open."""
-    return sum(dict(requests).get(SLOTS, 0) for requests in kept.values()) > 1

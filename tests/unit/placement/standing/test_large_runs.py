@@ -24,6 +24,7 @@ def gang_of_pods(name, size):
         pytest.param(7, runs("abc", **WHOLE), {"a": 1}, id="a quarter is rounded down"),
         pytest.param(8, runs("abc", **WHOLE), {"a": 1, "b": 1}, id="two of eight"),
         pytest.param(4, runs("abc", mode={"session": {}}), {"a": 1}, id="sessions"),
+        pytest.param(4, runs("abcd", requests={"gpu": 2}), {"a": 1}, id="another resource"),
         pytest.param(4, [*gang_of_pods("a", 3), run("b", **WHOLE)], {"a": 3}, id="a first gang may need more"),
         pytest.param(8, [run("a", **WHOLE), *gang_of_pods("b", 2)], {"a": 1}, id="a later gang may not"),
         pytest.param(12, [run("a", **WHOLE), *gang_of_pods("b", 2)], {"a": 1, "b": 2}, id="a later gang within it"),
