@@ -424,12 +424,14 @@ bench.headline = $(WITH_APISERVER) $(BIN)/python -m benchmarks.lived_in.headline
 bench.full-size = $(WITH_APISERVER) $(BIN)/python -m benchmarks.lived_in.full_size
 bench.lived-in = $(WITH_APISERVER) $(BIN)/python -m benchmarks.lived_in
 bench.peers = mkdir -p build && $(WITH_APISERVER) $(BIN)/python -m benchmarks.peers --chart build/peers.svg
+bench.gangs = $(WITH_APISERVER) $(BIN)/python -m benchmarks.peers.gang_backlog $(WAITING:%=--waiting %) \
+  $(DURATION:%=--seconds %) $(SEED:%=--seed %)
 bench.waits = $(BIN)/python -m benchmarks.waits $(ONLY:%=--only %) $(SEEDS:%=--seeds %) $(NODES:%=--nodes %) \
   $(if $(TRACE),--trace "$(TRACE)") $(if $(CONFIG),--config "$(CONFIG)")
 bench.sizing = $(WITH_APISERVER) $(BIN)/python -m benchmarks.real_cluster.sizing
 
 .PHONY: bench
-bench: venv ## Measure: NAME=parts (the default), runs, waits, headline, full-size, lived-in, peers or sizing
+bench: venv ## Measure: NAME=parts (the default), runs, gangs, waits, headline, full-size, lived-in, peers or sizing
 	@$(call named,bench,parts)
 
 agree.groups = $(WITH_APISERVER) $(NEW_SEED) BERTH_GROUP_WORLDS=$(WORLDS) $(BIN)/pytest -q -n 0 tests/cluster/test_group_agreement.py

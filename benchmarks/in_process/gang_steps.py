@@ -21,6 +21,7 @@ from berth_server.kube.scheme import Scheme
 from berth_server.observability.collector import Collector, reading_much
 from berth_server.placement.service import PlacementService
 from testkit.groups.group_objects import FOLLOWED, RACK, composite, member_pod, pod_group
+from testkit.groups.training import created_by, system_pods
 from testkit.kinds import pod_kind
 from testkit.pods import SCHEDULING, node_json
 
@@ -47,11 +48,13 @@ def gang_steps() -> Iterator[Figure]:
 
 
 def _gang(name: str, size: int, *, shapes: int = 1, key: str = RACK, parent: str = "") -> list[Json]:
-    members = (member_pod(f"{name}-{at}", name, cpu=f"{100 + at % shapes * 100}m") for at in range(size))
+    pods = (member_pod(f"{name}-{at}", name, cpu=f"{100 + at % shapes * 100}m") for at in range(size))
+    members = (created_by("JobSet", name, index, pod) for index, pod in enumerate(pods))
     return [pod_group(name, size, key=key, parent=parent), *members]
 
 
 async def _measure(things: list[Json]) -> float:
+    things = [*things, *system_pods([f"n{at}" for at in range(NODES)])]
     with reading_much():
         store = EmbeddedStore(Scheme(KINDS.followed, KINDS.decoder), history=4 * (NODES + len(things)))
         store.load([*(node_json(f"n{at}", cpu="64", labels={RACK: f"r{at % RACKS}"}) for at in range(NODES)), *things])
@@ -59,7 +62,7 @@ async def _measure(things: list[Json]) -> float:
         await service.start()
         state = service.state
         # Build the pool's columns now. That is a startup cost, paid by whichever request comes first.
-        service.reader.new_cycle(next(iter(state.items.values()))).choose()
+        service.reader.new_cycle(next(item for item in state.items.values() if item.group)).choose()
     collecting = asyncio.create_task(Collector(time.monotonic, Silent()).run())
     _, longest = await timed(_place(service))
     collecting.cancel()

@@ -4,7 +4,7 @@ from collections.abc import Coroutine, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from benchmarks.in_process.node_decisions import node_state, pod_item
+from benchmarks.in_process.node_decisions import item_of, node_state
 from benchmarks.support import node_worlds
 from benchmarks.support.measure import Figure, fixed_work, rates
 from benchmarks.support.worlds import KINDS, POOL, item, state_of
@@ -17,6 +17,7 @@ from berth_server.groups.model.tree import Leaf
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
+from testkit.groups.training import created_by, system_pods
 
 CANDIDATES: Final = 5_000
 RACKS: Final = 50
@@ -41,6 +42,8 @@ def gangs() -> Iterator[Figure]:
     yield _figure("gang of 500 in five shapes, 50 racks", state, _runs([SHAPES[at] for at in sorted(in_turns)]))
     yield _figure("gang of 500 in five alternating shapes, 50 racks", state, _runs([SHAPES[at] for at in in_turns]))
     state = _in_racks(node_state())
+    for pod in system_pods([node.name for node in state.candidates.values()]):
+        state.put_item(item_of(pod))
     yield _figure("gang of 1,000 Pods, 50 racks", state, _pods([0] * MEMBERS))
     yield _figure("gang of 500 Pods in five shapes, 50 racks", state, _pods(sorted(in_turns)))
     yield _figure("gang of 500 Pods in five alternating shapes, 50 racks", state, _pods(in_turns))
@@ -51,7 +54,8 @@ def _runs(requests: Sequence[dict[str, int]]) -> list[Item]:
 
 
 def _pods(shapes: Sequence[int]) -> list[Item]:
-    return [pod_item(f"member-{number}", cpu=str(1 + shape)) for number, shape in enumerate(shapes)]
+    pods = (node_worlds.pod(f"member-{index}", cpu=str(1 + shape)) for index, shape in enumerate(shapes))
+    return [item_of(created_by("JobSet", "member", index, pod)) for index, pod in enumerate(pods)]
 
 
 def _in_racks(state: ClusterState) -> ClusterState:

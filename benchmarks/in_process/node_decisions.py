@@ -52,7 +52,12 @@ def node_decisions() -> Iterator[Figure]:
 
 def pod_item(name: str, **spec: Any) -> Item:
     """Return a Pod as an Item. See `node_worlds.pod` for the arguments."""
-    return _seen_as(Item, "Pod", pod(name, **spec))
+    return item_of(pod(name, **spec))
+
+
+def item_of(raw: Json) -> Item:
+    """Decode a Pod."""
+    return _seen_as(Item, "Pod", raw)
 
 
 def node_state() -> ClusterState:

@@ -29,6 +29,7 @@ from berth_server.kube.scheme import Scheme
 from berth_server.observability.collector import Collector, reading_much
 from berth_server.placement.service import PlacementService
 from testkit.groups.group_objects import RACK, member_pod, pod_group
+from testkit.groups.training import created_by, system_pods
 from testkit.pods import POD_PROFILE, budget_json, node_json, pod_json
 
 NODES, RACKS, APPS, ROUNDS = 5_000, 50, 500, 5
@@ -71,7 +72,10 @@ def _cluster() -> Iterator[Json]:
     yield from (pod_json(f"lone-{at}", **spec, **_URGENT) for at, spec in enumerate(_LONE.values()))
     for number, (size, key, spec) in enumerate(_GANGS.values()):
         yield pod_group(f"gang-{number}", size, key=key, priority=1000)
-        yield from (member_pod(f"m{number}-{at}", f"gang-{number}", **spec, **_URGENT) for at in range(size))
+        for at in range(size):
+            member = member_pod(f"m{number}-{at}", f"gang-{number}", **spec, **_URGENT)
+            yield created_by("Job", f"gang-{number}", at, member)
+    yield from system_pods([f"n{node}" for node in range(NODES)])
 
 
 async def started() -> tuple[PlacementService, Inspector]:

@@ -1,7 +1,7 @@
 """The CPU cost of 1,000 unschedulable gangs while 10,000 other Pods start and end, at 100 per second.
 
 Each Pod that ends frees capacity that could help any gang, but no gang ever fits. The service runs on a virtual clock.
-The figure is the extra CPU time that the gangs cause, per virtual second.
+The figure is the extra CPU time that the gangs cause, per virtual second. Once there is room, a gang must start.
 """
 
 import gc
@@ -15,12 +15,14 @@ from benchmarks.support.worlds import Json
 from berth_server.observability.collector import reading_much
 from berth_server.placement.recovery.sweep import PERIOD_SECONDS
 from testkit.groups.group_objects import RACK, member_pod, pod_group, stage
+from testkit.groups.training import CONTROLLERS, created_by, system_pods
 from testkit.harness import Harness
 from testkit.pods import node_json, pod_json
 
 NODES, RACKS = 1_000, 50
 GANGS, SIZE, SHAPES = 1_000, 8, 20
 PODS, PACE = 10_000, 100
+_PATIENCE_SECONDS = 60
 
 
 def waiting_gangs() -> Iterator[Figure]:
@@ -34,8 +36,9 @@ def waiting_gangs() -> Iterator[Figure]:
 async def _measure(gangs: list[Json]) -> float:
     """Return CPU seconds per virtual second, starting after every gang was tried and its members' status written."""
     nodes = (node_json(f"n{at}", cpu="2", labels={RACK: f"rack-{at % RACKS}"}) for at in range(NODES))
+    system = system_pods([f"n{at}" for at in range(NODES)])
     with reading_much():
-        harness = await stage(*nodes, *map(_running, range(NODES)), *gangs)
+        harness = await stage(*nodes, *system, *map(_running, range(NODES)), *gangs)
         await _settle(harness)
     began = time.process_time()
     for number in range(PODS):
@@ -50,8 +53,22 @@ async def _measure(gangs: list[Json]) -> float:
     took = time.process_time() - began
     gc.unfreeze()
     assert len(harness.service.queue) == (GANGS if gangs else 0)
-    assert not gangs or harness.service.queueing.work.ended > GANGS, "no gang was woken"
+    if gangs:
+        await _check_that_a_gang_starts(harness)
     return took / (PODS / PACE)
+
+
+async def _check_that_a_gang_starts(harness: Harness) -> None:
+    """Forgotten gangs would cost nothing either. So empty a rack, and run no sweep."""
+    for number in range(PODS, PODS + NODES, RACKS):
+        await harness.delete("Pod", f"busy-{number}")
+    for _ in range(_PATIENCE_SECONDS):
+        harness.pump()
+        await harness.drive()
+        if sum(item.assigned for item in harness.service.state.items.values() if item.group) >= SIZE:
+            return
+        await harness.advance(1)
+    raise AssertionError("no gang has started in an empty rack")
 
 
 async def _settle(harness: Harness) -> None:
@@ -67,7 +84,8 @@ def _gangs() -> Iterator[Json]:
         name = f"gang-{gang:04}"
         yield pod_group(name, SIZE, key=RACK)
         for number in range(SIZE):
-            yield member_pod(f"{name}-{number}", name, cpu=f"{1000 + gang % SHAPES}m", labels={"job": name})
+            pod = member_pod(f"{name}-{number}", name, cpu=f"{1000 + gang % SHAPES}m", labels={"job": name})
+            yield created_by(CONTROLLERS[gang % len(CONTROLLERS)], name, number, pod)
 
 
 def _running(number: int) -> Json:

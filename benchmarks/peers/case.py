@@ -2,11 +2,12 @@
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from benchmarks.peers.schedulers import Scheduler, berth, kube_scheduler
 from testkit.cluster.api import JSON, Api
+from testkit.groups.training import created_by, system_pods
 
 NAMESPACE: Final = "default"
 HOST: Final = "kubernetes.io/hostname"
@@ -49,6 +50,12 @@ class Case:
     """A second row, which compares `berth why` on the same cluster with kube-scheduler's figures for this case."""
 
 
+def with_system_pods(world: World) -> World:
+    """Add CoreDNS, a DaemonSet and a service with anti-affinity."""
+    names = [each["metadata"]["name"] for each in world.cluster if each["kind"] == "Node"]
+    return replace(world, running=[*world.running, *system_pods(names)])
+
+
 def scaled(count: int, scale: float) -> int:
     """Return `count` at a scale, and at least 1."""
     return max(1, round(count * scale))
@@ -72,6 +79,13 @@ def pod(app: str, number: int, requests: Mapping[str, str] | None = None, **spec
     containers = [{"name": "main", "image": "main:1", "resources": {"requests": dict(requests or {"cpu": "1"})}}]
     metadata = {"namespace": NAMESPACE, "name": f"{app}-{number}", "labels": {"app": app}}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"containers": containers, **spec}}
+
+
+def member(group: str, index: int, requests: Mapping[str, str] | None = None, **spec: Any) -> JSON:
+    """Return a Pod of a PodGroup, as an Indexed Job creates it. See `pod`."""
+    plain = pod(group, index, requests, schedulingGroup={"podGroupName": group}, **spec)
+    created: JSON = created_by("Job", group, index, plain)
+    return created
 
 
 def gang(name: str, size: int, key: str = "", **spec: Any) -> JSON:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
-from benchmarks.peers.case import HOST, RACK, ZONE, Case, World, gang, nodes, pod, scaled
+from benchmarks.peers.case import HOST, RACK, ZONE, Case, World, gang, member, nodes, pod, scaled, with_system_pods
 from testkit.cluster.api import JSON
 
 GANG_NODES: Final = 1000
@@ -67,9 +67,10 @@ def apps(
             spec = rule({"matchLabels": {"app": name}})
             if key is not None:
                 groups.append(gang(name, size, key))
-                spec["schedulingGroup"] = {"podGroupName": name}
-            pods += [pod(name, number, **spec) for number in range(size)]
-        return World([*nodes(node_count), *groups], pods)
+            build = pod if key is None else member
+            pods += [build(name, number, **spec) for number in range(size)]
+        built = World([*nodes(node_count), *groups], pods)
+        return with_system_pods(built) if groups else built
 
     return world
 

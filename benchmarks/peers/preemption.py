@@ -6,7 +6,7 @@ The victims have no grace period, so the API server removes them at once and no 
 from collections.abc import Mapping
 from typing import Final
 
-from benchmarks.peers.case import Case, World, gang, nodes, pod, priority_class, scaled
+from benchmarks.peers.case import Case, World, gang, member, nodes, pod, priority_class, scaled, with_system_pods
 from testkit.cluster.api import JSON
 
 NODES: Final = 200
@@ -30,12 +30,8 @@ def _lone(scale: float) -> World:
 
 def _gangs(scale: float) -> World:
     names = [f"g{number}" for number in range(scaled(100, scale))]
-    members = [
-        pod(name, number, _WHOLE_NODE, schedulingGroup={"podGroupName": name}, **_HIGH)
-        for name in names
-        for number in range(2)
-    ]
-    return World([*_full_cluster(), *(gang(name, 2, **_HIGH) for name in names)], members)
+    members = [member(name, number, _WHOLE_NODE, **_HIGH) for name in names for number in range(2)]
+    return with_system_pods(World([*_full_cluster(), *(gang(name, 2, **_HIGH) for name in names)], members))
 
 
 def _one_per_node(placed: Mapping[str, str]) -> None:

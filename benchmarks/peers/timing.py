@@ -126,15 +126,20 @@ async def bare_rate(cluster: Cluster, world: World) -> float:
 
 async def create_object(api: Api, raw: JSON) -> None:
     """Create an object of any kind, and then write its status."""
+    path = collection_of(raw)
+    await api.send("POST", path, raw)
+    if "status" in raw and raw["kind"] != "Node":
+        status = {"status": raw["status"]}
+        await api.send("PATCH", f"{path}/{raw['metadata']['name']}/status", status, content_type=MERGE_PATCH)
+
+
+def collection_of(raw: JSON) -> str:
+    """Return the path at which an object is created."""
     version, kind, metadata = raw["apiVersion"], raw["kind"].lower(), raw["metadata"]
     root = f"/apis/{version}" if "/" in version else f"/api/{version}"
     scope = f"/namespaces/{metadata['namespace']}" if "namespace" in metadata else ""
     plural = f"{kind[:-1]}ies" if kind.endswith("y") else f"{kind}es" if kind.endswith("s") else f"{kind}s"
-    path = f"{root}{scope}/{plural}"
-    await api.send("POST", path, raw)
-    if "status" in raw and kind != "node":
-        status = {"status": raw["status"]}
-        await api.send("PATCH", f"{path}/{metadata['name']}/status", status, content_type=MERGE_PATCH)
+    return f"{root}{scope}/{plural}"
 
 
 @asynccontextmanager

@@ -15,7 +15,7 @@ from statistics import median
 from typing import Final
 
 from benchmarks.peers import timing
-from benchmarks.peers.case import NAMESPACE, RACK, World, gang, nodes, pod
+from benchmarks.peers.case import NAMESPACE, RACK, World, gang, member, nodes, pod, with_system_pods
 from benchmarks.peers.pods import apart
 from benchmarks.peers.schedulers import berth
 from benchmarks.real_cluster.live import on_api_server
@@ -36,7 +36,7 @@ def hopeless_gang() -> Iterator[Figure]:
 
 
 async def _measure(cluster: Cluster) -> list[Figure]:
-    await timing.create(cluster, World(nodes(NODES), ()))
+    await timing.create(cluster, with_system_pods(World(nodes(NODES), ())))
     idle, behind = [], []
     async with admin(cluster) as api, timing.watching_bindings(api) as bindings:
 
@@ -54,8 +54,8 @@ async def _measure(cluster: Cluster) -> list[Figure]:
         with berth(cluster, {}) as (pid,):
             await timing.until_bound(bindings, {timing.MARKER}, {})
             for name in (f"g{number}" for number in range(ROUNDS)):
-                spec = apart({"matchLabels": {"app": name}}) | {"schedulingGroup": {"podGroupName": name}}
-                *members, last = (pod(name, number, **spec) for number in range(MEMBERS))
+                spec = apart({"matchLabels": {"app": name}})
+                *members, last = (member(name, number, **spec) for number in range(MEMBERS))
                 await in_parallel(timing.create_object(api, each) for each in (gang(name, MEMBERS, RACK), *members))
                 await asyncio.sleep(2)
                 await wait_of(f"warm-{name}")

@@ -42,7 +42,7 @@ class Result:
 def result_of(objects: Iterable[JSON]) -> Result:
     result = Result(Counter(), {})
     for each in objects:
-        if each["kind"] == "Pod" and "nodeName" in each["spec"]:
+        if "schedulingGroup" in each["spec"] and "nodeName" in each["spec"]:
             result.bound[each["spec"]["schedulingGroup"]["podGroupName"], each["spec"]["nodeName"]] += 1
         for condition in each.get("status", {}).get("conditions", ()):
             if condition["type"] == INITIALLY_SCHEDULED.get(each["kind"]):

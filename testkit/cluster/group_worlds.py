@@ -1,7 +1,7 @@
 """Random trees of groups with their Pods and Nodes, as manifests for a real API server.
 
 Worlds share one cluster but are isolated: each has its own namespace, label keys and Nodes. The members of one PodGroup
-are identical, because kube-scheduler orders members by when they reached its queue.
+differ only in their index, because kube-scheduler orders members by when they reached its queue.
 """
 
 from random import Random
@@ -9,6 +9,7 @@ from typing import Final
 
 from testkit.cluster.api import JSON
 from testkit.groups.group_objects import composite, pod_group
+from testkit.groups.training import CONTROLLERS, HOST, created_by, system_pods
 
 WORLD: Final = "example.com/world"
 
@@ -23,7 +24,10 @@ class World:
         self._running = rng.random() < 0.25
         self.nodes = [self._node(f"{self.name}-{number}") for number in range(rng.randrange(3, 8))]
         self.groups: list[JSON] = []
-        self.pods: list[JSON] = []
+        self._controller = CONTROLLERS[seed % len(CONTROLLERS)]
+        self.pods: list[JSON] = system_pods([node["metadata"]["name"] for node in self.nodes], priority=0)
+        for pod in self.pods:
+            pod["metadata"] |= {"namespace": self.name, "resourceVersion": "", "uid": ""}
         self._tree("g", "", 0, gang=False)
 
     def _node(self, name: str) -> JSON:
@@ -34,7 +38,7 @@ class World:
         return {
             "apiVersion": "v1",
             "kind": "Node",
-            "metadata": {"name": name, "labels": {WORLD: self.name, **labels}},
+            "metadata": {"name": name, "labels": {WORLD: self.name, HOST: name, **labels}},
             "spec": {"unschedulable": rng.random() < 0.08},
             "status": {"allocatable": room, "capacity": room},
         }
@@ -70,4 +74,5 @@ class World:
             elif rng.random() < 0.005:
                 spec["schedulingGates"] = [{"name": "example.com/gate"}]
             metadata = {"name": f"{group}-{number}", "namespace": self.name}
-            self.pods.append({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
+            pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+            self.pods.append(created_by(self._controller, group, number, pod))

@@ -6,6 +6,7 @@ from typing import Final, Literal
 
 from berth.manifests.gangs import LABEL, MIN_COUNT
 from testkit.builders import Json
+from testkit.groups.training import labels_of
 from testkit.lived_in.nodes import DISK_DRIVER, ZONES, Node
 from testkit.lived_in.objects import (
     HOST,
@@ -96,6 +97,8 @@ class Workload:
         name = f"{owner}-{index}"
         if kind == "StatefulSet":
             labels |= {"statefulset.kubernetes.io/pod-name": name, "apps.kubernetes.io/pod-index": str(index)}
+        if kind == "Job" and self.is_gang:
+            labels |= labels_of("Job", owner, index)
 
         token = {"name": f"kube-api-access-{digest(name)[:5]}", "projected": _API_ACCESS}
         spec = self._spec | {"priority": PRIORITIES[self.priority], "volumes": [*self._spec["volumes"], token]}

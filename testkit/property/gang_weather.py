@@ -8,6 +8,7 @@ from berth_server.objects.item import Stage
 from testkit.builders import Json
 from testkit.groups.group_objects import RACK, composite, pod_group, stage
 from testkit.groups.members import Members
+from testkit.groups.training import CONTROLLERS, created_by, system_pods
 from testkit.harness import Harness
 
 GROUPS = ("g", "h", "i")
@@ -27,6 +28,8 @@ class GangWeather:
         """Build the cluster and start a service that watches it."""
         rng = self._rng
         things = [thing for number in range(rng.randrange(2, 6)) for thing in self._place(f"p{number}")]
+        if self._members.kind == "Pod":
+            things += system_pods([node["metadata"]["name"] for node in things])
         things += [self._group(name) for name in GROUPS]
         things += [composite("root", rng.randrange(1, 3), key=rng.choice(("", RACK)))] if rng.random() < 0.7 else []
         things += [self._member() for _ in range(rng.randrange(9))]
@@ -47,7 +50,7 @@ class GangWeather:
 
     async def _blow(self) -> None:
         rng, harness, kind = self._rng, self.harness, self._members.kind
-        items = [item for item in harness.service.state.items.values() if item.kind == kind]
+        items = [item for item in harness.service.state.items.values() if item.kind == kind and item.group]
         match rng.choice(("member", "member", "member", "gone", "claim", "end", "place", "label", "regroup", "lower")):
             case "member":
                 harness.put(self._member())
@@ -85,7 +88,10 @@ class GangWeather:
         return pod_group(name, minimum, uid=uid, parent=parent, key=rng.choice(("", "", RACK)), version=self._version)
 
     def _member(self) -> Json:
-        return self._members.member(f"m{self._next()}", self._rng.choice(GROUPS))
+        index = self._next()
+        group, controller = self._rng.choice(list(zip(GROUPS, CONTROLLERS, strict=True)))
+        member = self._members.member(f"m{index}", group)
+        return created_by(controller, group, index, member) if self._members.kind == "Pod" else member
 
     def _next(self) -> int:
         self._serial += 1

@@ -21,6 +21,7 @@ from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 from testkit.builders import DEFAULT_PROFILE, KINDS, MONOTONIC, Json, candidate, item, see, state_of
+from testkit.groups.training import CONTROLLERS, created_by, system_pods
 from testkit.kinds import pod_kind
 from testkit.oracle import groups as oracle
 from testkit.pods import SCHEDULING, node_json, pod_json
@@ -156,20 +157,21 @@ def pod_gangs(rng: Random, *, alike: bool) -> tuple[ClusterState, Tree]:
         labels = {"rack": rng.choice("abc")} if rng.random() < 0.9 else {}
         taints = [{"key": "slow", "effect": "PreferNoSchedule"}] if rng.random() < 0.1 else []
         node = node_json(
-            f"n{number}", cpu=str(rng.randrange(9)), pods=str(rng.randrange(3, 9)), labels=labels, taints=taints
+            f"n{number}", cpu=str(rng.randrange(9)), pods=str(rng.randrange(5, 11)), labels=labels, taints=taints
         )
         node["status"]["allocatable"]["memory"] = f"{rng.randrange(1, 9)}Gi"
         _see(state, node)
         for other in range(rng.randrange(3)):
             _see(state, pod_json(f"x{number}-{other}", cpu=f"{rng.randrange(1500)}m", on=f"n{number}"))
+    _add_system_pods(state)
     leaves = []
     for name in ("g", "h")[: rng.randrange(1, 3)]:
         size, changes = rng.randrange(1, 20), 0.0 if alike else rng.choice((0.15, 0.9))
         main = _container(rng)
+        controller = rng.choice(CONTROLLERS)
         for number in range(size):
             main = _container(rng) if rng.random() < changes else main
-            label = {"index": str(number)} if rng.random() < 0.5 else {}
-            _see(state, pod_json(f"{name}{number}", containers=[main], labels=label))
+            _see(state, created_by(controller, name, number, pod_json(f"{name}{number}", containers=[main])))
         members = tuple(state.items[f"ns/{name}{number}"] for number in range(size))
         leaves.append(Leaf(name, rng.randrange(1, size + 1), members, key=rng.choice(("", "rack"))))
     return state, leaves[0] if len(leaves) == 1 else Composite("c", rng.randrange(1, 3), tuple(leaves))
@@ -185,19 +187,24 @@ def dependent_gangs(rng: Random) -> tuple[ClusterState, Tree]:
         _see(state, node_json(f"n{number}", cpu=str(rng.randrange(1, 7)), labels=labels))
         if rng.random() < 0.4:
             _see(state, pod_json(f"x{number}", on=f"n{number}", **_dependent(rng)))
+    _add_system_pods(state)
     leaves = []
     for name in ("g", "h")[: rng.choice((1, 1, 2))]:
-        size, template, is_indexed = rng.randrange(1, 6), _dependent(rng), rng.random() < 0.3
+        size, template, controller = rng.randrange(1, 6), _dependent(rng), rng.choice(CONTROLLERS)
         for number in range(size):
             template = _dependent(rng) if rng.random() < 0.2 else template
-            labels = template["labels"] | ({"index": str(number)} if is_indexed else {})
-            _see(state, pod_json(f"{name}{number}", **template | {"labels": labels}))
+            _see(state, created_by(controller, name, number, pod_json(f"{name}{number}", **template)))
         members = tuple(state.items[f"ns/{name}{number}"] for number in range(size))
         minimum = rng.choice((size, rng.randrange(1, size + 1)))
         leaves.append(Leaf(name, minimum, members, key=rng.choice(("", "rack", "rack", "zone"))))
     if len(leaves) == 1:
         return state, leaves[0]
     return state, Composite("c", rng.randrange(1, 3), tuple(leaves), key=rng.choice(("", "zone")))
+
+
+def _add_system_pods(state: ClusterState) -> None:
+    for pod in system_pods([node.name for node in state.candidates.values()]):
+        _see(state, pod)
 
 
 def _dependent(rng: Random) -> Json:

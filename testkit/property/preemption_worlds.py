@@ -6,6 +6,7 @@ from random import Random
 from typing import Any, Final
 
 from testkit.groups.group_objects import composite, pod_group
+from testkit.groups.training import CONTROLLERS, created_by, system_pods
 from testkit.oracle.preemption import Json
 from testkit.pods import budget_json, node_json, pod_json
 
@@ -30,6 +31,16 @@ class RandomWorld:
             self.objects.append(budget_json(app, rng.randint(0, 2), namespace=rng.choice(("ns", "other")), app=app))
         self.kind = rng.choice(("Pod", "PodGroup", "PodGroup", "CompositePodGroup"))
         self.objects += self._preemptor(members)
+        self._add_controllers()
+        self.objects += system_pods(list(self._free))
+
+    def _add_controllers(self) -> None:
+        controller = self._rng.choice(CONTROLLERS)
+        sizes: Counter[str] = Counter()
+        for position, each in enumerate(self.objects):
+            if group := each["spec"].get("schedulingGroup", {}).get("podGroupName"):
+                self.objects[position] = created_by(controller, group, sizes[group], each)
+                sizes[group] += 1
 
     def _capacity(self) -> Counter[str]:
         return Counter(cpu=self._rng.randint(4, 8), memory=self._rng.randint(4, 8))
