@@ -37,6 +37,9 @@ class _SlowCalls:
         self._service = service
         self._gates = gates
 
+    def pop_bystanders(self, max_items):
+        return self._service.pop_bystanders(max_items)
+
     def __getattr__(self, verb: str) -> Callable[..., Awaitable[object]]:
         async def call(*arguments: object, **more: object) -> object:
             await self._gates.enter(self._GATES.get(verb, verb))

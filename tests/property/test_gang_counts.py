@@ -7,7 +7,7 @@ import pytest
 
 from berth_server.groups.algorithm import search
 from berth_server.groups.algorithm.evaluation import evaluate
-from berth_server.groups.algorithm.likeness import Likeness
+from berth_server.groups.algorithm.likeness import MemberLikeness
 from berth_server.groups.model.tree import pending_members
 from berth_server.kinds.pod.devices.kept_choices import KeptChoices
 from berth_server.placement.groups.trees import Trees
@@ -42,7 +42,7 @@ async def fits_without_shortcuts(reader, tree):
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(search, "regions_worth_trying", all_regions)
-        patch.setattr(Likeness, "traits_of", lambda _self, member: member.uid)
+        patch.setattr(MemberLikeness, "traits_of", lambda _self, member: member.uid)
         outcome = await evaluate(Trees(reader).context(""), tree)
     return outcome.fits
 

@@ -70,8 +70,8 @@ async def test_spare_members_leave_capacity_for_a_sibling(kind):
 @pytest.mark.parametrize(("steps", "want"), [(1000, SearchEnd.PROVEN), (0, SearchEnd.OUT_OF_STEPS)])
 def test_the_answer_says_whether_it_is_proven(monkeypatch, steps, want):
     monkeypatch.setattr(search, "STEPS", steps)
-    state = state_of(*(place(f"p{number}", {}, runs=5) for number in range(3)))
-    members = tuple(item(f"m{number}", requests={"runs": size}) for number, size in enumerate((3, 3, 4, 4)))
+    state = state_of(*(place(f"p{number}", {}, runs=7) for number in range(3)))  # no count rules this out
+    members = tuple(item(f"m{number}", requests={"runs": size}) for number, size in enumerate((3, 5, 5, 5)))
     assert evaluated(state, Leaf("g", 4, members), search=True).search is want
 
 

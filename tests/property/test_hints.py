@@ -98,9 +98,9 @@ class _Listening:
         self._queue = queue
         self.told: list[ClusterEvent] = []
 
-    def happened(self, event: ClusterEvent, now: float) -> int:
+    def happened(self, event: ClusterEvent, now: float, place) -> int:
         self.told.append(event)
-        return self._queue.happened(event, now)
+        return self._queue.happened(event, now, place)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._queue, name)

@@ -12,7 +12,7 @@ from typing import Final
 from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.offers import Offers
 from berth_server.queue.record import EntryRecord
-from berth_server.queue.screen import EVERYTHING, Reach
+from berth_server.queue.screen import EVERYTHING, EntryReach
 from berth_server.queue.subqueues import SubQueues
 
 _MOST_COMPARED: Final = 1024
@@ -64,7 +64,7 @@ class Bystanders:
         order_of = self._queues.shares.order_of
         return record.entry.pool in other.entry.all_pools and order_of(other.entry) < order_of(record.entry)
 
-    def _reach_of(self, record: EntryRecord) -> Reach:
+    def _reach_of(self, record: EntryRecord) -> EntryReach:
         if record.reach is None:
             record.reach = EVERYTHING if self._offers.screen is None else self._offers.screen.reach(record.entry)
         return record.reach

@@ -17,7 +17,7 @@ from math import inf
 from berth_server.objects.frozen import Mutable
 from berth_server.queue.backoff import PREEMPTOR_BACKOFF, Jitter, backoff, limit_of
 from berth_server.queue.entry import EntryState, QueueEntry
-from berth_server.queue.screen import Reach
+from berth_server.queue.screen import EntryReach
 from berth_server.queue.unschedulable import ClassId, Signature
 from berth_server.queue.wait import FAILED, IMMEDIATE, NOT_TRIED, REJECTED, Wait, WaitReason
 
@@ -56,7 +56,7 @@ class EntryRecord(Mutable, eq=False):
     """Whether this very entry was activated, as by a change of its item. It is tried even if its class is blocked."""
     was_ever_unschedulable: bool = False
     """Whether the entry has ever been unschedulable, or is a postponed Run. Only such an entry gets precedence."""
-    reach: Reach | None = None
+    reach: EntryReach | None = None
     """Set by `queue.bystanders` on first use, until the entry changes."""
     has_rival: bool = False
     """Whether the entry was found to be no bystander. It is not examined again."""

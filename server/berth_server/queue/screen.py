@@ -15,7 +15,7 @@ from berth_server.queue.events import Place
 from berth_server.queue.wait import Wait
 
 
-class Reach:
+class EntryReach:
     """What can matter to a waiting entry. For a gang that needs GPUs, a CPU Node cannot. Here everything can."""
 
     def includes(self, place: Place) -> bool:
@@ -23,13 +23,13 @@ class Reach:
         del place
         return True
 
-    def is_apart_from(self, later: "Reach") -> bool:
+    def is_apart_from(self, later: "EntryReach") -> bool:
         """Whether no placement of the `later` entry can change where this entry fits."""
         del later
         return False
 
 
-EVERYTHING: Final = Reach()
+EVERYTHING: Final = EntryReach()
 
 
 class Pin(Frozen):
@@ -60,7 +60,7 @@ class Footprint(Frozen):
     """How many times that must be so."""
     claims: frozenset[Hashable] = frozenset()
     """The keys of the related objects from which the amounts were read."""
-    reach: Reach = EVERYTHING
+    reach: EntryReach = EVERYTHING
     """That of the whole sort."""
 
     @property
@@ -102,7 +102,7 @@ class Screen(Protocol):
         """Return what the entry needs. A counted entry has a footprint only if the room is too little for it."""
         ...
 
-    def reach(self, entry: QueueEntry) -> Reach:
+    def reach(self, entry: QueueEntry) -> EntryReach:
         """Return the entry's reach."""
         ...
 

@@ -27,7 +27,7 @@ from berth_server.queue.entry import QueueEntry
 from berth_server.queue.events import ClusterEvent, EventIndexKey, QueueingHint, QueueingHints, Scope, index_key
 from berth_server.queue.heap import EntryHeap
 from berth_server.queue.order import Shares
-from berth_server.queue.screen import EVERYTHING, Reach
+from berth_server.queue.screen import EVERYTHING, EntryReach
 from berth_server.queue.wait import NOT_TRIED, REJECTED, Wait
 
 NO_HINTS: Final[frozenset[QueueingHint]] = frozenset()
@@ -68,7 +68,7 @@ class EntryClass(Mutable, eq=False):
     """Set if the class can be ruled out without an attempt. See `queue.offers`."""
     is_in_line: bool = False
     """Whether the class is clear, and waits for an offer."""
-    reach: Reach = EVERYTHING
+    reach: EntryReach = EVERYTHING
     """Limits the events that wake trees which cannot be ruled out without an attempt."""
 
     @property

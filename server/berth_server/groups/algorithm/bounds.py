@@ -18,7 +18,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded
 from berth_server.framework.standing import capacity_for_one_item, capacity_not_kept
 from berth_server.groups.algorithm.context import PlacementContext
-from berth_server.groups.algorithm.needs import MAX_CLASSES, Need, OnePer, Resource, TreeNeeds
+from berth_server.groups.algorithm.needs import MAX_CLASSES, OnePer, Resource, TreeNeed, TreeNeeds
 from berth_server.groups.model.outcome import Region
 from berth_server.groups.model.tree import Tree, pending_members
 from berth_server.objects.item import Item
@@ -90,13 +90,13 @@ class Supply:
             self._cycles[id(member)] = self._context.cycle(member)
         return self._cycles[id(member)]
 
-    def meets(self, need: Need) -> bool:
+    def meets(self, need: TreeNeed) -> bool:
         """Whether the cluster may have the places."""
         domain_of_row = domain_of_rows(self.cycle(need.examples[0]).view, need.key)
         places_by_domain = np.bincount(domain_of_row, _places(need, self.free(need, domain_of_row)))
         return bool((places_by_domain // need.count).sum() >= need.domains)
 
-    def regions_that_meet(self, need: Need, regions: Sequence[Region]) -> list[Region]:
+    def regions_that_meet(self, need: TreeNeed, regions: Sequence[Region]) -> list[Region]:
         """Return the regions that may have the places. The regions must not overlap."""
         view = self.cycle(need.examples[0]).view
         region_of_row = np.full(len(view.columns), len(regions), np.intp)  # the last is for the rows outside all
@@ -111,7 +111,7 @@ class Supply:
         times = np.bincount(cells % (len(regions) + 1), times_by_cell, minlength=len(regions))
         return [region for number, region in enumerate(regions) if times[number] >= need.domains]
 
-    def free(self, need: Need, cell_of_row: Rows) -> Int64s:
+    def free(self, need: TreeNeed, cell_of_row: Rows) -> Int64s:
         """Return a line for each resource of the need, with what each row has of it. A last line limits the places.
 
         `cell_of_row` says which rows will be summed up together.
@@ -208,7 +208,7 @@ def domain_of_rows(view: View, key: str) -> Rows:
     return view.topology(key).codes.astype(np.intp) + 1
 
 
-def _places(need: Need, free: Int64s) -> Int64s:
+def _places(need: TreeNeed, free: Int64s) -> Int64s:
     amounts = np.array([*need.amounts.values(), 1])
     places: Int64s = (free // amounts[:, None]).min(axis=0)
     return places

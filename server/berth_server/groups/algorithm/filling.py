@@ -19,7 +19,7 @@ from berth_server.framework.contracts import NO_ROW, Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.feasibility import Prospect
-from berth_server.groups.algorithm.likeness import Likeness
+from berth_server.groups.algorithm.likeness import MemberLikeness
 from berth_server.groups.algorithm.members import choose_claims, feasible_among, uids_best_first
 from berth_server.groups.model.outcome import Placed, Refused, Region
 from berth_server.groups.model.tree import Leaf
@@ -120,7 +120,7 @@ def _members_like(member: Item, context: PlacementContext, leaf: Leaf) -> set[in
     """Return the `id` of each member that fits nowhere either. A gang that gathers places may have dozens."""
     if any(map(context.has_own_preferences, leaf.pending)):
         return set()
-    classes = (set(map(id, alike)) for alike in Likeness(context, leaf.pending).classify(leaf.pending))
+    classes = (set(map(id, alike)) for alike in MemberLikeness(context, leaf.pending).classify(leaf.pending))
     return next(ids for ids in classes if id(member) in ids)
 
 

@@ -15,7 +15,7 @@ _MAX_COMPARED_CLASSES: Final = 8
 """A member is compared with at most this many earlier classes, so that members that all differ take linear time."""
 
 
-class Likeness:
+class MemberLikeness:
     """Compares the members of one tree, on the cluster as it is now."""
 
     def __init__(self, context: PlacementContext, members: Sequence[Item]) -> None:

@@ -1,6 +1,6 @@
 """Derives from a tree of groups what the cluster must have free, at the very least, for the tree to start.
 
-Each `Need` is one such condition, and `bounds` checks it by counting. For example, a gang of four members with 8 GPUs
+Each `TreeNeed` is one such condition, and `bounds` checks it by counting. For example, a gang of four members with 8 GPUs
 and eight members with 4 GPUs needs all of these:
 
 - 12 places for the smaller member,
@@ -18,7 +18,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded
 from berth_server.framework.fast_paths import Excluding, implementers_by_name
 from berth_server.groups.algorithm.context import PlacementContext
-from berth_server.groups.algorithm.likeness import Likeness
+from berth_server.groups.algorithm.likeness import MemberLikeness
 from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves, pending_members
 from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.item import Item
@@ -42,7 +42,7 @@ Resource = Hashable
 """The name of a resource, a `OnePer`, or else a type of device."""
 
 
-class Need(Frozen):
+class TreeNeed(Frozen):
     """`domains` times, there must be `count` places within one domain of `key`. Each place has the `amounts`."""
 
     examples: Sequence[Item]
@@ -71,7 +71,7 @@ class TreeNeeds:
     def __init__(self, context: PlacementContext, root: Tree) -> None:
         self._root = root
         self._classes_of_leaf: dict[int, list[MemberClass]] = {}
-        likeness = Likeness(context, pending_members(root))
+        likeness = MemberLikeness(context, pending_members(root))
         for leaf in leaves(root):
             classes = likeness.classify(leaf.pending)
             self._classes_of_leaf[id(leaf)] = [
@@ -79,16 +79,16 @@ class TreeNeeds:
             ]
         self.classes = self._classes_below(root)
 
-    def of_minimum(self) -> Iterator[Need]:
+    def of_minimum(self) -> Iterator[TreeNeed]:
         """Yield what the tree needs in order to reach its minimum. The needs of the most members come first."""
         return self._of_group(self._root, key="")
 
-    def of_any_member(self) -> Iterator[Need]:
+    def of_any_member(self) -> Iterator[TreeNeed]:
         """Yield what the tree needs in order to place one more member, as an elastic job that runs does."""
         if len({each.members[0].pool for each in self.classes}) == 1:
             yield _need(self.classes, _least_amounts(self.classes), count=1, key="")
 
-    def _of_group(self, group: Tree, key: str) -> Iterator[Need]:
+    def _of_group(self, group: Tree, key: str) -> Iterator[TreeNeed]:
         key = group.key or key
         for amounts, weights in _measures(self._classes_below(group)):
             if count := self._fewest_places(group, weights):
@@ -100,7 +100,7 @@ class TreeNeeds:
             for child in group.children[:MAX_CLASSES]:
                 yield from self._of_group(child, key)
 
-    def _of_siblings(self, parent: Composite, of_parent: Need, weights: _Weights) -> Iterator[Need]:
+    def _of_siblings(self, parent: Composite, of_parent: TreeNeed, weights: _Weights) -> Iterator[TreeNeed]:
         """For example, four children each need 4 Nodes of a rack. Three racks with 6 free Nodes take only three."""
         spare_children = len(parent.children) - parent.minimum
         for key in sorted({child.key for child in parent.children} - {""}):
@@ -170,7 +170,7 @@ def _least_amounts(classes: Sequence[MemberClass]) -> dict[Resource, int]:
     return {resource: amount for resource, amount in least.items() if amount}
 
 
-def _need(classes: Sequence[MemberClass], amounts: Mapping[Resource, int], count: int, key: str) -> Need:
+def _need(classes: Sequence[MemberClass], amounts: Mapping[Resource, int], count: int, key: str) -> TreeNeed:
     # Without the rules, the needs of different gangs are about the same resources.
     common = {OnePer(each.label) if isinstance(each, OnePer) else each: amount for each, amount in amounts.items()}
-    return Need([each.members[0] for each in classes], common, count, key)
+    return TreeNeed([each.members[0] for each in classes], common, count, key)

@@ -27,7 +27,7 @@ from berth_server.groups.algorithm.bounds import (
 )
 from berth_server.groups.algorithm.context import PinnedError, PlacementContext
 from berth_server.groups.algorithm.feasibility import failed_outcome, is_finished, is_unresolvable
-from berth_server.groups.algorithm.likeness import Likeness
+from berth_server.groups.algorithm.likeness import MemberLikeness
 from berth_server.groups.algorithm.members import choose_claims, feasible_among, uids_best_first
 from berth_server.groups.model.outcome import EVERYWHERE, Outcome, OutcomeCode, Placed, Region, SearchEnd
 from berth_server.groups.model.tree import Leaf, Tree, leaves, pending_members
@@ -47,7 +47,7 @@ async def search(context: PlacementContext, root: Tree, regions: Sequence[Region
     members = pending_members(root)
     # Independent members can only take candidates away from each other. Affinity or spread can also add some.
     are_independent = all(context.is_independent(item) for item in members)
-    likeness = Likeness(context, members)
+    likeness = MemberLikeness(context, members)
     classes_by_leaf = {leaf.name: _split_into_classes(leaf, likeness) for leaf in leaves(root)}
     if not members:
         return SearchEnd.NOT_NEEDED
@@ -71,7 +71,7 @@ async def search(context: PlacementContext, root: Tree, regions: Sequence[Region
     return SearchEnd.NOT_PROVEN if has_chosen_claims else SearchEnd.PROVEN
 
 
-def _split_into_classes(leaf: Leaf, likeness: Likeness) -> list[list[Item]]:
+def _split_into_classes(leaf: Leaf, likeness: MemberLikeness) -> list[list[Item]]:
     """Split a leaf's pending members into classes. Required members, which come first, share no class with the rest."""
     required = leaf.pending[: len(leaf.required)]
     others = leaf.pending[len(leaf.required) :]

@@ -19,7 +19,7 @@ from berth_server.api.errors import PlacementError
 from berth_server.framework.advice import MAX_ADDED, Ladder, Proposal
 from berth_server.framework.contracts import PluginError
 from berth_server.groups.algorithm.bounds import Supply
-from berth_server.groups.algorithm.needs import Need, TreeNeeds
+from berth_server.groups.algorithm.needs import TreeNeed, TreeNeeds
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.inspection.remedies import search
@@ -188,7 +188,7 @@ class _Queue:
         """Those of the lone Pods that have failed since the latest Node came."""
         self._room_by_requests: dict[Requests, float] = {}
         """How many Pods with these requests the whole pool has room for, until the fork changes."""
-        self._needs: dict[str, list[Need]] = {}
+        self._needs: dict[str, list[TreeNeed]] = {}
         """By the UID of a tree. The need that was last found unmet comes first."""
 
     async def find_unsuited(self, empty_node: Candidate) -> None:

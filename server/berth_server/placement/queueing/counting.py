@@ -26,8 +26,8 @@ from berth_server.groups.algorithm.bounds import (
     rows_passing_filters,
     rows_passing_fixed_filters,
 )
-from berth_server.groups.algorithm.likeness import Likeness
-from berth_server.groups.algorithm.needs import MAX_CLASSES, Need, OnePer, TreeNeeds
+from berth_server.groups.algorithm.likeness import MemberLikeness
+from berth_server.groups.algorithm.needs import MAX_CLASSES, OnePer, TreeNeed, TreeNeeds
 from berth_server.groups.model.tree import pending_members
 from berth_server.kinds.pod.devices.counting import DeviceType, claims_of, has_leftovers
 from berth_server.kinds.pod.devices.stored import ResourceClaim
@@ -38,7 +38,7 @@ from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.rejections import find_refusal
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.queueing.reach import Member, MembersReach, tree_of
+from berth_server.placement.queueing.reach import MembersReach, ReachingMember, tree_of
 from berth_server.queue.entry import QueueEntry
 from berth_server.queue.screen import Footprint, Room
 from berth_server.state.cluster import ClusterState
@@ -63,7 +63,7 @@ class Victims(Protocol):
 class _Watched(Frozen):
     """The need that a footprint stands for."""
 
-    need: Need
+    need: TreeNeed
     evicts: bool
     """Whether the entry's policy and the configuration let it evict."""
     filters: tuple[str, ...] = ()
@@ -116,7 +116,9 @@ class Counting:
             return True
         return self._reader.profile_of(item).may_release(item) and has_leftovers(item, self._state.view(item))
 
-    def _ways_to_count(self, needs: Sequence[Need], examples: Sequence[Item], *, evicts: bool) -> Iterator[_Watched]:
+    def _ways_to_count(
+        self, needs: Sequence[TreeNeed], examples: Sequence[Item], *, evicts: bool
+    ) -> Iterator[_Watched]:
         """Counts by capacity come first, because many entries can share one."""
         supply = Supply(self._trees.context(""))
         for need in needs:
@@ -131,7 +133,7 @@ class Counting:
         need = watched.need
         # All entries of the sort share one reach, whatever their amounts are.
         any_amount = dict.fromkeys(need.amounts, 1)
-        reaching = [Member(item, any_amount) for item in need.examples]
+        reaching = [ReachingMember(item, any_amount) for item in need.examples]
         return Footprint(
             self._sort_of(watched, supply),
             amounts=(*need.amounts.values(), 1),
@@ -172,7 +174,7 @@ class Counting:
         plugins = [plugin for plugin in cycle.profile.filters if plugin.NAME in names]
         keys = [(plugin.NAME, guarded(plugin.NAME, plugin.class_key, item)) for plugin in plugins]
         # A new Pod's term may select the example alone, which then no longer stands for its class.
-        return *keys, Likeness(self._trees.context(""), [item]).traits_of(item)
+        return *keys, MemberLikeness(self._trees.context(""), [item]).traits_of(item)
 
     # --- counting ---------------------------------------------------------------------------------------------------
 

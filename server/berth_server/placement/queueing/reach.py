@@ -24,10 +24,10 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
 from berth_server.queue.entry import QueueEntry
 from berth_server.queue.events import Place
-from berth_server.queue.screen import EVERYTHING, Reach
+from berth_server.queue.screen import EVERYTHING, EntryReach
 
 
-class Member(NamedTuple):
+class ReachingMember(NamedTuple):
     """Stands for the members that can use the same candidates."""
 
     example: Item
@@ -36,13 +36,13 @@ class Member(NamedTuple):
     """The topology keys of its groups. A candidate must have each."""
 
 
-def reach_of(reader: Reader, entry: QueueEntry) -> Reach:
+def reach_of(reader: Reader, entry: QueueEntry) -> EntryReach:
     """Return the reach of an item or a tree. Raises PluginError."""
     tree = tree_of(reader, entry)
     examples = [] if tree is None else list(_examples_with_keys(tree, ()))
     if not 0 < len(examples) <= MAX_CLASSES**2:
         return EVERYTHING  # with more, each event would cost too much
-    members = [Member(item, amounts_of(reader.new_cycle(item)), keys) for item, keys in examples]
+    members = [ReachingMember(item, amounts_of(reader.new_cycle(item)), keys) for item, keys in examples]
     return MembersReach(reader, members, minds_neighbours=True)
 
 
@@ -64,10 +64,10 @@ def _examples_with_keys(group: Tree, keys: tuple[str, ...]) -> Iterator[tuple[It
             yield from _examples_with_keys(child, keys)
 
 
-class MembersReach(Reach):
+class MembersReach(EntryReach):
     """The candidates that some members could use. It reads the current state, so new Nodes do not outdate it."""
 
-    def __init__(self, reader: Reader, members: Sequence[Member], *, minds_neighbours: bool) -> None:
+    def __init__(self, reader: Reader, members: Sequence[ReachingMember], *, minds_neighbours: bool) -> None:
         """Without `minds_neighbours`, only the members' room matters, and no affinity, spreading or shared claim."""
         self._reader = reader
         self._state = reader.state
@@ -92,7 +92,7 @@ class MembersReach(Reach):
         return has_spreading or any(map(self._is_affected_by, self._state.items_placed_on(candidate.uid)))
 
     @override
-    def is_apart_from(self, later: Reach) -> bool:
+    def is_apart_from(self, later: EntryReach) -> bool:
         if not isinstance(later, MembersReach):
             return False
         for other in later.members:
@@ -104,7 +104,7 @@ class MembersReach(Reach):
                 return False
         return True
 
-    def _rows_of(self, member: Member) -> Mask:
+    def _rows_of(self, member: ReachingMember) -> Mask:
         cycle = self._reader.new_cycle(member.example)
         try:
             rows = usable_rows(cycle, member.amounts)

@@ -21,7 +21,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.queueing.counting import Counting, Victims, alike_run_times
 from berth_server.placement.queueing.reach import reach_of
 from berth_server.queue.entry import QueueEntry, Rank
-from berth_server.queue.screen import EVERYTHING, Footprint, Reach, Room, Screen
+from berth_server.queue.screen import EVERYTHING, EntryReach, Footprint, Room, Screen
 from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.pool import NOT_ADVERTISED
 from berth_server.state.view import Rows
@@ -47,7 +47,7 @@ class Screening(Screen):
         return None
 
     @override
-    def reach(self, entry: QueueEntry) -> Reach:
+    def reach(self, entry: QueueEntry) -> EntryReach:
         with suppress(PluginError):
             return reach_of(self._reader, entry)
         return EVERYTHING

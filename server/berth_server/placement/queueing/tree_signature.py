@@ -8,7 +8,7 @@ tried separately.
 from collections.abc import Hashable, Sequence
 from typing import Final
 
-from berth_server.groups.algorithm.likeness import Likeness
+from berth_server.groups.algorithm.likeness import MemberLikeness
 from berth_server.groups.model.waves import most_done
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
@@ -34,7 +34,7 @@ def signature_of_tree(reader: Reader, top: Group, waiting: Sequence[Item]) -> Si
     if _have_different_specs(waiting):
         return None  # the tree's message names one of its members, so other trees cannot share it
 
-    subtree = _subtree_signature(reader, top, Likeness(Trees(reader).context(""), waiting))
+    subtree = _subtree_signature(reader, top, MemberLikeness(Trees(reader).context(""), waiting))
     if subtree is _MEMBERS_DIFFER:
         return None
     return (top.priority, *subtree)
@@ -62,7 +62,7 @@ def _have_different_specs(members: Sequence[Item]) -> bool:
     return any(item.spec != members[0].spec for item in members)
 
 
-def _subtree_signature(reader: Reader, group: Group, likeness: Likeness) -> _SubtreeSignature:
+def _subtree_signature(reader: Reader, group: Group, likeness: MemberLikeness) -> _SubtreeSignature:
     """Return the group's rules, followed by the signatures of its members or children."""
     if group.kind == POD_GROUP:
         return _pod_group_signature(reader, group, likeness)
@@ -73,7 +73,7 @@ def _subtree_signature(reader: Reader, group: Group, likeness: Likeness) -> _Sub
     return (*_rules_of(group), *child_signatures)
 
 
-def _pod_group_signature(reader: Reader, group: Group, likeness: Likeness) -> _SubtreeSignature:
+def _pod_group_signature(reader: Reader, group: Group, likeness: MemberLikeness) -> _SubtreeSignature:
     members = [reader.state.items[uid] for uid in reader.state.groups.members(group)]
     classes = likeness.classify(members)
     if len(classes) > 1:

@@ -9,7 +9,7 @@ from collections.abc import Container, Hashable, Sequence
 
 from berth_server.framework.contracts import FEASIBLE, PluginError
 from berth_server.groups.algorithm.context import PlacementContext
-from berth_server.groups.algorithm.likeness import Likeness
+from berth_server.groups.algorithm.likeness import MemberLikeness
 from berth_server.groups.algorithm.recheck import place_again
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.placement.context.reader import Reader
@@ -70,7 +70,7 @@ class _Exchange:
     def __init__(self, context: PlacementContext, plan: StandingPlan) -> None:
         self._context = context
         items = [member.item for member in plan.members]
-        classes = Likeness(context, items).classify(items)
+        classes = MemberLikeness(context, items).classify(items)
         self._class_of = {item.uid: number for number, alike in enumerate(classes) for item in alike}
 
     async def place_those_that_fit(self, placements: Sequence[_Placement]) -> list[_Placement]:
