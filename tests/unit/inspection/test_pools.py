@@ -138,6 +138,12 @@ async def test_a_tied_run_waits_if_a_free_slot_would_start_it(others, spec, want
     assert row.backlog.waiting == share.waiting == bool(want_wait)
 
 
+async def test_runs_with_the_same_tie_wait_only_if_the_pod_could_hold_them():
+    steps = [run(f"r{gpus}", workspace="w", requests={"gpu": gpus}) for gpus in (2, 1, 0)]
+    backlog = (await only_pool(await started(*FULL, workspace(), *steps))).backlog
+    assert (backlog.waiting, backlog.lacking_pods, backlog.blocked) == (2, 0, {"WorkspacePinned": 3})
+
+
 @pytest.mark.parametrize("order", ["ab", "ba"], ids=["the first repels", "the second repels"])
 @pytest.mark.usefixtures("is_estimated")
 async def test_anti_affinity_counts_in_both_directions(order):

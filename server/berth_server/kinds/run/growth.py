@@ -1,7 +1,7 @@
 """Says what a pool's further Runtime Pods would be like, and which waiting Runs they would help."""
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 
@@ -36,6 +36,7 @@ class RunPoolGrowth(PoolGrowth):
         self._models = common_models(pods)
         self._has_available_pod = any(not state.availability(pod) for pod in pods)
         self._has_placed_target: dict[Selector, bool] = {}
+        self._pods_by_ties: dict[Hashable, list[Candidate]] = {}
 
     @override
     def why_no_help(self, item: Item, profile: Profile) -> str:
@@ -74,6 +75,14 @@ class RunPoolGrowth(PoolGrowth):
 
     @override
     def waits_for_own_candidate(self, item: Item) -> bool:
+        spec = parsed(item)
+        terms = tuple((selector, selector.matches(item.labels)) for selector in spec.required_affinity)
+        ties = spec.workspace_name, terms
+        if ties not in self._pods_by_ties:  # thousands of Runs may have the same
+            self._pods_by_ties[ties] = self._pods_tied_to(item)
+        return any(pod.is_draining or could_hold(pod, item) for pod in self._pods_by_ties[ties])
+
+    def _pods_tied_to(self, item: Item) -> list[Candidate]:
         view = self._state.view(item)
         ties = [set(rows.tolist()) for rows in find_affinity_targets(item, view).values()]
         workspace_row = row_of_workspace(item, view)
@@ -81,7 +90,7 @@ class RunPoolGrowth(PoolGrowth):
             ties.append({workspace_row} - {NO_ROW})
         rows = set.intersection(*ties) if ties else ()
         pods = (self._state.candidates[view.columns.uids[row]] for row in rows)
-        return any(not pod.final_phase and (pod.is_draining or could_hold(pod, item)) for pod in pods)
+        return [pod for pod in pods if not pod.final_phase]
 
     @override
     def has_model(self) -> bool:
