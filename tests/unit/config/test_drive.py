@@ -18,14 +18,14 @@ def resolved(variables: dict[str, str] | None = None, **flags: Any) -> DriveSett
 
 def test_defaults() -> None:
     """The default target is a local server without TLS."""
-    assert resolved() == DriveSettings("127.0.0.1:50051", 30.0, None)
+    assert resolved() == DriveSettings("127.0.0.1:50051", 30.0, log_format=None)
 
 
 def test_flags_go_before_variables(tmp_path: Path) -> None:
     authority = tmp_path / "ca.pem"
     authority.touch()
     variables = {"BERTH_TARGET": "a:1", "BERTH_LEASE": "5", "BERTH_TLS_CA_FILE": str(authority)}
-    assert resolved(variables, target="unix:///b") == DriveSettings("unix:///b", 5.0, None, tls_ca_file=authority)
+    assert resolved(variables, target="unix:///b") == DriveSettings("unix:///b", 5.0, tls_ca_file=authority)
 
 
 @pytest.mark.parametrize(

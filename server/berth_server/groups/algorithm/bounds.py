@@ -37,21 +37,27 @@ _MAX_CACHED_MASKS: Final = 512
 
 async def regions_worth_trying(context: PlacementContext, group: Tree, regions: Sequence[Region]) -> list[Region]:
     """Return the regions in which counting does not rule out the group's minimum. Raises PluginError."""
-    members = pending_members(group)
-    # Capacity that is kept for a member is free for that member alone, so a count for its class would be too low.
-    if not regions or any(map(context.has_own_preferences, members)):
-        return list(regions)
+    if not regions:
+        return []
     # If no member depends on where the others go, placing a member can only take rows away from the others.
-    is_monotone = all(context.is_independent(item) for item in members)
+    is_monotone = all(map(context.is_independent, pending_members(group)))
     supply = Supply(context, lambda cycle: rows_that_may_pass(cycle, is_monotone=is_monotone))
     possible = list(regions)
-    for need in TreeNeeds(context, group).of_minimum():
+    for need in countable_needs(context, group):
         if await context.pause():
             supply.forget()
         possible = supply.regions_that_meet(need, possible)
         if not possible:
             break
     return possible
+
+
+def countable_needs(context: PlacementContext, group: Tree) -> list[TreeNeed]:
+    """Return the needs of the group's minimum. Raises PluginError."""
+    # Capacity that is kept for a member is free for that member alone, so a count for its class would be too low.
+    if any(map(context.has_own_preferences, pending_members(group))):
+        return []
+    return list(TreeNeeds(context, group).of_minimum())
 
 
 class Evictable(NamedTuple):

@@ -1,7 +1,7 @@
 """Derives from a tree of groups what the cluster must have free, at the very least, for the tree to start.
 
-Each `TreeNeed` is one such condition, and `bounds` checks it by counting. For example, a gang of four members with 8 GPUs
-and eight members with 4 GPUs needs all of these:
+Each `TreeNeed` is one such condition, and `bounds` checks it by counting. For example, a gang of four members with 8
+GPUs and eight members with 4 GPUs needs all of these:
 
 - 12 places for the smaller member,
 - 4 places for the larger member,

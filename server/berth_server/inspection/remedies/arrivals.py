@@ -11,15 +11,14 @@ from collections import Counter
 from collections.abc import Hashable, Sequence
 from dataclasses import replace
 from itertools import chain
-from typing import Final
+from typing import Final, TYPE_CHECKING
 
 import numpy as np
 
 from berth_server.api.errors import PlacementError
 from berth_server.framework.advice import MAX_ADDED, Ladder, Proposal
 from berth_server.framework.contracts import PluginError
-from berth_server.groups.algorithm.bounds import Supply
-from berth_server.groups.algorithm.needs import TreeNeed, TreeNeeds
+from berth_server.groups.algorithm.bounds import Supply, countable_needs
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.inspection.remedies import search
@@ -33,6 +32,9 @@ from berth_server.objects.item import Item, Requests
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.wanted import requested_amounts
+
+if TYPE_CHECKING:
+    from berth_server.groups.algorithm.needs import TreeNeed
 
 _NOT_COUNTED: Final = "This leaves out the other work in the queue, which may take these Nodes first."
 _MAY_MOVE: Final = "The number can differ if a standing reservation moves to a new Node meanwhile."
@@ -300,8 +302,7 @@ class _Queue:
         """Make the count of the real queue. It costs more, but knows racks, taints, kept room and devices."""
         context = Trees(self._reader).context(self._prover.read.profile)
         if work.entry.uid not in self._needs:
-            has_kept_places = any(map(context.has_own_preferences, work.members))
-            self._needs[work.entry.uid] = [] if has_kept_places else list(TreeNeeds(context, tree).of_minimum())
+            self._needs[work.entry.uid] = countable_needs(context, tree)
         needs = self._needs[work.entry.uid]
         supply = Supply(context)
         for position, need in enumerate(needs):

@@ -140,13 +140,6 @@ class Forecast:
         distinct_times: list[float] = np.unique(np.concatenate(times_by_pool)).tolist()
         return distinct_times
 
-    def use_at(self, time: float, columns: Columns) -> Int64s:
-        """Return what `columns.used` will be at `time`. Raises OutdatedError."""
-        ends = self._pools.get(columns.key)
-        if ends is None or ends.columns is not columns:
-            raise OutdatedError
-        return ends.use_without(ends.times <= time)
-
     async def blockers(self, is_blocker: IsBlocker, pause: Pause) -> Blockers:
         """Find the items for which `is_blocker` is true. Pools without any are left out."""
         by_pool = {}

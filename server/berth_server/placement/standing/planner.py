@@ -18,6 +18,7 @@ compared by their `Outlook`: how near their start is.
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from math import inf
 from typing import Final, NamedTuple
@@ -27,12 +28,13 @@ import numpy as np
 from typing_extensions import override
 
 from berth_server.framework.contracts import PluginError
-from berth_server.framework.standing import capacity_not_kept
+from berth_server.groups.algorithm.bounds import Supply, countable_needs
 from berth_server.groups.algorithm.context import Pause, PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.algorithm.likeness import classify_by_spec
+from berth_server.groups.algorithm.needs import TreeNeed
 from berth_server.groups.algorithm.recheck import place_again, placed_leaves
-from berth_server.groups.model.outcome import Placed, Region
+from berth_server.groups.model.outcome import EVERYWHERE, Placed, Region
 from berth_server.groups.model.tree import Composite, Tree
 from berth_server.kinds.pod.model.neighbours import is_autoscaled, is_of_karpenter, runs_autoscaler
 from berth_server.kinds.pod.preemption import may_block
@@ -48,16 +50,16 @@ from berth_server.placement.standing.forecast import (
     OutdatedError,
     declared_end,
 )
-from berth_server.placement.standing.reach import counted_requests, suitable_rows
-from berth_server.placement.standing.recipients import Recipient, fewest_needed
+from berth_server.placement.standing.recipients import Recipient
 from berth_server.state.cluster import ClusterState
 from berth_server.state.shortfall import shortfall_of
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View
-from berth_server.state.wanted import requested_amounts
 
 _BISECTIONS: Final = 10
 """The limit on the steps of a bisection. With more than about 1,000 times, the plan may not be the very earliest."""
+_NEEDS_COUNTED: Final = 4
+"""The first needs of a tree are those of most members. To count all would cost as much as to evaluate."""
 _BEFORE_ANY_END: Final = -1.0
 """A time of the forecast at which all running items are still there, even the terminating ones."""
 _AFTER_ALL_ENDS: Final = inf
@@ -144,12 +146,9 @@ class StandingPlanner:
             forecast = forecast.within(within)
         if by_use:
             forecast = forecast.by_use()
-        times = await self._times_with_enough_capacity(forecast, recipient, closed)
-        if not times:
-            return None
 
         # Does the recipient fit once all capacity is free?
-        search = _PlanSearch(self._reader, self.pause, forecast, times, recipient, closed, blockers={})
+        search = _PlanSearch(self._reader, self.pause, forecast, recipient, closed, blockers={})
         time, placements = await search.earliest_placements()
         if placements:
             return self.plan_of(placements, time=time)
@@ -159,40 +158,9 @@ class StandingPlanner:
         blockers = await forecast.blockers(is_blocker, self.pause)
         if not blockers:
             return None
-        search = _PlanSearch(self._reader, self.pause, forecast, times, recipient, closed, blockers)
+        search = _PlanSearch(self._reader, self.pause, forecast, recipient, closed, blockers)
         time, placements = await search.earliest_placements()
         return self.plan_of(placements, is_blocker, time) if placements else None
-
-    async def _times_with_enough_capacity(
-        self, forecast: Forecast, recipient: Recipient, closed: frozenset[str]
-    ) -> list[float]:
-        """Return the times that a count of the most numerous members does not rule out. Raises OutdatedError."""
-        times = [_BEFORE_ANY_END, *forecast.times()]
-        alike = max(classify_by_spec(recipient.members), key=len)
-        spare_members = len(recipient.members) - fewest_needed(recipient.tree)
-        needed = len(alike) - spare_members
-        if needed <= 0 or alike[0].pool not in self._state.pools:
-            return times
-
-        cycle = self._reader.new_cycle(alike[0])
-        columns = cycle.view.columns
-        is_open = suitable_rows(cycle)
-        is_open[[columns.row_of_uid[uid] for uid in closed if uid in columns.row_of_uid]] = False
-        amounts = requested_amounts(columns, counted_requests(cycle))
-        kept_for_others = cycle.view.free() - capacity_not_kept(cycle.profile, cycle.view)
-
-        low = 0
-        high = len(times)
-        while low < high:
-            await self.pause()
-            middle = (low + high) // 2
-            free = np.maximum(columns.capacity - kept_for_others - forecast.use_at(times[middle], columns), 0)
-            places = (free // np.maximum(amounts, 1)).min(axis=0, where=amounts > 0, initial=needed)
-            if places[is_open].sum() >= needed:
-                high = middle
-            else:
-                low = middle + 1
-        return times[low:]
 
     def plan_of(self, placements: _Placements, is_blocker: IsBlocker | None = None, time: float = inf) -> StandingPlan:
         """Return the plan, with the sum of what the members need on each candidate."""
@@ -275,8 +243,6 @@ class _PlanSearch(Frozen):
     reader: Reader
     pause: Pause
     forecast: Forecast
-    times: Sequence[float]
-    """Those worth a try, ascending."""
     recipient: Recipient
     closed: frozenset[str]
     blockers: Blockers
@@ -284,7 +250,9 @@ class _PlanSearch(Frozen):
 
     async def earliest_placements(self) -> tuple[float, _Placements]:
         """Return the earliest time at which the recipient fits, and where the members go: nowhere if it never fits."""
-        times = self.times
+        times = await self._times_worth_a_try()
+        if not times:
+            return inf, ()
         low = 0
         high = len(times) - 1
         # Where the count has ruled out the present, usually only capacity decides, and one evaluation is enough.
@@ -306,6 +274,28 @@ class _PlanSearch(Frozen):
             else:
                 low = middle + 1
         return times[high], best
+
+    async def _times_worth_a_try(self) -> list[float]:
+        """Return the times of the forecast that a count does not rule out, ascending."""
+        times = [_BEFORE_ANY_END, *self.forecast.times()]
+        context = _OpenCandidates(self.reader, Trial(self.reader.state), self.pause)
+        await context.warm_up(self.recipient.members)
+        low = 0
+        high = len(times)
+        with suppress(PluginError):
+            needs = countable_needs(context, self.recipient.tree)
+            while needs and low < high:
+                middle = (low + high) // 2
+                if await self._meets_at(times[middle], needs):
+                    high = middle
+                else:
+                    low = middle + 1
+        return times[low:]
+
+    async def _meets_at(self, time: float, needs: Sequence[TreeNeed]) -> bool:
+        trial = await self.forecast.at(time, self.blockers, self.pause)
+        supply = Supply(_OpenCandidates(self.reader, trial, self.pause, self.closed))
+        return all(supply.regions_that_meet(need, [EVERYWHERE]) for need in needs[:_NEEDS_COUNTED])
 
     async def _placements_at(self, time: float) -> _Placements:
         """Return where the members go at this time of the forecast, or nothing if the recipient does not fit."""
