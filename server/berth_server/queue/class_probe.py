@@ -27,6 +27,7 @@ class is clear, its members may be placed in a moment, so they are set aside as 
 
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterable, Sequence
+from dataclasses import replace
 from math import inf
 from typing import Final
 
@@ -42,6 +43,8 @@ from berth_server.queue.unschedulable import NOBODY, EntryClass, Signature
 
 PROBE_SECONDS: Final = 1.0
 """How long a class waits for the decision on its in-flight member before it tries the next one."""
+_RECOUNT_SECONDS: Final = 300.0
+"""A preemptor can gain victims without any event, as when the deletion of a PodGroup lowers its members' priority."""
 
 
 def no_signature(_uid: str) -> Signature:
@@ -321,6 +324,10 @@ class ClassProbe:
             entry_class = self._queues.waiting.deadlines.pop()
             assert entry_class is not None
             self.clear_class(entry_class, now)
+            if entry_class.is_in_line and entry_class.wait.until is not None:
+                # The class is counted again in place of an attempt, which would have begun the next wait.
+                entry_class.wait = replace(entry_class.wait, until=now + _RECOUNT_SECONDS)
+                self._queues.clear_again_at(entry_class, now + _RECOUNT_SECONDS)
 
         while self._next_probe_end() <= now:
             uid = self._probe_deadlines.pop()

@@ -53,8 +53,7 @@ class _Line(Mutable):
     """By their sort."""
     woken: OrderedDict[EntryClass, None] = msgspec.field(default_factory=OrderedDict)
     """The classes in line that are not counted, the longest first."""
-    woken_counted: int = 0
-    """How many counted classes are in line."""
+    woken_counted: set[EntryClass] = msgspec.field(default_factory=set)
     searched: dict[Backlog, None] = msgspec.field(default_factory=dict)
     """The backlogs that may have an open head."""
 
@@ -248,7 +247,7 @@ class Offers:
         self._queues.waiting.stop_waking(entry_class)  # from now on, an event costs nothing for this class
         entry_class.is_in_line = True
         if heads.footprint.is_counted:
-            line.woken_counted += 1
+            line.woken_counted.add(entry_class)
         else:
             line.woken[entry_class] = None
         heads.set_woken(is_woken=True)
@@ -266,7 +265,7 @@ class Offers:
         entry_class.is_in_line = False
         entry_class.heads.set_woken(is_woken=False)
         if entry_class.heads.footprint.is_counted:
-            line.woken_counted -= 1
+            line.woken_counted.remove(entry_class)
         else:
             del line.woken[entry_class]
         if not line.woken:

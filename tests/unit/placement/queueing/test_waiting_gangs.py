@@ -110,6 +110,19 @@ async def test_a_gang_that_may_evict_is_tried_once_its_victims_would_suffice(cla
     assert harness.evicted == ["on-n7-0"]
 
 
+async def test_a_gang_that_may_evict_is_counted_again_when_its_wait_ends():
+    """The deletion of a PodGroup lowers the priority of its member, and is no event."""
+    harness = await full_cluster(low=["n7"])
+    await free(harness, "n0")
+    (member,) = TrainingJob("low", [[8]]).objects()
+    member["spec"] |= {"nodeName": "n0", "schedulingGroup": {"podGroupName": "g"}}
+    harness.api.load([pod_group(minimum=1, priority=100), member, *TrainingJob("j", [[8, 8]], priority=50).objects()])
+    assert [await after_binds(harness, seconds) for seconds in (0, 300, 300)] == [1, 0, 0]
+    await harness.delete("PodGroup", "g")
+    await after_binds(harness, 300)
+    assert harness.evicted == ["low-0", "on-n7-0"]
+
+
 async def test_a_freed_node_costs_one_attempt_among_unequal_pods_with_claims():
     jobs = [TrainingJob(f"j{number}", [[8]], claims=True, extra_memory=number) for number in range(5)]
     harness = await full_cluster(*jobs, claims=True)
