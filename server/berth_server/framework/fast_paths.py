@@ -161,8 +161,8 @@ class CountsDevices(Protocol):
         """Count what the item can get at most on each row. With `stays`, only the items with those UIDs keep theirs."""
         ...
 
-    def rows_with_devices(self, view: View) -> NDArray[np.bool_]:
-        """Return the rows that can reach any device."""
+    def count_installed(self, device_type: Any, view: View) -> Int64s:
+        """Count the devices that each row reaches, whether they are free or not."""
         ...
 
 

@@ -246,7 +246,8 @@ def usable_rows(cycle: Cycle, amounts: Mapping[Resource, int]) -> Mask:
         index = columns.resources.get(resource) if isinstance(resource, str) else None
         has_enough = index is not None and columns.capacity[index] >= amount
         if resource in by_devices or not isinstance(resource, str):
-            has_enough |= counter is None or counter.rows_with_devices(cycle.view)
+            device_type = by_devices[resource] if isinstance(resource, str) else resource
+            has_enough |= counter is None or counter.count_installed(device_type, cycle.view) >= amount
         usable &= has_enough
     return usable
 

@@ -5,7 +5,6 @@ Nodes are its *rivals*, and count towards its `maxReservations`.
 """
 
 from collections.abc import Hashable, Iterable, Sequence
-from contextlib import suppress
 from itertools import compress
 from typing import Final, NamedTuple
 
@@ -14,17 +13,15 @@ from numpy.typing import NDArray
 
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.fast_paths import CountsDevices
-from berth_server.groups.algorithm.bounds import device_types_of_resources, rows_passing_fixed_filters
+from berth_server.groups.algorithm.bounds import usable_rows
 from berth_server.groups.algorithm.likeness import classify_by_spec
+from berth_server.groups.algorithm.needs import amounts_of
 from berth_server.groups.model.assembly import members_below
-from berth_server.kinds.pod.devices.extended import nodes_lacking_resource
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.objects.item import Item, Requests, is_waiting
+from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.prospect import RunProspect
 from berth_server.state.kept_places import Standing
-from berth_server.state.pool import Int64s
 
 _MAX_EXAMPLES: Final = 8
 """So many different workers stand for a tree, because the test of the limit cannot pause."""
@@ -44,7 +41,6 @@ class Reaches:
         """By the UID of a tree, or the template of an item."""
         self._distinct: dict[Hashable, frozenset[str]] = {}
         """Entries that reach the same rows share one set."""
-        self._devices: dict[Hashable, Int64s] = {}
 
     def is_rival(self, standing: Standing, entry_uid: str) -> bool:
         """Whether a reservation is on a candidate that the entry could use."""
@@ -95,22 +91,10 @@ class Reaches:
         item = cycle.item
         if item.pool.is_of_runs:
             return RunProspect(self._reader, item).is_usable
-        is_reached = suitable_rows(cycle)
-        if counter := cycle.profile.device_counter:
-            for device_type, count in counter.devices_needed(item, cycle.view).items():
-                if count:
-                    is_reached &= self._count_all(counter, device_type, cycle) >= count
-            for resource, device_type in counter.provided_resources(item, cycle.view).items():
-                has_devices = self._count_all(counter, device_type, cycle) > 0
-                is_reached &= has_devices | ~nodes_lacking_resource(cycle.view, resource)
-        return is_reached
-
-    def _count_all(self, counter: CountsDevices, device_type: Hashable, cycle: Cycle) -> Int64s:
-        """Count the devices of a type on each row, used or not."""
-        key = cycle.view.columns.epoch, device_type
-        if key not in self._devices:
-            self._devices[key] = counter.count_devices(device_type, cycle.item, cycle.view, stays=lambda _uid: False)
-        return self._devices[key]
+        try:
+            return usable_rows(cycle, amounts_of(cycle))
+        except PluginError:  # the item's own attempt reports that
+            return np.ones(len(cycle.view.columns), np.bool_)
 
 
 class _Known(NamedTuple):
@@ -122,22 +106,3 @@ class _Known(NamedTuple):
 
 def _needs_devices(item: Item) -> bool:
     return not item.pool.is_of_runs and bool(needs_of(item).extended or needs_of(item).resource_claims)
-
-
-def suitable_rows(cycle: Cycle) -> NDArray[np.bool_]:
-    """Return for each row whether its labels, taints and size suit the cycle's item."""
-    columns = cycle.view.columns
-    is_suitable = np.ones(len(columns), np.bool_)
-    for resource, amount in counted_requests(cycle):
-        index = columns.resources.get(resource)
-        is_suitable &= index is not None and columns.capacity[index] >= amount
-    with suppress(PluginError):  # the item's own attempt reports that
-        is_suitable &= rows_passing_fixed_filters(cycle)
-    return is_suitable
-
-
-def counted_requests(cycle: Cycle) -> Requests:
-    """Return the requests that only the capacity of a candidate can meet, and no device."""
-    by_devices = device_types_of_resources(cycle)
-    requests = cycle.profile.checked_requests(cycle.item)
-    return tuple((resource, amount) for resource, amount in requests if resource not in by_devices)

@@ -112,15 +112,15 @@ class Recipients:
 
 def _needs_several(tree: Tree) -> bool:
     """Whether the tree, or any group in it, needs more than one further member to reach its minimum."""
-    if fewest_needed(tree) > 1:
+    if _fewest_needed(tree) > 1:
         return True
     return isinstance(tree, Composite) and any(_needs_several(child) for child in tree.children)
 
 
-def fewest_needed(tree: Tree) -> int:
+def _fewest_needed(tree: Tree) -> int:
     """Return the fewest pending members with which the tree reaches its minimum."""
     if isinstance(tree, Leaf):
         return max(tree.needed, 0)
     # A composite's minimum counts children, so take the children that need the fewest members.
-    needs_of_children = sorted(fewest_needed(child) for child in tree.children)
+    needs_of_children = sorted(_fewest_needed(child) for child in tree.children)
     return sum(needs_of_children[: tree.minimum])

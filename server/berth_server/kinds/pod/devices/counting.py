@@ -10,7 +10,6 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 import numpy as np
-from numpy.typing import NDArray
 from typing_extensions import override
 
 from berth_server.framework.fast_paths import CountsDevices
@@ -71,8 +70,10 @@ class DeviceCounter(CountsDevices):
         return _devices_after_evictions(device_type, item, view, stays)
 
     @override
-    def rows_with_devices(self, view: View) -> NDArray[np.bool_]:
-        return view.index(DeviceIndex).site_map(view).has_devices
+    def count_installed(self, device_type: DeviceType, view: View) -> Int64s:
+        counter = _SiteCounter(device_type, view)
+        site_map = counter.site_map
+        return counter.complete(site_map.installed_counts(device_type), lambda site: site.devices)[site_map.site_of]
 
 
 def _claimed_devices(item: Item, view: View) -> Counter[Hashable]:
@@ -114,13 +115,9 @@ def _free_devices(device_type: DeviceType, item: Item, view: View) -> Int64s:
     """Count, for each Node, the devices that are neither allocated nor kept from the Pod."""
     # The cached counts leave out the kept places, which differ from Pod to Pod.
     counter = _SiteCounter(device_type, view)
-    site_map = counter.index.site_map(view)
-    cached = site_map.free_counts(device_type)
-    counts = cached.copy()
-    for number in np.flatnonzero(cached == UNKNOWN).tolist():
-        counts[number] = counter.count(counter.free_among(site_map.sites[number]))
-        if counter.is_exact:
-            cached[number] = counts[number]
+    site_map = counter.site_map
+    counter.index.usage.switch_to(view.assumed(DYNAMIC_RESOURCES), released_claims(view))
+    counts = counter.complete(site_map.free_counts(device_type), counter.free_among)
 
     # In a full cluster, most kept places have no free device.
     kept_sites = {site_map.site_of.item(row) for row, _recipient in view.kept_places}
@@ -149,7 +146,7 @@ def _devices_after_evictions(device_type: DeviceType, item: Item, view: View, st
     kept = frozenset().union(*(kept_by_claim[key] for key in kept_by_claim if _takes_any(claims.get(key), device_type)))
 
     counter = _SiteCounter(device_type, view)
-    site_map = counter.index.site_map(view)
+    site_map = counter.site_map
     counts = np.zeros(len(site_map.sites), np.int64)
     for number, site in enumerate(site_map.sites):
         counts[number] = counter.count(device for device in site.devices if device.id not in taken)
@@ -167,11 +164,11 @@ def _takes_any(claim: Claim | None, device_type: DeviceType) -> bool:
 
 
 class _SiteCounter:
-    """Counts the devices of one type. It switches the shared table of devices in use to its view."""
+    """Counts the devices of one type."""
 
     def __init__(self, device_type: DeviceType, view: View) -> None:
         self.index = view.index(DeviceIndex)
-        self.index.usage.switch_to(view.assumed(DYNAMIC_RESOURCES), released_claims(view))
+        self.site_map = self.index.site_map(view)
         device_class = self.index.classes.get(device_type.device_class)
         self._selectors = device_class.selectors + device_type.selectors if device_class else ()
         self._tolerations = device_type.tolerations
@@ -180,6 +177,15 @@ class _SiteCounter:
     @property
     def is_exact(self) -> bool:
         return self._evaluations <= _EVALUATIONS_A_COUNT
+
+    def complete(self, cached: Int64s, devices_of_site: Callable[[Site], Iterable[Device]]) -> Int64s:
+        """Return the count of each Site, and fill in those of `cached` that are UNKNOWN, if they are exact."""
+        counts = cached.copy()
+        for number in np.flatnonzero(cached == UNKNOWN).tolist():
+            counts[number] = self.count(devices_of_site(self.site_map.sites[number]))
+            if self.is_exact:
+                cached[number] = counts[number]
+        return counts
 
     def free_among(self, site: Site) -> list[Device]:
         uses = self.index.usage.uses

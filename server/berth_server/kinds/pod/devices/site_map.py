@@ -58,8 +58,6 @@ class SiteMap:
         self.sites: list[Site] = []
         self.site_of: Rows = np.zeros(0, np.intp)
         """For each Node's row, the number of its Site, which is an index into `sites`."""
-        self.has_devices: NDArray[np.bool_] = np.zeros(0, np.bool_)
-        """For each Node's row, whether its Site has any device."""
         self.cost_limit = SelectorCostLimit(())
         self._number_by_key: dict[_SiteKey, int] = {}
         self._numbers_by_pool: dict[DevicePoolId, list[int]] = {}
@@ -67,6 +65,7 @@ class SiteMap:
         self._results: dict[RequestSet, SiteResults] = {}
         """Ordered from the least recently used request set to the most recently used one."""
         self._free_counts: dict[Hashable, NDArray[np.int64]] = {}
+        self._installed_counts: dict[Hashable, NDArray[np.int64]] = {}
         self._outdated: set[int] = set()
         """The Sites whose results the next reader must drop. One switch of views changes hundreds of claims."""
 
@@ -74,6 +73,7 @@ class SiteMap:
         """Compute the Site of each of the view's Nodes. A Site that has not changed keeps its cached results."""
         self._drop_outdated()
         self._free_counts.clear()
+        self._installed_counts.clear()
         number_by_key: dict[_SiteKey, int] = {}
         number_of_row = []
         for key in _site_keys_of_nodes(device_pools, view):
@@ -89,7 +89,6 @@ class SiteMap:
 
         self.sites = sites
         self.site_of = np.array(number_of_row, np.intp)
-        self.has_devices = np.array([bool(site.devices) for site in sites], np.bool_)[self.site_of]
         self._number_by_key = number_by_key
         self._numbers_by_pool = _site_numbers_by_pool(sites)
         self._results = {request_set: results.renumbered(old_numbers) for request_set, results in self._results.items()}
@@ -115,11 +114,18 @@ class SiteMap:
     def free_counts(self, device_type: Hashable) -> NDArray[np.int64]:
         """Return the cached number of free devices of each Site. `counting` fills in the UNKNOWN entries."""
         self._drop_outdated()
-        if device_type not in self._free_counts:
-            if len(self._free_counts) >= _MAX_REQUEST_SETS:
-                self._free_counts.clear()
-            self._free_counts[device_type] = np.full(len(self.sites), UNKNOWN, np.int64)
-        return self._free_counts[device_type]
+        return self._counts_in(self._free_counts, device_type)
+
+    def installed_counts(self, device_type: Hashable) -> NDArray[np.int64]:
+        """Like `free_counts`, with the devices that are in use."""
+        return self._counts_in(self._installed_counts, device_type)
+
+    def _counts_in(self, cache: dict[Hashable, NDArray[np.int64]], device_type: Hashable) -> NDArray[np.int64]:
+        if device_type not in cache:
+            if len(cache) >= _MAX_REQUEST_SETS:
+                cache.clear()
+            cache[device_type] = np.full(len(self.sites), UNKNOWN, np.int64)
+        return cache[device_type]
 
     def outdate(self, device_pool: DevicePoolId) -> None:
         """Forget the results of the Sites that reach a pool, because one of its devices was allocated or freed."""
@@ -139,6 +145,7 @@ class SiteMap:
         """Forget all results."""
         self._results.clear()
         self._free_counts.clear()
+        self._installed_counts.clear()
 
 
 class SiteResults(Frozen):
