@@ -70,9 +70,21 @@ def _read_rows(path: Path) -> Iterator[_Row]:
             where = f"{path}, line {reader.line_num}"
             if any(cells[len(header) :]):
                 raise TraceError(f"{where} has more values than the header; quote or remove the extra separator")
-            yield _row_of(dict(zip(header, cells, strict=False)), where)
+            if cells[0].strip().lower() == "total":
+                raise TraceError(f"{where} is a total, and not a job; remove that line")
+            row = dict(zip(header, cells, strict=False))
+            if reader.dialect.delimiter == ";":
+                _refuse_points(row, where)
+            yield _row_of(row, where)
     except csv.Error as error:
         raise TraceError(f"{path}, line {reader.line_num}: {error}; save the file as CSV") from None
+
+
+def _refuse_points(cells: Mapping[str, str], where: str) -> None:
+    """A spreadsheet that separates values by semicolons writes 7200 as 7.200."""
+    for column in _COLUMNS:
+        if "." in cells.get(column, ""):
+            raise TraceError(f"{where}: the point in {column} may separate thousands; give a plain whole number")
 
 
 def _row_of(cells: Mapping[str, str], where: str) -> _Row:

@@ -89,6 +89,8 @@ def test_a_trace_is_played_with_a_configuration(tmp_path, capsys, separator):
         pytest.param(HEADER + '"a,0,1,1', "line 2: unexpected end of data", id="an open quote"),
         pytest.param(HEADER + "a,0,1,1\nb,1e12,1,1", "give it in seconds", id="milliseconds"),
         pytest.param(HEADER + "a,0,1,999", "set NODES", id="nothing fits"),
+        pytest.param(HEADER + "a,0,1,1\nTotal,0,1,1", "line 3 is a total", id="a total"),
+        pytest.param(HEADER.replace(",", ";") + "a;0;7.200;1", "line 2: the point in duration", id="thousands"),
     ],
 )
 def test_a_bad_trace_gets_one_error(tmp_path, text, want):
