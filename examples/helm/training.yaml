@@ -3,7 +3,7 @@
 config:
   queue:
     maxReservations: 1  # for each node pool; more would idle further Nodes, and help gangs little
-    giveUpAfter: 24h    # training jobs run for hours. Give services a higher priority, or they can be blocked that long
+    giveUpAfter: 24h    # training jobs run for hours. Give services a higher priority, or they can wait that long
 
   # Helm replaces a list, and does not merge it. If your set-up has `profiles`, as second-scheduler.yaml does, name this
   # file FIRST, and copy these plugins to the profile that places your Pods.
