@@ -132,6 +132,8 @@ _MAX_MATCHED_SELECTORS: Final = 32
 
 def as_selectors_see(label_sets: Sequence[Mapping[str, str]], selectors: Collection[Selector]) -> list[Hashable]:
     """Return a value for each set of labels. No selector tells two sets with equal values apart."""
+    if not selectors:
+        return [frozenset()] * len(label_sets)
     if len(selectors) <= _MAX_MATCHED_SELECTORS:
         return [frozenset(each for each in selectors if each.matches(labels)) for labels in label_sets]
     # With a selector for each set, matching would take quadratic time.

@@ -263,7 +263,8 @@ def _times_that_fit(
 ) -> NDArray[np.int64]:
     """Return for each head how often `count` times its amounts fit within a domain, summed over the domains."""
     rows = _rows_for_the_smallest(amounts, free)  # in a full cluster, these are few
-    if not len(rows):
+    most_places = (free[:, rows] // amounts.min(axis=1, keepdims=True)).min(axis=0).sum()
+    if most_places < counts.min():
         return np.zeros(len(counts), np.int64)
     rows = rows[np.argsort(domain_of_row[rows])]
     starts_of_domains = np.flatnonzero(np.diff(domain_of_row[rows], prepend=-1))

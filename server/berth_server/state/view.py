@@ -282,6 +282,12 @@ class View:
             return False
         return any(targets.has_effects for (target_kind, _), targets in overlay.added.items() if target_kind == kind)
 
+    def may_be_selected(self, item: Item) -> bool:
+        """Whether `terms_selecting` may find a term. This is much faster."""
+        if self._overlay is not None and any(targets.has_effects for targets in self._overlay.added.values()):
+            return True
+        return any(self._state.occupancy.catalogs[self.pool.key.kind].selecting(item.namespace, item.labels))
+
     def _search(self) -> TargetSearch:
         return TargetSearch(
             self._state, self.pool, self.columns, self._overlay, self._scope, self._targets, self._own_targets

@@ -4,7 +4,7 @@ Members differ only by what a rule reads. For example, each Pod of an Indexed Jo
 are one class all the same, unless an affinity term or a spread constraint selects some of them and not the others.
 """
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 from typing import Final
 
 from berth_server.framework.cycle_state import guarded
@@ -20,17 +20,21 @@ class MemberLikeness:
 
     def __init__(self, context: PlacementContext, members: Sequence[Item]) -> None:
         """Pass all pending members, because one member's rule can tell two others apart. Raises PluginError."""
-        self._traits: dict[int, list[Hashable]] = {id(item): [context.is_recipient(item)] for item in members}
-        for example in {(item.pool, item.scheduler): item for item in members}.values():
-            view = context.trial.view(example)
-            of_kind = [item for item in members if item.kind == example.kind]
-            for name, plugin in context.profile_of(example).distinguishing.items():
-                for item, trait in zip(of_kind, guarded(name, plugin.traits, of_kind, view), strict=True):
-                    self._traits[id(item)].append(trait)
+        self._traits: dict[int, Hashable] = {}
+        examples = {(item.pool, item.scheduler): item for item in members}.values()
+        for kind in {example.kind for example in examples}:
+            of_kind = [item for item in members if item.kind == kind]
+            against_kept_room = [(item.max_run_time, item.passes_kept_capacity) for item in of_kind]
+            columns: list[Iterable[Hashable]] = [against_kept_room, map(context.is_recipient, of_kind)]
+            for example in (each for each in examples if each.kind == kind):
+                view = context.trial.view(example)
+                plugins = context.profile_of(example).distinguishing
+                columns += [guarded(name, plugin.traits, of_kind, view) for name, plugin in plugins.items()]
+            self._traits.update(zip(map(id, of_kind), zip(*columns, strict=True), strict=True))
 
     def traits_of(self, member: Item) -> Hashable:
         """Return what the rules read of a member, apart from its spec."""
-        return member.max_run_time, member.passes_kept_capacity, *self._traits[id(member)]
+        return self._traits[id(member)]
 
     def classify(self, members: Sequence[Item]) -> list[list[Item]]:
         """Split some of the members into classes of interchangeable ones."""

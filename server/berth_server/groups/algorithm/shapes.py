@@ -34,6 +34,8 @@ from berth_server.state.view import Rows
 
 MAX_SHAPES: Final = 32
 """The limit on shapes per group. Each shape keeps sort keys for all rows and is compared with later members."""
+_SKIPPED: Final = object()
+"""In place of a class key: the plugin does not apply to the member."""
 
 
 class _Demand(NamedTuple):
@@ -107,15 +109,20 @@ class Shape:
         first = self.cycle.item
         if item.effects != first.effects:
             return False
-        if item.labels == first.labels and (item.spec is first.spec or item.spec == first.spec):
+        has_same_spec = item.spec is first.spec or item.spec == first.spec
+        if has_same_spec and item.labels == first.labels:
             return True
 
         # The item differs, for example in a Job's index label. It has this shape all the same if the plugins that apply
         # read equal values, and the plugins that skip the first member skip this item too.
-        if self._class_keys_of(item) != self._class_keys:
-            return False
-        skipped_plugins = self.cycle.cycle_state.skipped
-        return all(guarded(plugin.NAME, plugin.prepare, item, self.cycle.view) is None for plugin in skipped_plugins)
+        is_copy = has_same_spec and item.passes_kept_capacity == first.passes_kept_capacity
+        for plugin, key in self._keys_beyond_spec if is_copy else self._class_keys:
+            if key is _SKIPPED:
+                if guarded(plugin.NAME, plugin.prepare, item, self.cycle.view) is not None:
+                    return False
+            elif key != self._class_key_of(plugin, item):
+                return False
+        return True
 
     def put_members(self, rows: Rows | slice, counts: Int64s | None = None) -> None:
         """Add the resource usage of one member, or of `counts` members, to each of `rows`.
@@ -140,12 +147,15 @@ class Shape:
             repelling.codes[:] = repelling.codes_without_members
 
     @cached_property
-    def _class_keys(self) -> list[Hashable]:
-        return self._class_keys_of(self.cycle.item)
+    def _class_keys(self) -> list[tuple[Plugin, Hashable]]:
+        """What each plugin reads of the first member."""
+        state = self.cycle.cycle_state
+        keys = [(plugin, self._class_key_of(plugin, self.cycle.item)) for plugin in state.active]
+        return keys + [(plugin, _SKIPPED) for plugin in state.skipped]
 
-    def _class_keys_of(self, item: Item) -> list[Hashable]:
-        """Return what each plugin that applies to this shape reads of an item."""
-        return [self._class_key_of(plugin, item) for plugin in self.cycle.cycle_state.active]
+    @cached_property
+    def _keys_beyond_spec(self) -> list[tuple[Plugin, Hashable]]:
+        return [(plugin, key) for plugin, key in self._class_keys if plugin.NAME in self.cycle.profile.distinguishing]
 
     def _class_key_of(self, plugin: Plugin, item: Item) -> Hashable:
         """Return a value that is equal for the items that this plugin treats alike."""

@@ -73,6 +73,7 @@ class MembersReach(EntryReach):
         self._state = reader.state
         self.members = members
         self._minds_neighbours = minds_neighbours
+        self._last_rows: tuple[int, Mask] = 0, np.zeros(0, np.bool_)
 
     @override
     def includes(self, place: Place) -> bool:
@@ -81,8 +82,15 @@ class MembersReach(EntryReach):
             return True
         pool = self._state.pools[candidate.pool]
         row = pool.columns().row_of_uid[candidate.uid]
-        if any(self._rows_of(member)[row] for member in self.members if member.example.pool == pool.key):
+        # A candidate that is included in error costs only time, so the last result may say yes.
+        epoch, usable = self._last_rows
+        if epoch == pool.columns().epoch and usable[row]:
             return True
+        for member in (each for each in self.members if each.example.pool == pool.key):
+            usable = self._rows_of(member)
+            self._last_rows = pool.columns().epoch, usable
+            if usable[row]:
+                return True
         if not self._minds_neighbours:
             return False
         if place.neighbours is not None:

@@ -224,8 +224,8 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, WordedScore):
 
 def _existing_terms(item: Item, view: View) -> CountedTerms:
     """Return the terms of existing Pods that match this Pod."""
-    if not view.has_effects_anywhere:
-        return []  # no placed Pod has any term, which saves the search
+    if not view.may_be_selected(item):
+        return []
     return placed_terms_matching(item, view)
 
 

@@ -62,9 +62,11 @@ class ExistingRunAntiAffinity(Alike):
 
     def traits(self, members: Sequence[Item], view: View) -> Sequence[Hashable]:
         """Return the rows from which each member is kept away, and the members' terms that select the member."""
-        selectors = {selector for item in members for selector in parsed(item).required_anti}
+        repelling = [item for item in members if item.effects]
+        selectors = {selector for item in repelling for selector in parsed(item).required_anti}
         by_members = as_selectors_see([item.labels for item in members], selectors)
-        closed = (self.prepare(item, view) for item in members)
+        has_terms = view.has_effects or view.standings or view.nominees
+        closed = [self.prepare(item, view) if has_terms else None for item in members]
         return list(zip(by_members, (b"" if rows is None else rows.tobytes() for rows in closed), strict=True))
 
     @override
