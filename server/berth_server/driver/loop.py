@@ -75,7 +75,7 @@ class Driver:
         """Schedule until cancelled. The server completes any binds that are still in flight."""
         while True:
             await self.step(wait=WAIT_SECONDS)
-            # Pop no further while plans wait for their turn. Each freed place would postpone all of those plans.
+            # Pop no further while plans wait to start. Each freed place would postpone all of those plans.
             await self._wait_for_plans()
             # Stop popping at the limit. Further binds would only wait for the writer while keeping their attempts open.
             while self._is_at_limit():

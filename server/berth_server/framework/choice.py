@@ -104,7 +104,7 @@ def _best_row_avoiding(cycle: Cycle, refused_rows: list[int], feasible: Rows | N
     other_rows = np.setdiff1d(feasible_rows, refused_rows)
     if len(other_rows):
         return ranking(cycle, other_rows).best()
-    # All feasible candidates have refused. Any of them may have recovered, so they take turns.
+    # All feasible candidates have refused. Any of them may have recovered, so they alternate.
     return next(row for row in refused_rows if row in feasible_rows)
 
 

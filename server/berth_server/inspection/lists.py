@@ -63,7 +63,7 @@ class StateLister:
         self._pending_explainer = pending_explainer
 
     def _scan(self, things: Iterable[T]) -> AsyncIterator[T]:
-        """Iterate over a copy in short steps. An object may be outdated when its turn comes."""
+        """Iterate over a copy in short steps. An object may be outdated when it is reached."""
         return ShortSteps(self._service.clock).each(list(things))
 
     async def list_items(self, query: ListQuery) -> results.Page[results.ItemSummary]:

@@ -215,7 +215,7 @@ class EventRecorder(Recorder):
             await self._in_flight.drain()
 
     async def _send_batch(self) -> None:
-        """Start to send a few Events, and then sleep. A batch takes less CPU than a turn of the loop for each Event."""
+        """Start to send a few Events, and then sleep. A batch takes less CPU than a pass of the loop for each Event."""
         batch = self._take_batch()
         for event in batch:
             self._in_flight.start(self._deliver(event), "send an Event")

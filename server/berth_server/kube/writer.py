@@ -5,7 +5,7 @@ if the watch has not shown that version yet.
 
 A *status message* is a patch that only says why an item is pending. Every other write, such as an assignment, is a
 *decision*. A status message must not undo a decision, so it is dropped in two cases: a decision arrives while the
-message waits for its turn, or the message was made for a version from before the last decision.
+message waits to be sent, or the message was made for a version from before the last decision.
 
 For example, a Pod is at version 7, and a status message is in flight. A bind, decided on version 7 too, waits for
 the response, and then carries its version 8. The writer forgets the Pod once no write is active and the watch shows 8.

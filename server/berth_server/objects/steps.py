@@ -25,7 +25,7 @@ async def _next_iteration() -> None:
 NEXT_STEP: Final[ContextVar[Callable[[], Awaitable[None]]]] = ContextVar("next step", default=_next_iteration)
 """How the current task waits between two steps. By default it waits for the next iteration of the event loop.
 
-`rpc.read_throttle` sets another function for read calls, which makes them take turns. Otherwise a hundred reads would
+`rpc.read_throttle` sets another function for read calls, which makes them alternate. Otherwise a hundred reads would
 each run a step of 10 ms in the same iteration, and that iteration would take a second.
 """
 

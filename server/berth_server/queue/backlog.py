@@ -1,7 +1,7 @@
 """Waiting classes as columns, so that one rejection rules out thousands of classes in a single operation.
 
 A `Backlog` has the classes of one pool and one sort (see `queue.screen`). A *head* is the first entry of a class in one
-lane, and has an index in the arrays. A head is *open* while its class is woken and nothing has ruled it out.
+track, and has an index in the arrays. A head is *open* while its class is woken and nothing has ruled it out.
 
 For example, 3,000 Runs differ in memory, and each needs a GPU. If no Runtime Pod has both a slot and a GPU left, one
 comparison closes all their heads.
@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from berth_server.queue.entry import QueueEntry
 from berth_server.queue.heap import EntryHeap
-from berth_server.queue.order import Lane, Order, Shares, Turn
+from berth_server.queue.order import Order, Shares, Track
 from berth_server.queue.screen import Footprint, Room
 
 if TYPE_CHECKING:
@@ -26,8 +26,12 @@ if TYPE_CHECKING:
 
 _ANY_ROW: Final = -1
 _NO_ROW: Final = -2
-_Head = tuple[int, Turn, int, str, int]
-"""An entry's live order, followed by its index."""
+
+
+class _Head(Order):
+    """An entry's live order, with its index in the arrays. A nested `Order` would be compared twice in each step."""
+
+    index: int
 
 
 class _Token:
@@ -84,11 +88,11 @@ class Backlog:
     def any_open(self) -> str | None:
         """Return the UID of an open head, without the cost of sorting."""
         index = int(self._is_open.argmax())
-        return self._heads[index][3] if self._is_open[index] else None
+        return self._heads[index].uid if self._is_open[index] else None
 
     def all_open(self) -> list[str]:
         """Return the UIDs of the open heads."""
-        return [self._heads[index][3] for index in np.flatnonzero(self._is_open).tolist()]
+        return [self._heads[index].uid for index in np.flatnonzero(self._is_open).tolist()]
 
     def first_open(self) -> Order | None:
         """Return the live order of the open head that goes first."""
@@ -102,9 +106,8 @@ class Backlog:
 
         while self._heap:
             head = self._heap[0]
-            index = head[-1]
-            if self._is_open[index] and self._heads[index] is head:
-                return head[:-1]
+            if self._is_open[head.index] and self._heads[head.index] is head:
+                return Order(head.negated_level, head.rank, head.seniority, head.uid)
             heappop(self._heap)
         return None
 
@@ -126,12 +129,12 @@ class Backlog:
         """Return the UIDs of the woken heads whose amounts fit on one of these candidates."""
         indexes = np.flatnonzero(self._is_woken)
         fits = _fit_on_any_row(self._amounts.take(indexes, axis=1), free)
-        return [self._heads[index][3] for index in indexes[fits].tolist()]
+        return [self._heads[index].uid for index in indexes[fits].tolist()]
 
     def first_woken(self) -> str | None:
         """Return the UID of the woken head that goes first."""
         first = min(map(self._heads.__getitem__, np.flatnonzero(self._is_woken).tolist()), default=None)
-        return None if first is None else first[3]
+        return None if first is None else first.uid
 
     def _have_room(self, indexes: NDArray[np.intp], room: Room) -> NDArray[np.bool_]:
         amounts = self._amounts.take(indexes, axis=1)
@@ -174,7 +177,8 @@ class Backlog:
     def put(self, index: int, entry: QueueEntry) -> None:
         """Make an entry the head with this index."""
         self._has_shares |= entry.share is not None
-        self._heads[index] = (*self.shares.live_order_of(entry), index)
+        order = self.shares.live_order_of(entry)
+        self._heads[index] = _Head(order.negated_level, order.rank, order.seniority, order.uid, index)
         if self._is_open[index] and self._heap is not None:
             heappush(self._heap, self._heads[index])
 
@@ -211,18 +215,18 @@ class Heads:
         self.footprint = footprint
         self._members = members
         self._tokens = [backlog.tokens.setdefault(part, _Token()) for part in signature]
-        self._indexes: dict[Lane, int] = {}
-        for lane in members.lanes:
-            self.update(lane)
+        self._indexes: dict[Track, int] = {}
+        for track in members.tracks:
+            self.update(track)
 
-    def update(self, lane: Lane) -> None:
-        """Follow a change of the members in one lane. A new head is not woken."""
-        if lane not in self._members.lanes:
-            self.backlog.remove(self._indexes.pop(lane))
+    def update(self, track: Track) -> None:
+        """Follow a change of the members in one track. A new head is not woken."""
+        if track not in self._members.tracks:
+            self.backlog.remove(self._indexes.pop(track))
             return
-        if lane not in self._indexes:
-            self._indexes[lane] = self.backlog.add(self.footprint, self._tokens)
-        self.backlog.put(self._indexes[lane], self._members.first_of(lane))
+        if track not in self._indexes:
+            self._indexes[track] = self.backlog.add(self.footprint, self._tokens)
+        self.backlog.put(self._indexes[track], self._members.first_of(track))
 
     def set_woken(self, *, is_woken: bool) -> None:
         """Open the heads, or take them out of the search."""

@@ -232,7 +232,7 @@ class ClassProbe:
     def _start_probe(self, entry_class: EntryClass, now: float, *, skips_backoff: bool = False) -> None:
         """Move the first member out of the unschedulable pool, so that it is tried once its backoff has ended."""
         self._offers.leave_line(entry_class)
-        if len(entry_class.waiting.lanes) > 1:
+        if len(entry_class.waiting.tracks) > 1:
             self._open_to_review[entry_class] = None
         record = self._queues.records[entry_class.waiting.first().uid]
         entry_class.probing_uid = record.entry.uid

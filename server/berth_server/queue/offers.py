@@ -104,7 +104,7 @@ class Offers:
             first = _first_open(line)
             if first is None or any(order < first for order in offered):
                 return None
-            uid = first[-1]
+            uid = first.uid
             entry_class, heads = self._class_of(uid)
             is_counted = heads.footprint.is_counted
             if not (self._try_to_count_out(uid) if is_counted else self._try_to_rule_out(uid, now)):

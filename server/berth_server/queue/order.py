@@ -9,11 +9,11 @@
 Without `shareBy`, only 1 and 5 apply. For example, team a uses 2 of 16 slots and both GPUs, and team b uses 8 slots.
 Team a then has the whole of a resource and team b a half, so the Runs of team b go first.
 
-A new share has never been served, so it would always win key 4. But with a share for each Workflow, new shares never
+A new share has never been served, so it would always win rule 4. But with a share for each Workflow, new shares never
 stop coming. So a new share lines up behind the *empty-handed* shares, which wait and use nothing.
 
-Keys 2 to 4 are the *turn* of an entry's *lane*. The entries of a share are one lane, and a due entry has a lane of its
-own. A turn changes with every start and end, but the order within a lane stays.
+Rules 2 to 4 are the *rank* of an entry's *track*. The entries of a share are one track, and a due entry has a track of
+its own. A rank changes with every start and end, but the order within a track stays.
 """
 
 from collections import Counter, OrderedDict, deque
@@ -25,38 +25,59 @@ from typing import Final
 import msgspec
 
 from berth_server.objects.candidate import PoolKey
-from berth_server.objects.frozen import Mutable
+from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.heap import LazyHeap
 from berth_server.objects.item import SLOTS, Requests
 from berth_server.queue.entry import QueueEntry
 
-Turn = list[float]
-"""[the size of the share, when it was last served]. Smaller goes first."""
-Order = tuple[int, Turn, int, str]
-"""(the negated level, the turn, the seniority, the UID). Smaller goes first."""
-Lane = tuple[PoolKey, str] | str | None
+
+class Rank(Mutable, order=True, gc=False):
+    """Rules 2 to 4. Ranks compare field by field, and the smaller goes first."""
+
+    is_not_due: bool = True
+    size: float = 0.0
+    last_served: int = 0
+    """The `Shares.version` at which the share last got a place, or at which the entry became due."""
+
+    def copy(self) -> "Rank":
+        """Return a rank that stays as it is when the share changes."""
+        return Rank(self.is_not_due, self.size, self.last_served)
+
+
+class Order(Frozen, order=True, gc=False):
+    """An entry's sort key. Orders compare field by field, and the smaller goes first."""
+
+    negated_level: int  # rule 1
+    rank: Rank  # rules 2 to 4
+    seniority: int  # rule 5
+    uid: str
+
+    def is_before_at_any_age(self, other: "Order") -> bool:
+        """Whether one of the rules 1 to 4 puts this entry first."""
+        return (self.negated_level, self.rank) < (other.negated_level, other.rank)
+
+
+Track = tuple[PoolKey, str] | str | None
 """A share with its pool, the UID of a due entry, or None for the entries without a share."""
 Capacities = Mapping[str, Mapping[str, int]]
 """The capacity of each candidate of a pool, by its UID."""
 
-_FIRST_TURN: Final[Turn] = [0.0, 0]
-_DUE: Final = -1.0
-"""Takes the place of a share's size in the turn of a due entry."""
+_FIRST_RANK: Final = Rank()
 _ANY_CANDIDATE: Final = ""
 """The candidate of a session that is not placed yet. It counts as an average one."""
 _REMEMBERED: Final = 1024
-"""How many changes of turns are logged, and how many idle shares keep their turn."""
+"""How many changes of ranks are logged, and how many idle shares keep their rank."""
 
 
 class _Share(Mutable):
-    turn: Turn
+    rank: Rank
     entries: int = 0
     requested: Counter[str] = msgspec.field(default_factory=Counter)
     held: Counter[str] = msgspec.field(default_factory=Counter)
     """The UIDs of the candidates that its sessions hold."""
 
     def copy(self) -> "_Share":
-        return _Share(self.turn.copy(), self.entries, self.requested.copy(), self.held.copy())
+        return _Share(self.rank.copy(), self.entries, self.requested.copy(), self.held.copy())
 
     def add(self, requests: Requests, sign: int, holds: str | None) -> None:
         counts = self.requested if holds is None else self.held
@@ -72,16 +93,16 @@ class _SharedPool(Mutable):
     totals: Counter[str] = msgspec.field(default_factory=Counter)
     entries: int = 0
     last_served: int = 0
-    empty_handed: LazyHeap[str, float] = msgspec.field(default_factory=LazyHeap)
+    empty_handed: LazyHeap[str, int] = msgspec.field(default_factory=LazyHeap)
     """The names of the shares that wait and use nothing. The one that was served last comes first."""
 
     def copy(self) -> "_SharedPool":
         shares = {name: share.copy() for name, share in self.shares.items()}
         return replace(self, shares=shares, empty_handed=self.empty_handed.copy())
 
-    def turn_of_new_share(self) -> Turn:
-        """Return the turn of the last empty-handed share, whose older entry then wins the tie."""
-        return self.shares[self.empty_handed.first()].turn if self.empty_handed else _FIRST_TURN
+    def rank_of_new_share(self) -> Rank:
+        """Return the rank of the last empty-handed share, whose older entry then wins the tie."""
+        return self.shares[self.empty_handed.first()].rank if self.empty_handed else _FIRST_RANK
 
     def largest_use(self, share: _Share) -> tuple[float, str]:
         """Return the share's size, and the resource that decides it."""
@@ -105,57 +126,57 @@ class Shares:
         self._pools: dict[PoolKey, _SharedPool] = {}
         self._resized: set[PoolKey] = set()
         """The pools whose capacities must be read again. That can wait, because candidates often come in hundreds."""
-        self._due: dict[str, Turn] = {}
-        self._idle: OrderedDict[Lane, Turn] = OrderedDict()
-        """The turns of shares with nothing placed or queued. Else a team that sends Runs one by one is always new."""
-        self._changed: deque[Lane] = deque(maxlen=_REMEMBERED)
+        self._due: dict[str, Rank] = {}
+        self._idle: OrderedDict[Track, Rank] = OrderedDict()
+        """The ranks of shares with nothing placed or queued. Else a team that sends Runs one by one is always new."""
+        self._changed: deque[Track] = deque(maxlen=_REMEMBERED)
         self._version = 0
 
     # --- the order --------------------------------------------------------------------------------------------------
 
     def order_of(self, entry: QueueEntry) -> Order:
         """Return the entry's sort key as of now."""
-        return -entry.level, self._turn_of(entry).copy(), entry.seniority, entry.uid
+        return Order(-entry.level, self._rank_of(entry).copy(), entry.seniority, entry.uid)
 
     def live_order_of(self, entry: QueueEntry) -> Order:
-        """Return a queued entry's sort key, which follows its turn. Sort such keys again when `version` changes."""
-        return -entry.level, self._turn_of(entry), entry.seniority, entry.uid
+        """Return a queued entry's sort key, which follows its rank. Sort such keys again when `version` changes."""
+        return Order(-entry.level, self._rank_of(entry), entry.seniority, entry.uid)
 
     def order_without(self, entry: QueueEntry, expected: Iterable[QueueEntry]) -> Order:
         """Return the entry's sort key, as if `expect` had not counted these entries of its share."""
-        level, turn, seniority, uid = self.order_of(entry)
-        if entry.share is not None and uid not in self._due:
+        order = self.order_of(entry)
+        if entry.share is not None and entry.uid not in self._due:
             pool = self._pools[entry.pool]
             share = pool.shares[entry.share].copy()
             for other in expected:
                 share.add(_requests_of(other), -1, _held_by(other))
-            turn[0], _resource = pool.largest_use(share)
-        return level, turn, seniority, uid
+            order.rank.size, _resource = pool.largest_use(share)
+        return order
 
-    def _turn_of(self, entry: QueueEntry) -> Turn:
+    def _rank_of(self, entry: QueueEntry) -> Rank:
         if entry.share is None or entry.pool not in self._pools:
-            return _FIRST_TURN
+            return _FIRST_RANK
         share = self._find(entry)
-        return self._due.get(entry.uid) or (share.turn if share else self._pools[entry.pool].turn_of_new_share())
+        return self._due.get(entry.uid) or (share.rank if share else self._pools[entry.pool].rank_of_new_share())
 
     def _find(self, entry: QueueEntry) -> _Share | None:
         self._read_capacities()
         pool = self._pools.get(entry.pool)
         return None if pool is None or entry.share is None else pool.shares.get(entry.share)
 
-    def lane_of(self, entry: QueueEntry) -> Lane:
-        """Return what the entries with the same turn have in common."""
+    def track_of(self, entry: QueueEntry) -> Track:
+        """Return what the entries with the same rank have in common."""
         if entry.share is None:
             return None
         return entry.uid if entry.uid in self._due else (entry.pool, entry.share)
 
     def version(self) -> int:
-        """Return the number of changes of turns so far."""
+        """Return the number of changes of ranks so far."""
         self._read_capacities()
         return self._version
 
-    def changed_since(self, version: int, *, at_most: int) -> Iterable[Lane] | None:
-        """Return the lanes whose turn has changed, or None if there were too many changes to list."""
+    def changed_since(self, version: int, *, at_most: int) -> Iterable[Track] | None:
+        """Return the tracks whose rank has changed, or None if there were too many changes to list."""
         count = self.version() - version
         return islice(reversed(self._changed), count) if count <= min(at_most, len(self._changed)) else None
 
@@ -171,7 +192,7 @@ class Shares:
     def is_passed(self, entry: QueueEntry) -> bool:
         """Whether the entry is due, and another entry of its pool has been served since."""
         pool = self._pools.get(entry.pool)
-        return pool is not None and entry.uid in self._due and pool.last_served > self._due[entry.uid][1]
+        return pool is not None and entry.uid in self._due and pool.last_served > self._due[entry.uid].last_served
 
     def has_competitor(self, entry: QueueEntry) -> bool:
         """Whether an entry of another share is queued for the same pool."""
@@ -195,22 +216,22 @@ class Shares:
         """Send a share that has just got a place behind the shares of equal size."""
         if name is not None:
             self._note_change((pool, name))
-            self._open(pool, name).turn[1] = self._version
+            self._open(pool, name).rank.last_served = self._version
             self._pools[pool].last_served = self._version
             self._refile(pool, name)
 
-    def play(self, entry: QueueEntry) -> float:
+    def play(self, entry: QueueEntry) -> int:
         """Count an entry as placed, and return when its share was served before. Views do that on a `copy`."""
         self.expect(entry)
         share = self._find(entry)
-        served_before = 0 if share is None else share.turn[1]
+        served_before = 0 if share is None else share.rank.last_served
         self.serve(entry.pool, entry.share)
         return served_before
 
-    def take_back(self, entry: QueueEntry, served_before: float) -> None:
+    def take_back(self, entry: QueueEntry, served_before: int) -> None:
         """Undo `play`, because the entry does not fit."""
         if share := self._find(entry):
-            share.turn[1] = served_before
+            share.rank.last_served = served_before
         self.expect(entry, -1)
 
     def count_entry(self, entry: QueueEntry, sign: int) -> None:
@@ -221,10 +242,10 @@ class Shares:
             self._refile(entry.pool, entry.share)
 
     def set_due(self, uid: str, *, is_due: bool) -> None:
-        """Move an entry to a lane of its own, or back. The entry must be in no heap."""
+        """Move an entry to a track of its own, or back. The entry must be in no heap."""
         if is_due:
             self._note_change(uid)
-            self._due[uid] = [_DUE, self._version]
+            self._due[uid] = Rank(is_not_due=False, last_served=self._version)
         else:
             self._due.pop(uid, None)
 
@@ -248,7 +269,7 @@ class Shares:
             self._resized.add(key)
         pool = self._pools[key]
         if name not in pool.shares:
-            pool.shares[name] = _Share(self._idle.pop((key, name), pool.turn_of_new_share()).copy())
+            pool.shares[name] = _Share(self._idle.pop((key, name), pool.rank_of_new_share()).copy())
         return pool.shares[name]
 
     def _refile(self, key: PoolKey, name: str) -> None:
@@ -259,9 +280,9 @@ class Shares:
         if share.requested or share.held:
             return
         if share.entries:
-            pool.empty_handed.push(name, -share.turn[1])
+            pool.empty_handed.push(name, -share.rank.last_served)
             return
-        self._idle[key, name] = pool.shares.pop(name).turn
+        self._idle[key, name] = pool.shares.pop(name).rank
         if len(self._idle) > _REMEMBERED:
             self._idle.popitem(last=False)
         if not pool.shares:
@@ -283,11 +304,11 @@ class Shares:
     def _measure(self, key: PoolKey, name: str) -> None:
         pool = self._pools[key]
         share = pool.shares[name]
-        share.turn[0], _resource = pool.largest_use(share)
+        share.rank.size, _resource = pool.largest_use(share)
         self._note_change((key, name))
 
-    def _note_change(self, lane: Lane) -> None:
-        self._changed.append(lane)
+    def _note_change(self, track: Track) -> None:
+        self._changed.append(track)
         self._version += 1
 
 

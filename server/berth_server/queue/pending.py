@@ -392,7 +392,7 @@ class PendingQueue(QueueReads):
             return False
         if not self.shares.has_competitor(record.entry):
             return self._is_outranked(record, (), now)
-        with self._queues.at_turn_of(record) as popped_later:
+        with self._queues.as_before_pop_of(record) as popped_later:
             return self._is_outranked(record, popped_later, now)
 
     def _is_still_bystander(self, record: EntryRecord, now: float) -> bool:

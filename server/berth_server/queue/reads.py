@@ -108,7 +108,7 @@ class QueueReads:
         """Return the rejected entries that no equal entry of their own share is ahead of, unordered."""
         woken = [self._queues.records[uid].entry for uid in self._queues.precedence.uids()]
         rejected = (each.waiting for each in self._queues.waiting.classes() if each.wait.reason in REJECTED)
-        return [*woken, *(members.first_of(lane) for members in rejected for lane in members.lanes)]
+        return [*woken, *(members.first_of(track) for members in rejected for track in members.tracks)]
 
     def first_active(self, pool: PoolKey, count: int) -> Iterator[QueueEntry]:
         """Yield a pool's first active entries at each level. Without a driver, all entries are active."""

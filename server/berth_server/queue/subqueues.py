@@ -152,7 +152,7 @@ class SubQueues:
         return self.shares.order_without(entry, of_own_share)
 
     @contextmanager
-    def at_turn_of(self, record: EntryRecord) -> Iterator[list[EntryRecord]]:
+    def as_before_pop_of(self, record: EntryRecord) -> Iterator[list[EntryRecord]]:
         """During the block, count neither this attempt nor the later ones of its pool for their shares. Yield these."""
         pool = record.entry.pool
         later = {

@@ -122,9 +122,9 @@ class UnschedulablePool:
         entry_class = self._classes.get(class_id)
         if entry_class is None:
             entry_class = self._create_class(entry, class_id)
-        lane = entry_class.waiting.push(entry)
+        track = entry_class.waiting.push(entry)
         if entry_class.heads is not None:
-            entry_class.heads.update(lane)
+            entry_class.heads.update(track)
         entry_class.backoffs.push(entry.uid, backoff_until)
         self._class_of[entry.uid] = entry_class
         return entry_class
@@ -139,9 +139,9 @@ class UnschedulablePool:
     def discard(self, uid: str) -> None:
         """Remove an entry, which must be present."""
         entry_class = self._class_of.pop(uid)
-        lane = entry_class.waiting.discard(uid)
+        track = entry_class.waiting.discard(uid)
         if entry_class.heads is not None:
-            entry_class.heads.update(lane)
+            entry_class.heads.update(track)
         entry_class.backoffs.discard(uid)
         if not entry_class.waiting:
             self._remove_class(entry_class)

@@ -20,7 +20,7 @@ def caller_of(context: Context) -> str:
 
 
 def origin_of(context: Context) -> Origin:
-    """Return with whom the reads of this call share their turns."""
+    """Return with whom the reads of this call share their rounds."""
     # All clients behind a standby have its address. Those on a Unix socket have none, so the SDKs vary the user agent.
     metadata = context.invocation_metadata() or ()
     marks = [str(value) for key, value in metadata if key in (FORWARDED_KEY, "user-agent")]

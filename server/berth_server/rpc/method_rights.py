@@ -57,7 +57,7 @@ READS: Final = frozenset(method for method, needed in RIGHTS.items() if _READ_RI
 
 
 def is_read(method: str, request: bytes) -> bool:
-    """Whether a unary call takes turns with the other reads. For Filter and Plan, that depends on the request."""
+    """Whether a unary call queues with the other reads. For Filter and Plan, that depends on the request."""
     try:
         if method == "/berth.v1.PlacementService/Filter":
             return not FilterRequest.FromString(request).attempt_id

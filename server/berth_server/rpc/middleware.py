@@ -4,7 +4,7 @@ A unary call passes these steps, from the outside in:
 
 1. Its metrics are recorded, and an exception becomes a gRPC status.
 2. It gets the default deadline, if the client set none.
-3. The caller is authenticated, and a read waits for its turn in the `ReadThrottle`.
+3. The caller is authenticated, and a read waits in the `ReadThrottle`.
 4. The caller's rate limit is applied, and the call takes a slot of its concurrency limit.
 5. The request is decoded, and the servicer runs. After NOT_LEADER, a standby tries to forward the call.
    If the caller loses its access meanwhile, `auth.rechecks` ends the call.

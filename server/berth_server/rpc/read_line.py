@@ -1,6 +1,6 @@
-"""A line of waiting reads, in which callers take turns.
+"""A line of waiting reads, in which callers are served round-robin.
 
-The connections of one caller share that caller's turns. So a caller gains nothing from more connections, and a flood
+The connections of one caller share that caller's rounds. So a caller gains nothing from more connections, and a flood
 from one Pod does not hold up the other Pods of its ServiceAccount.
 """
 
@@ -18,10 +18,10 @@ class Origin(NamedTuple):
 
 
 class WaitingRead(NamedTuple):
-    """A read that waits until `turn` is done. Its result is False if the read is refused."""
+    """A read that waits until `may_start` is done. Its result is False if the read is refused."""
 
     origin: Origin
-    turn: asyncio.Future[bool]
+    may_start: asyncio.Future[bool]
     places: int = 1
     """How much of the line it takes. A large request takes several places."""
     since: float = 0.0
@@ -74,7 +74,7 @@ class ReadLine:
             return OrderedDict()
 
     def pop_next(self, may_run: Callable[[str], bool]) -> WaitingRead | None:
-        """Remove and return the read whose turn it is, among the callers that `may_run`."""
+        """Remove and return the next read among the callers that `may_run`."""
         caller = next(filter(may_run, self._callers), None)
         if caller is None:
             return None

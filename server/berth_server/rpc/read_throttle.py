@@ -1,9 +1,9 @@
-"""Makes reads take turns, so that they delay neither writes nor the reads of other callers.
+"""Runs reads in rounds, so that they delay neither writes nor the reads of other callers.
 
 gRPC hands calls to Python one by one, in order of arrival. If each read were computed as it came, a line would form
 inside gRPC, where no caller can overtake, and which no limit or metric sees. So two phases alternate:
 
-1. A turn: one waiting read starts, and one long read takes its next step (`objects.steps`).
+1. A round: one waiting read starts, and one long read takes its next step (`objects.steps`).
 2. A pause (`intake`), until gRPC has no more calls to hand over. New reads only join the line, and others run.
 
 On an idle server, a read starts at once.
@@ -43,7 +43,7 @@ class ReadThrottle:
         self._now = clock.monotonic
         self._limit = limit
         self._max_waiting = most
-        self.intake = Intake(clock.monotonic, on_end=self._give_turn)
+        self.intake = Intake(clock.monotonic, on_end=self._run_round)
 
         self._new_reads = ReadLine()
         self._next_steps = ReadLine()
@@ -56,7 +56,7 @@ class ReadThrottle:
         return self._new_reads.places
 
     async def run(self, read: Callable[[], Awaitable[T]], origin: Origin, deadline: float, size: int) -> T:
-        """Run a read of `size` bytes in its turn. Raises PlacementError, or DeadlineError after `deadline`."""
+        """Run a read of `size` bytes in its round. Raises PlacementError, or DeadlineError after `deadline`."""
         if not self.intake.is_pausing and self._may_start(origin.caller):
             self.intake.pause_after_lone_read()
         else:
@@ -112,8 +112,8 @@ class ReadThrottle:
 
     def _refuse(self, read: WaitingRead) -> None:
         self._new_reads.discard(read)
-        if not read.turn.done():
-            read.turn.set_result(False)
+        if not read.may_start.done():
+            read.may_start.set_result(False)
 
     def _would_wait_too_long(self, read: WaitingRead, usable_seconds: float) -> bool:
         """Judge by the oldest read of the same connection, unless that one has joined a longer line."""
@@ -131,7 +131,7 @@ class ReadThrottle:
     async def _wait_in(self, line: ReadLine, read: WaitingRead) -> bool:
         self.intake.pause_soon()
         try:
-            return await read.turn
+            return await read.may_start
         except asyncio.CancelledError:
             line.discard(read)
             raise
@@ -144,7 +144,7 @@ class ReadThrottle:
             retry_after=RETRY_SECONDS,
         )
 
-    def _give_turn(self) -> None:
+    def _run_round(self) -> None:
         if not self._new_reads.places and not self._next_steps.places:
             return
         has_started = _wake_next(self._new_reads, self._may_start)
@@ -154,9 +154,9 @@ class ReadThrottle:
 
 
 def _wake_next(line: ReadLine, may_run: Callable[[str], bool]) -> bool:
-    """Wake the read whose turn it is. Return False if there is none."""
+    """Wake the next read. Return False if there is none."""
     while read := line.pop_next(may_run):
-        if not read.turn.cancelled():
-            read.turn.set_result(True)
+        if not read.may_start.cancelled():
+            read.may_start.set_result(True)
             return True
     return False

@@ -273,7 +273,7 @@ class Writer(Protocol):
         """Write why an item is pending.
 
         A message must not undo an assignment or another call of `write`. So it is dropped, and None is returned, if
-        such a call arrives while the message waits for its turn, or has changed the item since `item.version`.
+        such a call arrives while the message waits to be sent, or has changed the item since `item.version`.
         """
         ...
 

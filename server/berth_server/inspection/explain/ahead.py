@@ -42,9 +42,9 @@ class Ahead:
             entries = [each for each in self._queue.heads() if each.pool == entry.pool]
             entries += self._queue.first_active(entry.pool, _MOST_COMPARED)
             self._firsts[entry.pool] = nsmallest(_MOST_COMPARED, entries, key=order_of)
-        level_and_turn = order_of(entry)[:2]
+        own_order = order_of(entry)
         for other in self._firsts[entry.pool]:
-            if order_of(other)[:2] >= level_and_turn:
+            if not order_of(other).is_before_at_any_age(own_order):
                 break
             if self._takes_place_of(other, entry):
                 return self._describe(other, entry)

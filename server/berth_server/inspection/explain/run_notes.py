@@ -1,4 +1,4 @@
-"""The notes of Explain about a Run: what decides its turn, why it has not started, and its user's likely slips."""
+"""The notes of Explain about a Run: what decides its order, why it has not started, and its user's likely slips."""
 
 from collections.abc import Iterator
 from difflib import get_close_matches

@@ -141,7 +141,7 @@ class _Play:
         self._effort = effort
         self._heap = EntryHeap(shares)
         self._work_by_uid: dict[str, WaitingWork] = {}
-        self._turns_before: dict[str, float] = {}
+        self._served_before: dict[str, int] = {}
         self._rejected_classes: set[Hashable] = set()
         self._labels_matter = False
         """Runs often have unique labels, but a filter reads those only if some Run has an anti-affinity."""
@@ -170,7 +170,7 @@ class _Play:
         batch_class = self._class_of(self._heap.first())
         while self._heap and self._class_of(self._heap.first()) == batch_class:
             entry = self._heap.pop()
-            self._turns_before[entry.uid] = self._shares.play(entry)
+            self._served_before[entry.uid] = self._shares.play(entry)
             batch.append(self._work_by_uid[entry.uid])
             await self._context.pause()
             if entry.uid in until:
@@ -202,7 +202,7 @@ class _Play:
         placed_uids = {member.item.uid for member in placed}
         for entry, items, _tree in reversed(batch):
             if placed_uids.isdisjoint(item.uid for item in items):
-                self._shares.take_back(entry, self._turns_before[entry.uid])
+                self._shares.take_back(entry, self._served_before[entry.uid])
         return placed
 
     async def _evaluate(self, tree: Tree | None, members: tuple[Item, ...]) -> Sequence[Placed]:

@@ -40,7 +40,7 @@ _ObjectId = tuple[str, str, str]
 
 
 class ItemStatusWrite(ObjectWrite):
-    """A patch of the item's own status. It takes its turn with the item's other writes."""
+    """A patch of the item's own status. It is sent in order with the item's other writes."""
 
     item: Item
     patch: StatusPatch

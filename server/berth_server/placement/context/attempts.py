@@ -228,11 +228,11 @@ class Attempts:
         attempt.trace = trace
 
         if attempt.result.code in _UNDECIDED:
-            self.require_turn(attempt)
+            self.give_way_if_outranked(attempt)
         self.mark_snapshot(attempt)
         return attempt
 
-    def require_turn(self, attempt: Attempt) -> None:
+    def give_way_if_outranked(self, attempt: Attempt) -> None:
         """Postpone the attempt, and raise PlacementError RESERVATION_CONFLICT, if another entry must go first."""
         # Since the Pop, an event may have woken a higher priority, which must get the first chance at freed capacity.
         if self._queue.is_outranked(attempt.number, self._clock.monotonic()):

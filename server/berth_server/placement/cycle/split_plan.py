@@ -1,7 +1,7 @@
 """Runs the cycle of `plan` in two halves, for a driver that calls Filter and Reserve with an `attempt_id`.
 
 Filter runs `Planner.find_row`, and Reserve runs `Planner.take_row`. In between, the driver chooses a candidate while
-the cluster goes on changing. So a Filter that finds a candidate decides nothing, and the entry keeps its turn in the
+the cluster goes on changing. So a Filter that finds a candidate decides nothing, and the entry keeps its position in the
 queue. Reserve checks everything again. If the candidate was lost meanwhile, the entry is tried again at once.
 
 A driver's own refusal or mistake has a backoff instead. Otherwise that entry would block the head of the queue.
@@ -118,7 +118,7 @@ class SplitPlanner:
         attempt = self._attempts.of(request.attempt_id, item.uid)
         assert attempt is not None
         if not self._has_reserved(attempt):
-            self._attempts.require_turn(attempt)
+            self._attempts.give_way_if_outranked(attempt)
         return attempt, self._reader.new_cycle(item, request.read.profile)
 
     def _has_reserved(self, attempt: Attempt) -> bool:

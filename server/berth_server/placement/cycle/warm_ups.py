@@ -31,7 +31,7 @@ _BURST_SECONDS: Final = 0.2
 _SHARE: Final = 0.2
 """The warm-ups of a namespace may take _BURST_SECONDS at once, and then this share of the time."""
 _SIDE_BY_SIDE: Final = 4
-"""How many entries of a namespace take turns in the background, so that a short warm-up can overtake a long one."""
+"""How many entries of a namespace alternate in the background, so that a short warm-up can overtake a long one."""
 _RETRY_SECONDS: Final = 60.0
 """A fallback: the end of the warm-up activates the entry."""
 

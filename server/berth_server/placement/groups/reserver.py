@@ -172,7 +172,7 @@ class GroupReserver:
     async def _commit(self, decision: GroupDecision, pause: Pause) -> list[Reservation] | None:
         """Reserve the placed members, and return the reservations. Return None if the decision is no longer valid.
 
-        Affinity and spread need to hold only at each member's turn. So each reservation records the rejections that are
+        Affinity and spread need to hold only as a member is placed. So each reservation records the rejections that are
         caused only by members placed after it, and the check before its bind ignores those.
         """
         context = self._trees.context(decision.request.read.profile, pause)

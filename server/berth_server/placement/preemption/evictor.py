@@ -246,7 +246,7 @@ class Evictor:
     async def _send(
         self, eviction: Eviction, uid: str, write: Write | None, is_needed: Callable[[Item], bool] = lambda _: True
     ) -> _SendResult:
-        """Write to a victim, if it still runs and `is_needed` agrees when the write's turn has come."""
+        """Write to a victim, if it still runs and `is_needed` agrees just before the write is sent."""
 
         def build_request() -> WriteRequest[int] | None:
             item = self._find_running_victim(eviction, uid)

@@ -57,7 +57,7 @@ class Call:
 
     @property
     def is_read(self) -> bool:
-        """Whether the call takes turns with the other reads, as its unary RPC does."""
+        """Whether the call queues with the other reads, as its unary RPC does."""
         if self.verb == "filter":
             return not self.message.filter.attempt_id
         return reserves_nothing(self.message.plan) if self.verb == PLAN else self.verb == "score"

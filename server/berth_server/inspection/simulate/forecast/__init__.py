@@ -8,7 +8,7 @@ In reading order:
 
 - `forecaster`: the entry point. It runs several rehearsals, and compares how they end.
 - `survey`: the facts about the cluster from which every rehearsal starts.
-- `rehearsal`: controllers, schedulers and kubelets take turns until none has work left.
+- `rehearsal`: controllers, schedulers and kubelets alternate until none has work left.
 - `participant`: a workload that takes part.
 - `agenda`: the to-do lists, and the work that is parked.
 - `pods`: binds, starts and removes Pods, and queues the work that follows.

@@ -103,7 +103,7 @@ def _paused_rows(view: View) -> list[int]:
 
 
 def _may_probe(item: Item) -> bool:
-    """A failed probe would cost a whole gang. A Run that is placed again keeps its turn, and would be every probe."""
+    """A failed probe would cost a whole gang. A Run that is placed again keeps its age, and would be every probe."""
     return item.group is None and item.attempt <= 1 and not former_pods(item)
 
 
