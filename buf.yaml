@@ -7,6 +7,7 @@ lint:
     - COMMENT_SERVICE
     - COMMENT_RPC
     - COMMENT_MESSAGE
+    - COMMENT_FIELD
     - COMMENT_ENUM
 breaking:
   use:

@@ -112,8 +112,9 @@ type PlanGroupRequest struct {
 	//	*PlanGroupRequest_CompositePodGroup
 	//	*PlanGroupRequest_Member
 	//	*PlanGroupRequest_InlineGroup
-	What          isPlanGroupRequest_What `protobuf_oneof:"what"`
-	Read          *ReadOptions            `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
+	What isPlanGroupRequest_What `protobuf_oneof:"what"`
+	// The profile to use, and how fresh the server's view must be.
+	Read          *ReadOptions `protobuf:"bytes,4,opt,name=read,proto3" json:"read,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -203,10 +204,12 @@ type isPlanGroupRequest_What interface {
 }
 
 type PlanGroupRequest_PodGroup struct {
+	// A PodGroup of the cluster.
 	PodGroup *ObjectKey `protobuf:"bytes,1,opt,name=pod_group,json=podGroup,proto3,oneof"`
 }
 
 type PlanGroupRequest_CompositePodGroup struct {
+	// A CompositePodGroup of the cluster.
 	CompositePodGroup *ObjectKey `protobuf:"bytes,2,opt,name=composite_pod_group,json=compositePodGroup,proto3,oneof"`
 }
 
@@ -216,6 +219,7 @@ type PlanGroupRequest_Member struct {
 }
 
 type PlanGroupRequest_InlineGroup struct {
+	// A tree of groups that is given as manifests.
 	InlineGroup *InlineGroup `protobuf:"bytes,5,opt,name=inline_group,json=inlineGroup,proto3,oneof"`
 }
 
@@ -333,8 +337,9 @@ func (x *InlineObject) GetCount() int32 {
 
 // The decision for a tree of groups.
 type PlanGroupResponse struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Snapshot *Snapshot              `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The state of the cluster that the answer is based on.
+	Snapshot *Snapshot `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	// The outcome of the root group.
 	Outcome GroupOutcome `protobuf:"varint,2,opt,name=outcome,proto3,enum=berth.v1.GroupOutcome" json:"outcome,omitempty"`
 	// One of Unschedulable, Unresolvable, SchedulerError, PodGroupError, GroupNotFound, WaitingForGroupMembers and Gated.
@@ -426,24 +431,29 @@ func (x *PlanGroupResponse) GetVerdict() *Verdict {
 type GroupResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// PodGroup or CompositePodGroup.
-	Kind      string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The group's namespace.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Name      string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// The group's name.
+	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// Empty for an inline group that does not exist.
-	Uid     string       `protobuf:"bytes,4,opt,name=uid,proto3" json:"uid,omitempty"`
+	Uid string `protobuf:"bytes,4,opt,name=uid,proto3" json:"uid,omitempty"`
+	// Whether the group can be placed.
 	Outcome GroupOutcome `protobuf:"varint,5,opt,name=outcome,proto3,enum=berth.v1.GroupOutcome" json:"outcome,omitempty"`
 	// The message of the condition that the group would get.
 	Message string `protobuf:"bytes,6,opt,name=message,proto3" json:"message,omitempty"`
 	// minCount or minGroupCount; 1 for the basic policy.
 	Minimum int32 `protobuf:"varint,7,opt,name=minimum,proto3" json:"minimum,omitempty"`
-	// The members of the subtree that are already assigned or reserved. `pending` counts the members that wait, and
-	// `placed` counts the waiting members that this decision places.
+	// The members of the subtree that are already assigned or reserved.
 	Scheduled int32 `protobuf:"varint,8,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
-	Pending   int32 `protobuf:"varint,9,opt,name=pending,proto3" json:"pending,omitempty"`
-	Placed    int32 `protobuf:"varint,10,opt,name=placed,proto3" json:"placed,omitempty"`
-	// The label key of the group's topology constraint, if any. `domain` is the label value that was chosen.
+	// The members of the subtree that wait.
+	Pending int32 `protobuf:"varint,9,opt,name=pending,proto3" json:"pending,omitempty"`
+	// The waiting members that this decision places.
+	Placed int32 `protobuf:"varint,10,opt,name=placed,proto3" json:"placed,omitempty"`
+	// The label key of the group's topology constraint, if any.
 	TopologyKey string `protobuf:"bytes,11,opt,name=topology_key,json=topologyKey,proto3" json:"topology_key,omitempty"`
-	Domain      string `protobuf:"bytes,12,opt,name=domain,proto3" json:"domain,omitempty"`
+	// The value of `topology_key` that was chosen.
+	Domain string `protobuf:"bytes,12,opt,name=domain,proto3" json:"domain,omitempty"`
 	// The domains that were tried, in name order. Empty if the group has no topology constraint, or if earlier groups in
 	// the response already list 5,000 domains.
 	Domains []*DomainResult `protobuf:"bytes,13,rep,name=domains,proto3" json:"domains,omitempty"`
@@ -613,10 +623,12 @@ func (x *GroupResult) GetSearch() string {
 type DomainResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The value of the topology label.
-	Value   string       `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"`
+	Value string `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"`
+	// Whether the group can be placed in this domain.
 	Outcome GroupOutcome `protobuf:"varint,2,opt,name=outcome,proto3,enum=berth.v1.GroupOutcome" json:"outcome,omitempty"`
 	// How many members fit in this domain.
-	Placed  int32  `protobuf:"varint,3,opt,name=placed,proto3" json:"placed,omitempty"`
+	Placed int32 `protobuf:"varint,3,opt,name=placed,proto3" json:"placed,omitempty"`
+	// Why the group does not fit here, if it does not.
 	Message string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
 	// From 0 to 200; the domain with the highest score is chosen. Set only if the group fits in several domains.
 	Score *int64 `protobuf:"varint,5,opt,name=score,proto3,oneof" json:"score,omitempty"`
@@ -803,13 +815,15 @@ func (x *NearestMiss) GetLacks() []*Lack {
 type MemberResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Run or Pod.
-	Kind string     `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The member.
 	Item *ObjectKey `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
 	// The candidate that the member is on or would go to. If unset, `message` has the reason.
 	Candidate *CandidateRef `protobuf:"bytes,3,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	// True if the member is already assigned or reserved on the candidate.
-	Scheduled bool   `protobuf:"varint,4,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
-	Message   string `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
+	Scheduled bool `protobuf:"varint,4,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
+	// Why the member has no candidate, or what its bind waits for.
+	Message string `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
 	// Covers the candidates of the domain chosen for the group, or of the first domain tried if none was chosen.
 	Diagnosis *Diagnosis `protobuf:"bytes,6,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
 	// Constraints that Berth does not evaluate, as in Diagnosis.caveats. A member with caveats is not certain to fit.
@@ -923,7 +937,8 @@ type ReserveGroupRequest struct {
 	AttemptId string `protobuf:"bytes,5,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
 	// How long the reservations are held. Defaults to 30 s; at most 120 s.
 	Hold *durationpb.Duration `protobuf:"bytes,6,opt,name=hold,proto3" json:"hold,omitempty"`
-	Read *ReadOptions         `protobuf:"bytes,7,opt,name=read,proto3" json:"read,omitempty"`
+	// The profile to use, and how fresh the server's view must be.
+	Read *ReadOptions `protobuf:"bytes,7,opt,name=read,proto3" json:"read,omitempty"`
 	// Omit `plan.root` and `reservations`. For a large gang, building them takes longer than the decision.
 	Brief         bool `protobuf:"varint,8,opt,name=brief,proto3" json:"brief,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1034,14 +1049,17 @@ type isReserveGroupRequest_What interface {
 }
 
 type ReserveGroupRequest_PodGroup struct {
+	// A PodGroup of the cluster.
 	PodGroup *ObjectKey `protobuf:"bytes,1,opt,name=pod_group,json=podGroup,proto3,oneof"`
 }
 
 type ReserveGroupRequest_CompositePodGroup struct {
+	// A CompositePodGroup of the cluster.
 	CompositePodGroup *ObjectKey `protobuf:"bytes,2,opt,name=composite_pod_group,json=compositePodGroup,proto3,oneof"`
 }
 
 type ReserveGroupRequest_Member struct {
+	// A Run or Pod that belongs to the tree.
 	Member *Item `protobuf:"bytes,3,opt,name=member,proto3,oneof"`
 }
 
@@ -1235,14 +1253,17 @@ type isBindGroupRequest_What interface {
 }
 
 type BindGroupRequest_PodGroup struct {
+	// A PodGroup of the cluster.
 	PodGroup *ObjectKey `protobuf:"bytes,1,opt,name=pod_group,json=podGroup,proto3,oneof"`
 }
 
 type BindGroupRequest_CompositePodGroup struct {
+	// A CompositePodGroup of the cluster.
 	CompositePodGroup *ObjectKey `protobuf:"bytes,2,opt,name=composite_pod_group,json=compositePodGroup,proto3,oneof"`
 }
 
 type BindGroupRequest_Member struct {
+	// A Run or Pod that belongs to the tree.
 	Member *Item `protobuf:"bytes,3,opt,name=member,proto3,oneof"`
 }
 
@@ -1255,8 +1276,9 @@ func (*BindGroupRequest_Member) isBindGroupRequest_What() {}
 // The result of each write. A failure does not undo the other assignments. If it has the metadata `kept`, that
 // member is still reserved: repeat the call. Otherwise reserve the group again to place the remaining members.
 type BindGroupResponse struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Members []*MemberBinding       `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The result of each member's bind.
+	Members []*MemberBinding `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
 	// The number of members with a `failure`.
 	Failed        int32 `protobuf:"varint,2,opt,name=failed,proto3" json:"failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1311,7 +1333,8 @@ func (x *BindGroupResponse) GetFailed() int32 {
 type MemberBinding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Run or Pod.
-	Kind string     `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The member.
 	Item *ObjectKey `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
 	// The response or error that Bind would have returned.
 	//
@@ -1398,10 +1421,12 @@ type isMemberBinding_Result interface {
 }
 
 type MemberBinding_Bound struct {
+	// The member is assigned.
 	Bound *BindResponse `protobuf:"bytes,3,opt,name=bound,proto3,oneof"`
 }
 
 type MemberBinding_Failure struct {
+	// The error of the member's bind.
 	Failure *Failure `protobuf:"bytes,4,opt,name=failure,proto3,oneof"`
 }
 
@@ -1511,14 +1536,17 @@ type isReleaseGroupRequest_What interface {
 }
 
 type ReleaseGroupRequest_PodGroup struct {
+	// A PodGroup of the cluster.
 	PodGroup *ObjectKey `protobuf:"bytes,1,opt,name=pod_group,json=podGroup,proto3,oneof"`
 }
 
 type ReleaseGroupRequest_CompositePodGroup struct {
+	// A CompositePodGroup of the cluster.
 	CompositePodGroup *ObjectKey `protobuf:"bytes,2,opt,name=composite_pod_group,json=compositePodGroup,proto3,oneof"`
 }
 
 type ReleaseGroupRequest_Member struct {
+	// A Run or Pod that belongs to the tree.
 	Member *Item `protobuf:"bytes,3,opt,name=member,proto3,oneof"`
 }
 

@@ -204,7 +204,8 @@ func (x *WatchDecisionsRequest) GetOnce() bool {
 // One event of the stream.
 type WatchDecisionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Type  WatchEventType         `protobuf:"varint,1,opt,name=type,proto3,enum=berth.v1.WatchEventType" json:"type,omitempty"`
+	// What this event reports.
+	Type WatchEventType `protobuf:"varint,1,opt,name=type,proto3,enum=berth.v1.WatchEventType" json:"type,omitempty"`
 	// Oldest first.
 	Decisions []*Decision `protobuf:"bytes,2,rep,name=decisions,proto3" json:"decisions,omitempty"`
 	// Pass it as `since_id` to continue after this message.
@@ -277,7 +278,8 @@ func (x *WatchDecisionsResponse) GetMissed() uint64 {
 type Decision struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The decision's ID, which also appears in logs, Events, traces and Reservation.decision_id.
-	Id        string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// When the decision was made.
 	DecidedAt *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=decided_at,json=decidedAt,proto3" json:"decided_at,omitempty"`
 	// The generation of the state that the decision was based on.
 	Generation uint64 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"`
@@ -286,8 +288,10 @@ type Decision struct {
 	// The item, or the root of the tree.
 	Key *ObjectKey `protobuf:"bytes,5,opt,name=key,proto3" json:"key,omitempty"`
 	// `driver`, or the caller that requested the decision.
-	Owner   string          `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"`
-	Profile string          `protobuf:"bytes,7,opt,name=profile,proto3" json:"profile,omitempty"`
+	Owner string `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"`
+	// The profile whose plugins were used.
+	Profile string `protobuf:"bytes,7,opt,name=profile,proto3" json:"profile,omitempty"`
+	// What was decided.
 	Outcome DecisionOutcome `protobuf:"varint,8,opt,name=outcome,proto3,enum=berth.v1.DecisionOutcome" json:"outcome,omitempty"`
 	// The item, or each member that got a reservation.
 	Placements []*DecidedPlacement `protobuf:"bytes,9,rep,name=placements,proto3" json:"placements,omitempty"`
@@ -428,10 +432,13 @@ func (x *Decision) GetVictimCount() uint32 {
 type DecidedVictim struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Run or Pod.
-	Kind      string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The victim's namespace.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Name      string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	Uid       string `protobuf:"bytes,4,opt,name=uid,proto3" json:"uid,omitempty"`
+	// The victim's name.
+	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// The victim's UID.
+	Uid string `protobuf:"bytes,4,opt,name=uid,proto3" json:"uid,omitempty"`
 	// The name of its Node or Runtime Pod.
 	Candidate     string `protobuf:"bytes,5,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -507,9 +514,12 @@ func (x *DecidedVictim) GetCandidate() string {
 type DecidedPlacement struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Run or Pod.
-	Kind          string        `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	Name          string        `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Uid           string        `protobuf:"bytes,3,opt,name=uid,proto3" json:"uid,omitempty"`
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The item's name.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The item's UID.
+	Uid string `protobuf:"bytes,3,opt,name=uid,proto3" json:"uid,omitempty"`
+	// The Runtime Pod or Node that was reserved.
 	Candidate     *CandidateRef `protobuf:"bytes,4,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

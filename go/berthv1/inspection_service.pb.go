@@ -368,15 +368,21 @@ func (x *ListRunsRequest) GetRuntime() string {
 type RunSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its `min_resource_version` is the resourceVersion that the server has seen.
-	Key     *ObjectKey `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Runtime string     `protobuf:"bytes,2,opt,name=runtime,proto3" json:"runtime,omitempty"`
-	Phase   string     `protobuf:"bytes,3,opt,name=phase,proto3" json:"phase,omitempty"`
+	Key *ObjectKey `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// The runtime that the Run asks for.
+	Runtime string `protobuf:"bytes,2,opt,name=runtime,proto3" json:"runtime,omitempty"`
+	// The Run's phase, such as Pending.
+	Phase string `protobuf:"bytes,3,opt,name=phase,proto3" json:"phase,omitempty"`
 	// Set while the Run is assigned.
-	Assigned  *CandidateRef          `protobuf:"bytes,4,opt,name=assigned,proto3" json:"assigned,omitempty"`
-	Requests  map[string]int64       `protobuf:"bytes,5,rep,name=requests,proto3" json:"requests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	Attempt   int32                  `protobuf:"varint,6,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Assigned *CandidateRef `protobuf:"bytes,4,opt,name=assigned,proto3" json:"assigned,omitempty"`
+	// The amounts that the Run needs, by resource.
+	Requests map[string]int64 `protobuf:"bytes,5,rep,name=requests,proto3" json:"requests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// The Run's `status.attempt`, which counts executions and not scheduling attempts.
+	Attempt int32 `protobuf:"varint,6,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// When the Run was created.
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
-	Message   string                 `protobuf:"bytes,8,opt,name=message,proto3" json:"message,omitempty"`
+	// The message of the Run's status.
+	Message string `protobuf:"bytes,8,opt,name=message,proto3" json:"message,omitempty"`
 	// Set if the spec is invalid or unsupported: a reason such as InvalidResources or UnsupportedField.
 	Fault string `protobuf:"bytes,9,opt,name=fault,proto3" json:"fault,omitempty"`
 	// The value of the Run's PriorityClass, or 0.
@@ -497,7 +503,8 @@ func (x *RunSummary) GetShare() string {
 // A page of Runs.
 type ListRunsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Runs  []*RunSummary          `protobuf:"bytes,1,rep,name=runs,proto3" json:"runs,omitempty"`
+	// The Runs of this page.
+	Runs []*RunSummary `protobuf:"bytes,1,rep,name=runs,proto3" json:"runs,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -661,13 +668,16 @@ func (x *ListPodsRequest) GetGroup() string {
 type PodSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its `min_resource_version` is the resourceVersion that the server has seen.
-	Key   *ObjectKey `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Phase string     `protobuf:"bytes,2,opt,name=phase,proto3" json:"phase,omitempty"`
+	Key *ObjectKey `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// The Pod's phase, such as Pending.
+	Phase string `protobuf:"bytes,2,opt,name=phase,proto3" json:"phase,omitempty"`
 	// The Pod's Node. Set while the Pod uses capacity there.
 	Assigned *CandidateRef `protobuf:"bytes,3,opt,name=assigned,proto3" json:"assigned,omitempty"`
 	// The Pod's effective requests: cpu in millicores, everything else in whole units.
-	Requests  map[string]int64       `protobuf:"bytes,4,rep,name=requests,proto3" json:"requests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	Priority  int32                  `protobuf:"varint,5,opt,name=priority,proto3" json:"priority,omitempty"`
+	Requests map[string]int64 `protobuf:"bytes,4,rep,name=requests,proto3" json:"requests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// The Pod's priority. A higher one goes first.
+	Priority int32 `protobuf:"varint,5,opt,name=priority,proto3" json:"priority,omitempty"`
+	// When the Pod was created.
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	// The message of the Pod's PodScheduled condition.
 	Message string `protobuf:"bytes,7,opt,name=message,proto3" json:"message,omitempty"`
@@ -766,7 +776,8 @@ func (x *PodSummary) GetFault() string {
 // A page of Pods.
 type ListPodsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Pods  []*PodSummary          `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty"`
+	// The Pods of this page.
+	Pods []*PodSummary `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -905,7 +916,8 @@ type GroupSummary struct {
 	// PodGroup or CompositePodGroup.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// Its `min_resource_version` is the resourceVersion that the server has seen.
-	Key   *ObjectKey `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Key *ObjectKey `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	// How far the group's scheduling has got.
 	State GroupState `protobuf:"varint,3,opt,name=state,proto3,enum=berth.v1.GroupState" json:"state,omitempty"`
 	// How long the group has been in that state. Set only if a status condition records the time.
 	StateAge *durationpb.Duration `protobuf:"bytes,4,opt,name=state_age,json=stateAge,proto3" json:"state_age,omitempty"`
@@ -915,16 +927,19 @@ type GroupSummary struct {
 	Gang bool `protobuf:"varint,6,opt,name=gang,proto3" json:"gang,omitempty"`
 	// minCount or minGroupCount; 1 for the basic policy.
 	Minimum int32 `protobuf:"varint,7,opt,name=minimum,proto3" json:"minimum,omitempty"`
-	// The assigned members of the subtree. `reserved` and `pending` count its other members. Members that have ended are
-	// not counted.
+	// The assigned members of the subtree. Members that have ended are not counted.
 	Assigned int32 `protobuf:"varint,8,opt,name=assigned,proto3" json:"assigned,omitempty"`
+	// The members of the subtree that are reserved, and not yet assigned.
 	Reserved int32 `protobuf:"varint,9,opt,name=reserved,proto3" json:"reserved,omitempty"`
-	Pending  int32 `protobuf:"varint,10,opt,name=pending,proto3" json:"pending,omitempty"`
+	// The members of the subtree that wait.
+	Pending int32 `protobuf:"varint,10,opt,name=pending,proto3" json:"pending,omitempty"`
 	// The label key of the group's topology constraint, if any.
 	TopologyKey string `protobuf:"bytes,11,opt,name=topology_key,json=topologyKey,proto3" json:"topology_key,omitempty"`
 	// The name of the parent CompositePodGroup, or empty for a root.
-	Parent        string                 `protobuf:"bytes,12,opt,name=parent,proto3" json:"parent,omitempty"`
-	Priority      int32                  `protobuf:"varint,13,opt,name=priority,proto3" json:"priority,omitempty"`
+	Parent string `protobuf:"bytes,12,opt,name=parent,proto3" json:"parent,omitempty"`
+	// The group's priority. A higher one goes first.
+	Priority int32 `protobuf:"varint,13,opt,name=priority,proto3" json:"priority,omitempty"`
+	// When the group was created.
 	CreatedAt     *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1060,8 +1075,9 @@ func (x *GroupSummary) GetCreatedAt() *timestamppb.Timestamp {
 
 // A page of groups.
 type ListGroupsResponse struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Groups []*GroupSummary        `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The groups of this page.
+	Groups []*GroupSummary `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1223,8 +1239,9 @@ func (x *ListCandidatesRequest) GetIncludeLabels() bool {
 
 // One resource of one candidate.
 type ResourceUse struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Capacity int64                  `protobuf:"varint,1,opt,name=capacity,proto3" json:"capacity,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The total amount, used or not.
+	Capacity int64 `protobuf:"varint,1,opt,name=capacity,proto3" json:"capacity,omitempty"`
 	// Active plus reserved use. It saturates at 2^62.
 	Used          int64 `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1277,16 +1294,21 @@ func (x *ResourceUse) GetUsed() int64 {
 
 // One Runtime Pod or Node as the server sees it.
 type CandidateSummary struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Candidate *CandidateRef          `protobuf:"bytes,2,opt,name=candidate,proto3" json:"candidate,omitempty"`
-	Runtime   string                 `protobuf:"bytes,3,opt,name=runtime,proto3" json:"runtime,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The namespace of a Runtime Pod. Empty for a Node.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// The Runtime Pod or Node.
+	Candidate *CandidateRef `protobuf:"bytes,2,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	// The runtime of a Runtime Pod.
+	Runtime string `protobuf:"bytes,3,opt,name=runtime,proto3" json:"runtime,omitempty"`
 	// True if the candidate's own state allows it to take items.
 	Available bool `protobuf:"varint,4,opt,name=available,proto3" json:"available,omitempty"`
 	// Why the candidate is not available, such as StaleHeartbeat.
-	Reason    string                  `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Capacity and use, by resource.
 	Resources map[string]*ResourceUse `protobuf:"bytes,6,rep,name=resources,proto3" json:"resources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Node      string                  `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
+	// The Node that a Runtime Pod runs on.
+	Node string `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
 	// True if the use of some resource exceeds the capacity.
 	Overcommitted bool `protobuf:"varint,8,opt,name=overcommitted,proto3" json:"overcommitted,omitempty"`
 	// The kind of item that the candidate takes: Run or Pod.
@@ -1435,8 +1457,9 @@ func (x *CandidateSummary) GetNextStep() string {
 
 // A page of Runtime Pods or Nodes.
 type ListCandidatesResponse struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	Candidates []*CandidateSummary    `protobuf:"bytes,1,rep,name=candidates,proto3" json:"candidates,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The candidates of this page.
+	Candidates []*CandidateSummary `protobuf:"bytes,1,rep,name=candidates,proto3" json:"candidates,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1562,9 +1585,11 @@ func (x *ListRuntimesRequest) GetPageToken() string {
 
 // One pool: the Runtime Pods of a runtime in a namespace, and the Runs that name that runtime.
 type RuntimeSummary struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Name      string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The runtime's namespace.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// The runtime's name.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// The number of Runtime Pods, in any state.
 	Pods int32 `protobuf:"varint,3,opt,name=pods,proto3" json:"pods,omitempty"`
 	// How many Pods have each `reason` or `state` of CandidateSummary. The others are in order.
@@ -1768,10 +1793,12 @@ type RuntimeShare struct {
 	Placed int32 `protobuf:"varint,2,opt,name=placed,proto3" json:"placed,omitempty"`
 	// What those Runs use. A session uses all of its Pod.
 	Used map[string]int64 `protobuf:"bytes,3,rep,name=used,proto3" json:"used,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// As in RuntimeBacklog, and so are `oldest_wait` and `blocked`.
-	Waiting       int32                `protobuf:"varint,4,opt,name=waiting,proto3" json:"waiting,omitempty"`
-	OldestWait    *durationpb.Duration `protobuf:"bytes,5,opt,name=oldest_wait,json=oldestWait,proto3" json:"oldest_wait,omitempty"`
-	Blocked       int32                `protobuf:"varint,6,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	// As in RuntimeBacklog, for this team's Runs.
+	Waiting int32 `protobuf:"varint,4,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// As in RuntimeBacklog, for this team's Runs.
+	OldestWait *durationpb.Duration `protobuf:"bytes,5,opt,name=oldest_wait,json=oldestWait,proto3" json:"oldest_wait,omitempty"`
+	// As in RuntimeBacklog, for this team's Runs.
+	Blocked       int32 `protobuf:"varint,6,opt,name=blocked,proto3" json:"blocked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1850,8 +1877,9 @@ func (x *RuntimeShare) GetBlocked() int32 {
 
 // A page of pools.
 type ListRuntimesResponse struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Runtimes []*RuntimeSummary      `protobuf:"bytes,1,rep,name=runtimes,proto3" json:"runtimes,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The pools of this page.
+	Runtimes []*RuntimeSummary `protobuf:"bytes,1,rep,name=runtimes,proto3" json:"runtimes,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1977,8 +2005,9 @@ func (x *ListReservationsRequest) GetLabelSelector() string {
 
 // A page of reservations.
 type ListReservationsResponse struct {
-	state        protoimpl.MessageState `protogen:"open.v1"`
-	Reservations []*Reservation         `protobuf:"bytes,1,rep,name=reservations,proto3" json:"reservations,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The reservations of this page.
+	Reservations []*Reservation `protobuf:"bytes,1,rep,name=reservations,proto3" json:"reservations,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2115,8 +2144,10 @@ func (x *ListPendingRequest) GetIncludeUnqueued() bool {
 // One entry of the scheduling queue.
 type PendingItem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Item  *ObjectKey             `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
-	State PendingState           `protobuf:"varint,2,opt,name=state,proto3,enum=berth.v1.PendingState" json:"state,omitempty"`
+	// The item, or the root of a tree of groups.
+	Item *ObjectKey `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
+	// The part of the queue that the entry is in.
+	State PendingState `protobuf:"varint,2,opt,name=state,proto3,enum=berth.v1.PendingState" json:"state,omitempty"`
 	// The position among all entries in the same state, starting at 1.
 	Position int32 `protobuf:"varint,3,opt,name=position,proto3" json:"position,omitempty"`
 	// The number of consecutive attempts that ended as unschedulable.
@@ -2295,7 +2326,8 @@ func (x *PendingItem) GetBehind() string {
 // A page of the queue.
 type ListPendingResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Items []*PendingItem         `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	// The entries of this page.
+	Items []*PendingItem `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
 	// Empty on the last page.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2349,8 +2381,10 @@ func (x *ListPendingResponse) GetNextPageToken() string {
 // Names the existing or hypothetical item to explain.
 type ExplainRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Item  *Item                  `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
-	Read  *ReadOptions           `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
+	// The Run or Pod to explain.
+	Item *Item `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
+	// The profile to use, and how fresh the server's view must be.
+	Read *ReadOptions `protobuf:"bytes,2,opt,name=read,proto3" json:"read,omitempty"`
 	// How many candidates the matrix shows, at most 1000. If 0, the response has no matrix.
 	MatrixRows    int32 `protobuf:"varint,3,opt,name=matrix_rows,json=matrixRows,proto3" json:"matrix_rows,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2411,9 +2445,11 @@ func (x *ExplainRequest) GetMatrixRows() int32 {
 // An item's position in the queue.
 type QueuePlace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Item  *PendingItem           `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
-	// The number of entries in the item's state. `pool_of` counts those that are also in its pool.
-	Of     int32 `protobuf:"varint,2,opt,name=of,proto3" json:"of,omitempty"`
+	// The item's entry in the queue.
+	Item *PendingItem `protobuf:"bytes,1,opt,name=item,proto3" json:"item,omitempty"`
+	// The number of entries in the item's state.
+	Of int32 `protobuf:"varint,2,opt,name=of,proto3" json:"of,omitempty"`
+	// The number of entries in the item's state that are also in its pool.
 	PoolOf int32 `protobuf:"varint,3,opt,name=pool_of,json=poolOf,proto3" json:"pool_of,omitempty"`
 	// What holds the entry back: the item's `message`, without the rejections with which that of a preemptor begins.
 	WaitDetail    string `protobuf:"bytes,4,opt,name=wait_detail,json=waitDetail,proto3" json:"wait_detail,omitempty"`
@@ -2481,13 +2517,15 @@ func (x *QueuePlace) GetWaitDetail() string {
 
 // The plugins' results for one candidate.
 type MatrixRow struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Candidate *CandidateRef          `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The Runtime Pod or Node.
+	Candidate *CandidateRef `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	// The rejections of all filters, not only of the first. Empty if the candidate is feasible.
 	Rejections []*Rejection `protobuf:"bytes,2,rep,name=rejections,proto3" json:"rejections,omitempty"`
 	// The raw and weighted score of each plugin. Empty if a filter rejects the candidate.
-	Scores        []*PluginScore `protobuf:"bytes,3,rep,name=scores,proto3" json:"scores,omitempty"`
-	Total         int64          `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
+	Scores []*PluginScore `protobuf:"bytes,3,rep,name=scores,proto3" json:"scores,omitempty"`
+	// The sum of the weighted scores.
+	Total         int64 `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2553,9 +2591,10 @@ func (x *MatrixRow) GetTotal() int64 {
 // Each plugin's result for each candidate.
 type Matrix struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The filter plugins, in the order in which they run. `scores` lists the score plugins in the same way.
+	// The filter plugins, in the order in which they run.
 	Filters []string `protobuf:"bytes,1,rep,name=filters,proto3" json:"filters,omitempty"`
-	Scores  []string `protobuf:"bytes,2,rep,name=scores,proto3" json:"scores,omitempty"`
+	// The score plugins, in the order in which they run.
+	Scores []string `protobuf:"bytes,2,rep,name=scores,proto3" json:"scores,omitempty"`
 	// Feasible candidates come first, best first. The others follow, fewest rejections first.
 	Rows []*MatrixRow `protobuf:"bytes,3,rep,name=rows,proto3" json:"rows,omitempty"`
 	// How many candidates are not shown.
@@ -2633,7 +2672,8 @@ type ExplainResponse struct {
 	// The result of a dry run of Plan on the same state.
 	Plan *PlanResponse `protobuf:"bytes,3,opt,name=plan,proto3" json:"plan,omitempty"`
 	// The item's phase. Set only if the item exists in the cluster.
-	Phase     string                 `protobuf:"bytes,4,opt,name=phase,proto3" json:"phase,omitempty"`
+	Phase string `protobuf:"bytes,4,opt,name=phase,proto3" json:"phase,omitempty"`
+	// When the item was created.
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	// The time to compute ages from. For a cluster loaded from files, this is that cluster's fixed time.
 	Now *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=now,proto3" json:"now,omitempty"`
@@ -2818,12 +2858,14 @@ func (x *ExplainResponse) GetReports() []*Report {
 // What another program has said, in an Event or in a condition of Kueue's Workload. A caller gets only those that it
 // may list on the API server itself.
 type Report struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Meaning ReportMeaning          `protobuf:"varint,1,opt,name=meaning,proto3,enum=berth.v1.ReportMeaning" json:"meaning,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What the report means for the workload.
+	Meaning ReportMeaning `protobuf:"varint,1,opt,name=meaning,proto3,enum=berth.v1.ReportMeaning" json:"meaning,omitempty"`
 	// The program, such as `kubelet` or `karpenter`. Empty if it gave no name.
 	Source string `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
 	// The kind of the object that it is about, which is in the namespace of the answer.
 	Kind string `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The name of the object that it is about.
 	Name string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
 	// The program's own word, such as `FailedMount`.
 	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
@@ -2925,8 +2967,9 @@ func (x *Report) GetAge() *durationpb.Duration {
 
 // The rejected candidate that the fewest filters reject.
 type NearestCandidate struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Candidate *CandidateRef          `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The Runtime Pod or Node.
+	Candidate *CandidateRef `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	// One entry for each filter that rejects the candidate. `nearest_miss` names the label, taint or amount at fault.
 	Reasons       []*ReasonCount `protobuf:"bytes,2,rep,name=reasons,proto3" json:"reasons,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2988,7 +3031,8 @@ type ExplainPendingRequest struct {
 	// With a namespace, `PodGroup/name` stands for the workload that has yet to create members of that group.
 	Workload string `protobuf:"bytes,3,opt,name=workload,proto3" json:"workload,omitempty"`
 	// How many items and workloads each cause names. Defaults to 100; at most 1000.
-	MaxNames      int32        `protobuf:"varint,4,opt,name=max_names,json=maxNames,proto3" json:"max_names,omitempty"`
+	MaxNames int32 `protobuf:"varint,4,opt,name=max_names,json=maxNames,proto3" json:"max_names,omitempty"`
+	// The profile to use, and how fresh the server's view must be.
 	Read          *ReadOptions `protobuf:"bytes,5,opt,name=read,proto3" json:"read,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3061,10 +3105,12 @@ func (x *ExplainPendingRequest) GetRead() *ReadOptions {
 
 // The items of one workload that wait for the same cause.
 type PendingWorkload struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The workload's namespace.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// The top-level controller, such as Deployment. An item without a controller is its own workload.
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The workload's name.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// The number of its items that wait for this cause.
 	Count         int32 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
@@ -3242,16 +3288,20 @@ func (x *PendingCause) GetUnschedulable() bool {
 
 // Something that waits although it is not Pending: a workload that lacks Pods, or a running Pod with a pending resize.
 type Stalled struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The namespace of the workload or Pod.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	// Pod, or the kind of the top-level controller.
-	Kind  string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	Name  string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The name of the workload or Pod.
+	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// Why it waits.
 	Cause *Cause `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`
-	// For a workload, the number of Pods that its controller has not created, and the number that it wants.
-	// Both are 0 for a workload without Pods that Berth knows only from reports.
+	// For a workload, the number of Pods that its controller has not created.
+	// Like `wanted`, it is 0 for a workload without Pods that Berth knows only from reports.
 	Missing int32 `protobuf:"varint,5,opt,name=missing,proto3" json:"missing,omitempty"`
-	Wanted  int32 `protobuf:"varint,6,opt,name=wanted,proto3" json:"wanted,omitempty"`
+	// For a workload, the number of Pods that its controller wants.
+	Wanted int32 `protobuf:"varint,6,opt,name=wanted,proto3" json:"wanted,omitempty"`
 	// What other programs say about the workload and its controller.
 	Reports       []*Report `protobuf:"bytes,7,rep,name=reports,proto3" json:"reports,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3355,9 +3405,10 @@ type ExplainPendingResponse struct {
 	Kinds []string `protobuf:"bytes,14,rep,name=kinds,proto3" json:"kinds,omitempty"`
 	// Whether `pending` may be too low, because Pods were not looked at or the namespace does not exist. `notes` says why.
 	Incomplete bool `protobuf:"varint,15,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
-	// Up to `max_names`, workloads first. `stalled_count` includes those that are left out.
-	Stalled      []*Stalled `protobuf:"bytes,30,rep,name=stalled,proto3" json:"stalled,omitempty"`
-	StalledCount int32      `protobuf:"varint,31,opt,name=stalled_count,json=stalledCount,proto3" json:"stalled_count,omitempty"`
+	// Up to `max_names`, workloads first.
+	Stalled []*Stalled `protobuf:"bytes,30,rep,name=stalled,proto3" json:"stalled,omitempty"`
+	// The number of stalled workloads and Pods, including those that `stalled` leaves out.
+	StalledCount int32 `protobuf:"varint,31,opt,name=stalled_count,json=stalledCount,proto3" json:"stalled_count,omitempty"`
 	// At most 50 causes of the Pods that are not Pending, but are not ready, have failed or are terminating. Those of
 	// failed Pods come last. They do not affect `verdict`.
 	UnreadyCauses []*PendingCause `protobuf:"bytes,32,rep,name=unready_causes,json=unreadyCauses,proto3" json:"unready_causes,omitempty"`
@@ -3670,9 +3721,11 @@ func (*GetServerInfoRequest) Descriptor() ([]byte, []int) {
 // One plugin of a profile.
 type PluginInfo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The plugin's name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The weight of the plugin's score, or 0 if it does not score.
-	Weight        int64             `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"`
+	Weight int64 `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"`
+	// The plugin's settings in this profile, by name.
 	Arguments     map[string]string `protobuf:"bytes,3,rep,name=arguments,proto3" json:"arguments,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3732,7 +3785,8 @@ func (x *PluginInfo) GetArguments() map[string]string {
 // A named set of plugins.
 type ProfileInfo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The name by which a request selects the profile.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// In the order in which they run.
 	Plugins       []*PluginInfo `protobuf:"bytes,2,rep,name=plugins,proto3" json:"plugins,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3786,11 +3840,14 @@ func (x *ProfileInfo) GetPlugins() []*PluginInfo {
 // The state of the server's view of one resource kind.
 type ViewInfo struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Kind  string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The kind of the objects, such as Pod.
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The number of objects that the server knows of, including those that it cannot decode.
-	Objects         int64                `protobuf:"varint,2,opt,name=objects,proto3" json:"objects,omitempty"`
-	ResourceVersion string               `protobuf:"bytes,3,opt,name=resource_version,json=resourceVersion,proto3" json:"resource_version,omitempty"`
-	Age             *durationpb.Duration `protobuf:"bytes,4,opt,name=age,proto3" json:"age,omitempty"`
+	Objects int64 `protobuf:"varint,2,opt,name=objects,proto3" json:"objects,omitempty"`
+	// The resourceVersion that the view has reached.
+	ResourceVersion string `protobuf:"bytes,3,opt,name=resource_version,json=resourceVersion,proto3" json:"resource_version,omitempty"`
+	// The time since the view was last known to be up to date.
+	Age *durationpb.Duration `protobuf:"bytes,4,opt,name=age,proto3" json:"age,omitempty"`
 	// The number of objects whose current version cannot be decoded. The server logs their names and keeps the last good
 	// version of each, if any.
 	Undecodable int64 `protobuf:"varint,5,opt,name=undecodable,proto3" json:"undecodable,omitempty"`
@@ -3885,21 +3942,29 @@ func (x *ViewInfo) GetLimitation() string {
 
 // Describes the server process that answered.
 type GetServerInfoResponse struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	Version    string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
-	Instance   string                 `protobuf:"bytes,2,opt,name=instance,proto3" json:"instance,omitempty"`
-	Leader     bool                   `protobuf:"varint,3,opt,name=leader,proto3" json:"leader,omitempty"`
-	Synced     bool                   `protobuf:"varint,4,opt,name=synced,proto3" json:"synced,omitempty"`
-	Generation uint64                 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
-	Views      []*ViewInfo            `protobuf:"bytes,6,rep,name=views,proto3" json:"views,omitempty"`
-	Profiles   []*ProfileInfo         `protobuf:"bytes,7,rep,name=profiles,proto3" json:"profiles,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The server's version of Berth.
+	Version string `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
+	// Identifies the server process, as in Snapshot.
+	Instance string `protobuf:"bytes,2,opt,name=instance,proto3" json:"instance,omitempty"`
+	// True if this replica is the one that schedules.
+	Leader bool `protobuf:"varint,3,opt,name=leader,proto3" json:"leader,omitempty"`
+	// True once the server has loaded the cluster's objects.
+	Synced bool `protobuf:"varint,4,opt,name=synced,proto3" json:"synced,omitempty"`
+	// The current generation of the server's state, as in Snapshot.
+	Generation uint64 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
+	// The state of the view of each kind.
+	Views []*ViewInfo `protobuf:"bytes,6,rep,name=views,proto3" json:"views,omitempty"`
+	// The profiles that a request may name.
+	Profiles []*ProfileInfo `protobuf:"bytes,7,rep,name=profiles,proto3" json:"profiles,omitempty"`
 	// Named counts: candidates, runs, reservations, overcommitted_candidates, uncompiled_terms, ...
 	Counts map[string]int64 `protobuf:"bytes,8,rep,name=counts,proto3" json:"counts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Why the driver has stopped taking items, if it has.
 	Brake string `protobuf:"bytes,9,opt,name=brake,proto3" json:"brake,omitempty"`
 	// For a cluster loaded from files, the time against which freshness is evaluated.
-	AsOf    *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
-	Cluster *ClusterInfo           `protobuf:"bytes,11,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	AsOf *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
+	// The cluster that the server answers about.
+	Cluster *ClusterInfo `protobuf:"bytes,11,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	// The commit of the server's build, followed by `-dirty` if its tree had changes. Empty if it is not known.
 	Revision string `protobuf:"bytes,12,opt,name=revision,proto3" json:"revision,omitempty"`
 	// Whether Filter and Reserve take an `attempt_id`. False for a server before 0.7.

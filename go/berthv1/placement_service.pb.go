@@ -832,8 +832,9 @@ func (x *PlanRequest) GetOwnerToken() string {
 
 // The result of a dry run in which the item fits. Nothing was reserved.
 type Fits struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Candidate *CandidateRef          `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Where the item would go.
+	Candidate *CandidateRef `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	// The item's existing reservation, of any owner. The dry run does not count it as used capacity.
 	Reservation *Reservation `protobuf:"bytes,2,opt,name=reservation,proto3" json:"reservation,omitempty"`
 	// The item's group, if it has one. A member is only placed together with its group.
@@ -951,7 +952,9 @@ func (x *Unschedulable) GetGroup() string {
 // The item is not being scheduled.
 type Ineligible struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Why   IneligibleReason       `protobuf:"varint,1,opt,name=why,proto3,enum=berth.v1.IneligibleReason" json:"why,omitempty"`
+	// What keeps the item from being scheduled.
+	Why IneligibleReason `protobuf:"varint,1,opt,name=why,proto3,enum=berth.v1.IneligibleReason" json:"why,omitempty"`
+	// For a Run that waits for a retry, when the delay ends.
 	Until *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
 	// Details, such as the path and value of an unsupported field.
 	Detail        string `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
@@ -1012,8 +1015,9 @@ func (x *Ineligible) GetDetail() string {
 
 // The item is already assigned.
 type AlreadyAssigned struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Candidate     *CandidateRef          `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The Runtime Pod or Node that has the item.
+	Candidate     *CandidateRef `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1057,8 +1061,9 @@ func (x *AlreadyAssigned) GetCandidate() *CandidateRef {
 
 // The item's spec is invalid.
 type Invalid struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Violations    []*Violation           `protobuf:"bytes,1,rep,name=violations,proto3" json:"violations,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The errors in the spec.
+	Violations    []*Violation `protobuf:"bytes,1,rep,name=violations,proto3" json:"violations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1106,7 +1111,8 @@ type Violation struct {
 	// InvalidResources, InvalidAffinity or InvalidWorkspaceReference. Pods have further reasons that start with Invalid.
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The path of the field, such as spec.resources.requests.gpu.
-	Field         string `protobuf:"bytes,2,opt,name=field,proto3" json:"field,omitempty"`
+	Field string `protobuf:"bytes,2,opt,name=field,proto3" json:"field,omitempty"`
+	// What is wrong with the field.
 	Message       string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1332,30 +1338,37 @@ type isPlanResponse_Result interface {
 }
 
 type PlanResponse_Reserved struct {
+	// The item fits, and this call has reserved its place. Bind it next.
 	Reserved *Reservation `protobuf:"bytes,5,opt,name=reserved,proto3,oneof"`
 }
 
 type PlanResponse_Fits struct {
+	// The item fits, and this dry run has reserved nothing.
 	Fits *Fits `protobuf:"bytes,6,opt,name=fits,proto3,oneof"`
 }
 
 type PlanResponse_Unschedulable struct {
+	// No candidate can take the item. `diagnosis` says why.
 	Unschedulable *Unschedulable `protobuf:"bytes,7,opt,name=unschedulable,proto3,oneof"`
 }
 
 type PlanResponse_Ineligible struct {
+	// The item is not being scheduled.
 	Ineligible *Ineligible `protobuf:"bytes,8,opt,name=ineligible,proto3,oneof"`
 }
 
 type PlanResponse_AlreadyReserved struct {
+	// The reservation that the item had before this call.
 	AlreadyReserved *Reservation `protobuf:"bytes,9,opt,name=already_reserved,json=alreadyReserved,proto3,oneof"`
 }
 
 type PlanResponse_AlreadyAssigned struct {
+	// The item is assigned already.
 	AlreadyAssigned *AlreadyAssigned `protobuf:"bytes,10,opt,name=already_assigned,json=alreadyAssigned,proto3,oneof"`
 }
 
 type PlanResponse_Invalid struct {
+	// The item's spec is invalid.
 	Invalid *Invalid `protobuf:"bytes,11,opt,name=invalid,proto3,oneof"`
 }
 
@@ -1435,8 +1448,10 @@ type Failure struct {
 	// The gRPC status code.
 	Code int32 `protobuf:"varint,1,opt,name=code,proto3" json:"code,omitempty"`
 	// ErrorInfo.reason.
-	Reason        string            `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	Message       string            `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The error in words.
+	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	// ErrorInfo.metadata.
 	Metadata      map[string]string `protobuf:"bytes,4,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1574,10 +1589,12 @@ type isPlanBatchResult_Result interface {
 }
 
 type PlanBatchResult_Response struct {
+	// What Plan would have returned.
 	Response *PlanResponse `protobuf:"bytes,1,opt,name=response,proto3,oneof"`
 }
 
 type PlanBatchResult_Failure struct {
+	// The error with which Plan would have failed.
 	Failure *Failure `protobuf:"bytes,2,opt,name=failure,proto3,oneof"`
 }
 
@@ -1587,8 +1604,9 @@ func (*PlanBatchResult_Failure) isPlanBatchResult_Result() {}
 
 // One result for each plan, in order.
 type PlanBatchResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Results       []*PlanBatchResult     `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The results, in the order of the request's plans.
+	Results       []*PlanBatchResult `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1843,8 +1861,9 @@ func (x *RenewReservationRequest) GetOwnerToken() string {
 
 // The reservation with its new end.
 type RenewReservationResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Reservation   *Reservation           `protobuf:"bytes,1,opt,name=reservation,proto3" json:"reservation,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The reservation after the renewal.
+	Reservation   *Reservation `protobuf:"bytes,1,opt,name=reservation,proto3" json:"reservation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1943,8 +1962,9 @@ func (x *GetReservationRequest) GetOwnerToken() string {
 
 // A reservation that is still valid.
 type GetReservationResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Reservation   *Reservation           `protobuf:"bytes,1,opt,name=reservation,proto3" json:"reservation,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The reservation as it is now.
+	Reservation   *Reservation `protobuf:"bytes,1,opt,name=reservation,proto3" json:"reservation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1988,8 +2008,9 @@ func (x *GetReservationResponse) GetReservation() *Reservation {
 
 // Names the reservations to extend: at most 1000 in all.
 type RenewReservationsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Renewals      []*Renewal             `protobuf:"bytes,1,rep,name=renewals,proto3" json:"renewals,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The reservations to extend.
+	Renewals      []*Renewal `protobuf:"bytes,1,rep,name=renewals,proto3" json:"renewals,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2279,14 +2300,17 @@ type isWaitForReservationRequest_What interface {
 }
 
 type WaitForReservationRequest_Item struct {
+	// A Run or Pod of the cluster.
 	Item *Item `protobuf:"bytes,1,opt,name=item,proto3,oneof"`
 }
 
 type WaitForReservationRequest_PodGroup struct {
+	// A PodGroup of the cluster.
 	PodGroup *ObjectKey `protobuf:"bytes,2,opt,name=pod_group,json=podGroup,proto3,oneof"`
 }
 
 type WaitForReservationRequest_CompositePodGroup struct {
+	// A CompositePodGroup of the cluster.
 	CompositePodGroup *ObjectKey `protobuf:"bytes,3,opt,name=composite_pod_group,json=compositePodGroup,proto3,oneof"`
 }
 
@@ -2371,8 +2395,9 @@ func (x *WaitForReservationResponse) GetReasonChanged() bool {
 
 // Names a reservation, and the item that takes its place. Neither item may be in a group.
 type TransferReservationRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ReservationId string                 `protobuf:"bytes,1,opt,name=reservation_id,json=reservationId,proto3" json:"reservation_id,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The reservation whose place is passed on.
+	ReservationId string `protobuf:"bytes,1,opt,name=reservation_id,json=reservationId,proto3" json:"reservation_id,omitempty"`
 	// `run.uid` or `pod.uid` is required.
 	Item *Item `protobuf:"bytes,2,opt,name=item,proto3" json:"item,omitempty"`
 	// How long the new reservation is held. Defaults to 30 s; at most 120 s.
@@ -2443,8 +2468,9 @@ func (x *TransferReservationRequest) GetOwnerToken() string {
 
 // The new reservation, which has an ID of its own.
 type TransferReservationResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Reservation   *Reservation           `protobuf:"bytes,1,opt,name=reservation,proto3" json:"reservation,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The reservation of the item that has taken the place.
+	Reservation   *Reservation `protobuf:"bytes,1,opt,name=reservation,proto3" json:"reservation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2553,8 +2579,9 @@ func (x *ReleaseRequest) GetItem() *Item {
 
 // Whether a reservation was released.
 type ReleaseResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Released      bool                   `protobuf:"varint,1,opt,name=released,proto3" json:"released,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False if there was no reservation to release.
+	Released      bool `protobuf:"varint,1,opt,name=released,proto3" json:"released,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

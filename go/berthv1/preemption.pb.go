@@ -102,8 +102,9 @@ type PreviewPreemptionRequest struct {
 	//	*PreviewPreemptionRequest_PodGroup
 	//	*PreviewPreemptionRequest_CompositePodGroup
 	//	*PreviewPreemptionRequest_InlineGroup
-	What          isPreviewPreemptionRequest_What `protobuf_oneof:"what"`
-	Read          *ReadOptions                    `protobuf:"bytes,5,opt,name=read,proto3" json:"read,omitempty"`
+	What isPreviewPreemptionRequest_What `protobuf_oneof:"what"`
+	// The profile to use, and how fresh the server's view must be.
+	Read          *ReadOptions `protobuf:"bytes,5,opt,name=read,proto3" json:"read,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -193,18 +194,22 @@ type isPreviewPreemptionRequest_What interface {
 }
 
 type PreviewPreemptionRequest_Item struct {
+	// An existing or hypothetical Run or Pod.
 	Item *Item `protobuf:"bytes,1,opt,name=item,proto3,oneof"`
 }
 
 type PreviewPreemptionRequest_PodGroup struct {
+	// A PodGroup of the cluster.
 	PodGroup *ObjectKey `protobuf:"bytes,2,opt,name=pod_group,json=podGroup,proto3,oneof"`
 }
 
 type PreviewPreemptionRequest_CompositePodGroup struct {
+	// A CompositePodGroup of the cluster.
 	CompositePodGroup *ObjectKey `protobuf:"bytes,3,opt,name=composite_pod_group,json=compositePodGroup,proto3,oneof"`
 }
 
 type PreviewPreemptionRequest_InlineGroup struct {
+	// A tree of groups that is given as manifests.
 	InlineGroup *InlineGroup `protobuf:"bytes,4,opt,name=inline_group,json=inlineGroup,proto3,oneof"`
 }
 
@@ -220,10 +225,13 @@ func (*PreviewPreemptionRequest_InlineGroup) isPreviewPreemptionRequest_What() {
 type Victim struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Pod or Run.
-	Kind      string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The victim's namespace.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Name      string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	Uid       string `protobuf:"bytes,4,opt,name=uid,proto3" json:"uid,omitempty"`
+	// The victim's name.
+	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// The victim's UID.
+	Uid string `protobuf:"bytes,4,opt,name=uid,proto3" json:"uid,omitempty"`
 	// The name of its Node or Runtime Pod.
 	Candidate string `protobuf:"bytes,5,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	// Its priority. A member of a group has the priority of that group.
@@ -324,9 +332,11 @@ func (x *Victim) GetOwner() string {
 
 // A PodDisruptionBudget that allows fewer evictions than the preemption needs.
 type BrokenBudget struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Name      string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The PodDisruptionBudget's namespace.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// The PodDisruptionBudget's name.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// How many evictions the budget allows now.
 	Allowed int32 `protobuf:"varint,3,opt,name=allowed,proto3" json:"allowed,omitempty"`
 	// How many of the victims it covers.
@@ -397,9 +407,11 @@ func (x *BrokenBudget) GetEvictions() int32 {
 type PreemptorPlacement struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Pod or Run.
-	Kind      string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The item's namespace.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Name      string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// The item's name.
+	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// The name of the Node or Runtime Pod.
 	Candidate     string `protobuf:"bytes,4,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -467,10 +479,12 @@ func (x *PreemptorPlacement) GetCandidate() string {
 // What a preemption would do. The lists of victims, awaited items and budgets leave out the namespaces in which the
 // caller may not list items, and have at most 5000 entries each. The counts include everything.
 type PreviewPreemptionResponse struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Snapshot *Snapshot              `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The state of the cluster that the answer is based on.
+	Snapshot *Snapshot `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	// A human-readable name for the preemptor, such as `PodGroup data/train`.
-	Title   string            `protobuf:"bytes,2,opt,name=title,proto3" json:"title,omitempty"`
+	Title string `protobuf:"bytes,2,opt,name=title,proto3" json:"title,omitempty"`
+	// Whether evictions are needed, and whether they would help.
 	Outcome PreemptionOutcome `protobuf:"varint,3,opt,name=outcome,proto3,enum=berth.v1.PreemptionOutcome" json:"outcome,omitempty"`
 	// Why the preemptor, or the surplus of a group, gets no capacity. See docs/api/PreviewPreemption.md.
 	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
@@ -479,13 +493,17 @@ type PreviewPreemptionResponse struct {
 	// The preemptor's priority.
 	Priority int32 `protobuf:"varint,6,opt,name=priority,proto3" json:"priority,omitempty"`
 	// The items that would be evicted, by namespace and name.
-	Victims     []*Victim `protobuf:"bytes,7,rep,name=victims,proto3" json:"victims,omitempty"`
-	VictimCount int32     `protobuf:"varint,8,opt,name=victim_count,json=victimCount,proto3" json:"victim_count,omitempty"`
+	Victims []*Victim `protobuf:"bytes,7,rep,name=victims,proto3" json:"victims,omitempty"`
+	// The number of victims, including those that `victims` leaves out.
+	VictimCount int32 `protobuf:"varint,8,opt,name=victim_count,json=victimCount,proto3" json:"victim_count,omitempty"`
 	// The items that are terminating already, and whose capacity the preemptor needs.
-	Awaited           []*Victim       `protobuf:"bytes,9,rep,name=awaited,proto3" json:"awaited,omitempty"`
-	AwaitedCount      int32           `protobuf:"varint,10,opt,name=awaited_count,json=awaitedCount,proto3" json:"awaited_count,omitempty"`
-	BrokenBudgets     []*BrokenBudget `protobuf:"bytes,11,rep,name=broken_budgets,json=brokenBudgets,proto3" json:"broken_budgets,omitempty"`
-	BrokenBudgetCount int32           `protobuf:"varint,12,opt,name=broken_budget_count,json=brokenBudgetCount,proto3" json:"broken_budget_count,omitempty"`
+	Awaited []*Victim `protobuf:"bytes,9,rep,name=awaited,proto3" json:"awaited,omitempty"`
+	// The number of awaited items, including those that `awaited` leaves out.
+	AwaitedCount int32 `protobuf:"varint,10,opt,name=awaited_count,json=awaitedCount,proto3" json:"awaited_count,omitempty"`
+	// The PodDisruptionBudgets that the evictions would violate.
+	BrokenBudgets []*BrokenBudget `protobuf:"bytes,11,rep,name=broken_budgets,json=brokenBudgets,proto3" json:"broken_budgets,omitempty"`
+	// The number of such budgets, including those that `broken_budgets` leaves out.
+	BrokenBudgetCount int32 `protobuf:"varint,12,opt,name=broken_budget_count,json=brokenBudgetCount,proto3" json:"broken_budget_count,omitempty"`
 	// The number of evictions beyond a budget.
 	BudgetViolations int32 `protobuf:"varint,13,opt,name=budget_violations,json=budgetViolations,proto3" json:"budget_violations,omitempty"`
 	// Where the waiting members would go. Empty in the result of a simulation, which has its own placements.

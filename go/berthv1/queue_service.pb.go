@@ -370,9 +370,10 @@ type WatchQueueStatsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of items in each state of ListPending: active, backoff, unschedulable, in_flight and retry_delay.
 	Items map[string]int64 `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// The attempts begun since the server started. `done` counts those that have ended.
+	// The attempts begun since the server started.
 	Popped int64 `protobuf:"varint,2,opt,name=popped,proto3" json:"popped,omitempty"`
-	Done   int64 `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
+	// The attempts that have ended since the server started.
+	Done int64 `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
 	// Why the queue has paused handing out items, or empty if it has not.
 	Brake         string `protobuf:"bytes,4,opt,name=brake,proto3" json:"brake,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -636,10 +637,12 @@ type isDriveCall_Call interface {
 }
 
 type DriveCall_Pop struct {
+	// A call of Pop.
 	Pop *PopRequest `protobuf:"bytes,3,opt,name=pop,proto3,oneof"`
 }
 
 type DriveCall_Done struct {
+	// A call of Done.
 	Done *DoneRequest `protobuf:"bytes,4,opt,name=done,proto3,oneof"`
 }
 
@@ -649,6 +652,7 @@ type DriveCall_Filter struct {
 }
 
 type DriveCall_Score struct {
+	// A call of Score.
 	Score *ScoreRequest `protobuf:"bytes,6,opt,name=score,proto3,oneof"`
 }
 
@@ -659,14 +663,17 @@ type DriveCall_Plan struct {
 }
 
 type DriveCall_Reserve struct {
+	// A call of Reserve.
 	Reserve *ReserveRequest `protobuf:"bytes,8,opt,name=reserve,proto3,oneof"`
 }
 
 type DriveCall_Release struct {
+	// A call of Release.
 	Release *ReleaseRequest `protobuf:"bytes,9,opt,name=release,proto3,oneof"`
 }
 
 type DriveCall_Bind struct {
+	// A call of Bind.
 	Bind *BindRequest `protobuf:"bytes,10,opt,name=bind,proto3,oneof"`
 }
 
@@ -688,8 +695,9 @@ func (*DriveCall_Bind) isDriveCall_Call() {}
 
 // A batch of answers. Each answer is sent as soon as it is ready.
 type DriveResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Answers       []*DriveAnswer         `protobuf:"bytes,1,rep,name=answers,proto3" json:"answers,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The answers, which may come in another order than their calls.
+	Answers       []*DriveAnswer `protobuf:"bytes,1,rep,name=answers,proto3" json:"answers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -898,34 +906,42 @@ type DriveAnswer_Failure struct {
 }
 
 type DriveAnswer_Pop struct {
+	// The response of Pop.
 	Pop *PopResponse `protobuf:"bytes,3,opt,name=pop,proto3,oneof"`
 }
 
 type DriveAnswer_Done struct {
+	// The response of Done.
 	Done *DoneResponse `protobuf:"bytes,4,opt,name=done,proto3,oneof"`
 }
 
 type DriveAnswer_Filter struct {
+	// The response of Filter.
 	Filter *FilterResponse `protobuf:"bytes,5,opt,name=filter,proto3,oneof"`
 }
 
 type DriveAnswer_Score struct {
+	// The response of Score.
 	Score *ScoreResponse `protobuf:"bytes,6,opt,name=score,proto3,oneof"`
 }
 
 type DriveAnswer_Plan struct {
+	// The response of Plan.
 	Plan *PlanResponse `protobuf:"bytes,7,opt,name=plan,proto3,oneof"`
 }
 
 type DriveAnswer_Reserve struct {
+	// The response of Reserve.
 	Reserve *ReserveResponse `protobuf:"bytes,8,opt,name=reserve,proto3,oneof"`
 }
 
 type DriveAnswer_Release struct {
+	// The response of Release.
 	Release *ReleaseResponse `protobuf:"bytes,9,opt,name=release,proto3,oneof"`
 }
 
 type DriveAnswer_Bind struct {
+	// The response of Bind.
 	Bind *BindResponse `protobuf:"bytes,10,opt,name=bind,proto3,oneof"`
 }
 

@@ -1713,11 +1713,15 @@ func (x *Cause) GetMissingKind() string {
 
 // A toleration, as in a Pod's spec.
 type Toleration struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Operator      string                 `protobuf:"bytes,2,opt,name=operator,proto3" json:"operator,omitempty"`
-	Value         string                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
-	Effect        string                 `protobuf:"bytes,4,opt,name=effect,proto3" json:"effect,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The key of the taint.
+	Key string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// Equal or Exists.
+	Operator string `protobuf:"bytes,2,opt,name=operator,proto3" json:"operator,omitempty"`
+	// The value of the taint, for the operator Equal.
+	Value string `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	// The effect of the taint, such as NoSchedule.
+	Effect        string `protobuf:"bytes,4,opt,name=effect,proto3" json:"effect,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1782,11 +1786,15 @@ func (x *Toleration) GetEffect() string {
 
 // A label that a Pod asks for and no Node has, and the label to ask for instead.
 type SelectorFix struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Value         string                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
-	NewKey        string                 `protobuf:"bytes,3,opt,name=new_key,json=newKey,proto3" json:"new_key,omitempty"`
-	NewValue      string                 `protobuf:"bytes,4,opt,name=new_value,json=newValue,proto3" json:"new_value,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The label key that the Pod asks for.
+	Key string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// The label value that the Pod asks for.
+	Value string `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	// The key to ask for instead.
+	NewKey string `protobuf:"bytes,3,opt,name=new_key,json=newKey,proto3" json:"new_key,omitempty"`
+	// The value to ask for instead.
+	NewValue      string `protobuf:"bytes,4,opt,name=new_value,json=newValue,proto3" json:"new_value,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1852,7 +1860,8 @@ func (x *SelectorFix) GetNewValue() string {
 // A change to a PersistentVolumeClaim in the Pod's namespace.
 type ClaimFix struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The claim's name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Create the claim with this class. If empty, remove the claim's annotation `volume.kubernetes.io/selected-node`.
 	StorageClass  string `protobuf:"bytes,2,opt,name=storage_class,json=storageClass,proto3" json:"storage_class,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1908,7 +1917,8 @@ func (x *ClaimFix) GetStorageClass() string {
 // binds the Run's workspace to the Pod in `nodes`.
 type Remedy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Kind  RemedyKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=berth.v1.RemedyKind" json:"kind,omitempty"`
+	// The kind of change, which says which other fields are set.
+	Kind RemedyKind `protobuf:"varint,1,opt,name=kind,proto3,enum=berth.v1.RemedyKind" json:"kind,omitempty"`
 	// The change, worded to follow "It would fit with". It names no Pod of another workload.
 	Message string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	// YAML to add to the manifest, if any.
@@ -1916,15 +1926,20 @@ type Remedy struct {
 	// The number of Pods that would be placed.
 	Items int32 `protobuf:"varint,4,opt,name=items,proto3" json:"items,omitempty"`
 	// The Node that a single Pod would go to, unless that is a new one.
-	Candidate   string        `protobuf:"bytes,5,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	Candidate string `protobuf:"bytes,5,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	// The tolerations to add to the Pods.
 	Tolerations []*Toleration `protobuf:"bytes,6,rep,name=tolerations,proto3" json:"tolerations,omitempty"`
-	Selector    *SelectorFix  `protobuf:"bytes,7,opt,name=selector,proto3" json:"selector,omitempty"`
+	// The label to correct.
+	Selector *SelectorFix `protobuf:"bytes,7,opt,name=selector,proto3" json:"selector,omitempty"`
 	// The largest total requests of one Pod without its overhead, by resource. cpu is in millicores.
 	Requests map[string]int64 `protobuf:"bytes,8,rep,name=requests,proto3" json:"requests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	Nodes    []string         `protobuf:"bytes,9,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	Like     string           `protobuf:"bytes,10,opt,name=like,proto3" json:"like,omitempty"`
+	// The Nodes to uncordon or repair.
+	Nodes []string `protobuf:"bytes,9,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// The Node of which to add copies.
+	Like string `protobuf:"bytes,10,opt,name=like,proto3" json:"like,omitempty"`
 	// The number of Nodes to add, or of Pods to wait for.
-	Count int32     `protobuf:"varint,11,opt,name=count,proto3" json:"count,omitempty"`
+	Count int32 `protobuf:"varint,11,opt,name=count,proto3" json:"count,omitempty"`
+	// The claim to create or correct.
 	Claim *ClaimFix `protobuf:"bytes,12,opt,name=claim,proto3" json:"claim,omitempty"`
 	// Only the Pods of the namespaces in which the caller may list Pods.
 	Awaited []*ObjectKey `protobuf:"bytes,13,rep,name=awaited,proto3" json:"awaited,omitempty"`

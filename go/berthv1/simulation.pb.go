@@ -86,7 +86,8 @@ type SimulateRequest struct {
 	Steps []*SimulationStep `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`
 	// At most 100. They are applied in order, before the first step.
 	Changes []*ClusterChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
-	Read    *ReadOptions     `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
+	// The profile to use, and how fresh the server's view must be.
+	Read *ReadOptions `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
 	// Manifests of objects that affect placement, such as claims, StorageClasses and LimitRanges. They are applied before
 	// the changes. At most 5000. Kinds that the server does not read are ignored.
 	Objects []*structpb.Struct `protobuf:"bytes,4,rep,name=objects,proto3" json:"objects,omitempty"`
@@ -332,18 +333,22 @@ type isSimulationStep_What interface {
 }
 
 type SimulationStep_Item struct {
+	// An existing or hypothetical Run or Pod.
 	Item *Item `protobuf:"bytes,1,opt,name=item,proto3,oneof"`
 }
 
 type SimulationStep_PodGroup struct {
+	// A PodGroup of the cluster.
 	PodGroup *ObjectKey `protobuf:"bytes,2,opt,name=pod_group,json=podGroup,proto3,oneof"`
 }
 
 type SimulationStep_CompositePodGroup struct {
+	// A CompositePodGroup of the cluster.
 	CompositePodGroup *ObjectKey `protobuf:"bytes,3,opt,name=composite_pod_group,json=compositePodGroup,proto3,oneof"`
 }
 
 type SimulationStep_InlineGroup struct {
+	// A tree of groups that is given as manifests.
 	InlineGroup *InlineGroup `protobuf:"bytes,4,opt,name=inline_group,json=inlineGroup,proto3,oneof"`
 }
 
@@ -361,7 +366,8 @@ type CandidateKey struct {
 	// The kind of item that the candidate takes: Run (the default) for a Runtime Pod, Pod for a Node.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The namespace of a Runtime Pod. Defaults to `default`.
-	Namespace     string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// The name of the Runtime Pod or Node.
 	Name          string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -485,8 +491,9 @@ func (x *AddCandidates) GetCapacity() map[string]string {
 
 // Changes a candidate's capacity. Its items stay.
 type ResizeCandidate struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Candidate *CandidateKey          `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The Runtime Pod or Node to resize.
+	Candidate *CandidateKey `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
 	// Quantities by resource name. Other resources are unchanged.
 	Capacity      map[string]string `protobuf:"bytes,2,rep,name=capacity,proto3" json:"capacity,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
@@ -671,10 +678,12 @@ type isClusterChange_Change interface {
 }
 
 type ClusterChange_Add struct {
+	// Adds Runtime Pods or Nodes.
 	Add *AddCandidates `protobuf:"bytes,1,opt,name=add,proto3,oneof"`
 }
 
 type ClusterChange_Resize struct {
+	// Changes the capacity of a Runtime Pod or Node.
 	Resize *ResizeCandidate `protobuf:"bytes,2,opt,name=resize,proto3,oneof"`
 }
 
@@ -726,9 +735,11 @@ func (*ClusterChange_Drain) isClusterChange_Change() {}
 
 // How many items of a step go to one candidate.
 type CandidateCount struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Candidate     string                 `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
-	Count         int32                  `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the Runtime Pod or Node.
+	Candidate string `protobuf:"bytes,1,opt,name=candidate,proto3" json:"candidate,omitempty"`
+	// The number of items that go there.
+	Count         int32 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -786,13 +797,15 @@ type SimulationResult struct {
 	Fits bool `protobuf:"varint,2,opt,name=fits,proto3" json:"fits,omitempty"`
 	// The number of copies of the item or tree that were requested; 0 with `fill`.
 	Requested int32 `protobuf:"varint,3,opt,name=requested,proto3" json:"requested,omitempty"`
-	Placed    int32 `protobuf:"varint,4,opt,name=placed,proto3" json:"placed,omitempty"`
+	// The number of copies that were placed.
+	Placed int32 `protobuf:"varint,4,opt,name=placed,proto3" json:"placed,omitempty"`
 	// In name order. Empty for callers who may not list candidates.
 	Placements []*CandidateCount `protobuf:"bytes,5,rep,name=placements,proto3" json:"placements,omitempty"`
 	// Why the next copy was not placed, or empty if all were. It is a reason of Explain or PlanGroup, or LimitReached
 	// (the simulation hit its time or size limit, and more may fit), or Assigned (the item was already placed),
 	// or Forbidden or ExceededQuota (the API server would refuse the Pod).
-	Reason  string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The `reason` in words.
 	Message string `protobuf:"bytes,7,opt,name=message,proto3" json:"message,omitempty"`
 	// For an item, the diagnosis of the first copy that does not fit. Its caveats are set even if all copies fit.
 	Diagnosis *Diagnosis `protobuf:"bytes,8,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
@@ -813,10 +826,12 @@ type SimulationResult struct {
 	Preemption *PreviewPreemptionResponse `protobuf:"bytes,15,opt,name=preemption,proto3" json:"preemption,omitempty"`
 	// The verdict on the first copy that was not placed, or on the last copy if the step fits.
 	Verdict *Verdict `protobuf:"bytes,16,opt,name=verdict,proto3" json:"verdict,omitempty"`
-	// The parts of `title`: the kind of the item, of its controller or of the root group, its namespace and its name.
-	Kind      string `protobuf:"bytes,17,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The kind in `title`: that of the item, of its controller or of the root group.
+	Kind string `protobuf:"bytes,17,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The namespace in `title`.
 	Namespace string `protobuf:"bytes,18,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Name      string `protobuf:"bytes,19,opt,name=name,proto3" json:"name,omitempty"`
+	// The name in `title`.
+	Name string `protobuf:"bytes,19,opt,name=name,proto3" json:"name,omitempty"`
 	// With `remedies`, why the next Pod does not fit.
 	Cause *Cause `protobuf:"bytes,30,opt,name=cause,proto3" json:"cause,omitempty"`
 	// The kinds of the objects that `caveats` call missing.
@@ -1031,8 +1046,9 @@ func (x *SimulationResult) GetForecast() *Forecast {
 
 // How a rollout or a drain ends for one workload.
 type Forecast struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Outcome ForecastOutcome        `protobuf:"varint,1,opt,name=outcome,proto3,enum=berth.v1.ForecastOutcome" json:"outcome,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Whether the rollout or the drain completes.
+	Outcome ForecastOutcome `protobuf:"varint,1,opt,name=outcome,proto3,enum=berth.v1.ForecastOutcome" json:"outcome,omitempty"`
 	// What blocks it, or may. The reason is one of SimulationResult, or DisruptionBudget, JobFails, NoController,
 	// NodeUnreachable, OutdatedPod, Paused, PodNotReady, PodReturns, UnfinishedRollout, UpdateRefused or VolumeInUse.
 	Verdict *Verdict `protobuf:"bytes,2,opt,name=verdict,proto3" json:"verdict,omitempty"`
@@ -1111,8 +1127,9 @@ type Rollout struct {
 	ReplacesPods bool `protobuf:"varint,2,opt,name=replaces_pods,json=replacesPods,proto3" json:"replaces_pods,omitempty"`
 	// The number of available Pods that are as the manifest wants them when the rollout ends or gets stuck.
 	Updated int32 `protobuf:"varint,3,opt,name=updated,proto3" json:"updated,omitempty"`
-	// The limits of a rolling update, as numbers of Pods. Both are 0 for other strategies.
-	MaxSurge       int32 `protobuf:"varint,4,opt,name=max_surge,json=maxSurge,proto3" json:"max_surge,omitempty"`
+	// How many extra Pods a rolling update may create. 0 for other strategies.
+	MaxSurge int32 `protobuf:"varint,4,opt,name=max_surge,json=maxSurge,proto3" json:"max_surge,omitempty"`
+	// How many Pods a rolling update may leave unavailable. 0 for other strategies.
 	MaxUnavailable int32 `protobuf:"varint,5,opt,name=max_unavailable,json=maxUnavailable,proto3" json:"max_unavailable,omitempty"`
 	// If it gets stuck, the verdict on the Pod that it waits for.
 	Verdict       *Verdict `protobuf:"bytes,6,opt,name=verdict,proto3" json:"verdict,omitempty"`
@@ -1196,8 +1213,9 @@ func (x *Rollout) GetVerdict() *Verdict {
 type AddedCandidates struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the candidate that was copied.
-	Like  string `protobuf:"bytes,1,opt,name=like,proto3" json:"like,omitempty"`
-	Count int32  `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	Like string `protobuf:"bytes,1,opt,name=like,proto3" json:"like,omitempty"`
+	// The number of candidates that were created.
+	Count int32 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
 	// The number of DaemonSet Pods and static Pods on each copy.
 	DaemonPods    int32 `protobuf:"varint,3,opt,name=daemon_pods,json=daemonPods,proto3" json:"daemon_pods,omitempty"`
 	unknownFields protoimpl.UnknownFields

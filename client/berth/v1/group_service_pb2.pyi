@@ -81,17 +81,25 @@ class PlanGroupRequest(_message.Message):
     INLINE_GROUP_FIELD_NUMBER: _builtins.int
     READ_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def pod_group(self) -> _resources_pb2.ObjectKey: ...
+    def pod_group(self) -> _resources_pb2.ObjectKey:
+        """A PodGroup of the cluster."""
+
     @_builtins.property
-    def composite_pod_group(self) -> _resources_pb2.ObjectKey: ...
+    def composite_pod_group(self) -> _resources_pb2.ObjectKey:
+        """A CompositePodGroup of the cluster."""
+
     @_builtins.property
     def member(self) -> _resources_pb2.Item:
         """A Run or Pod of the cluster."""
 
     @_builtins.property
-    def inline_group(self) -> Global___InlineGroup: ...
+    def inline_group(self) -> Global___InlineGroup:
+        """A tree of groups that is given as manifests."""
+
     @_builtins.property
-    def read(self) -> _resources_pb2.ReadOptions: ...
+    def read(self) -> _resources_pb2.ReadOptions:
+        """The profile to use, and how fresh the server's view must be."""
+
     def __init__(
         self,
         *,
@@ -190,7 +198,9 @@ class PlanGroupResponse(_message.Message):
     message: _builtins.str
     """A human-readable explanation."""
     @_builtins.property
-    def snapshot(self) -> _resources_pb2.Snapshot: ...
+    def snapshot(self) -> _resources_pb2.Snapshot:
+        """The state of the cluster that the answer is based on."""
+
     @_builtins.property
     def root(self) -> Global___GroupResult:
         """The results for the root group and its descendants. Unset when the outcome is HELD or POD_GROUP_ERROR."""
@@ -243,23 +253,27 @@ class GroupResult(_message.Message):
     kind: _builtins.str
     """PodGroup or CompositePodGroup."""
     namespace: _builtins.str
+    """The group's namespace."""
     name: _builtins.str
+    """The group's name."""
     uid: _builtins.str
     """Empty for an inline group that does not exist."""
     outcome: Global___GroupOutcome.ValueType
+    """Whether the group can be placed."""
     message: _builtins.str
     """The message of the condition that the group would get."""
     minimum: _builtins.int
     """minCount or minGroupCount; 1 for the basic policy."""
     scheduled: _builtins.int
-    """The members of the subtree that are already assigned or reserved. `pending` counts the members that wait, and
-    `placed` counts the waiting members that this decision places.
-    """
+    """The members of the subtree that are already assigned or reserved."""
     pending: _builtins.int
+    """The members of the subtree that wait."""
     placed: _builtins.int
+    """The waiting members that this decision places."""
     topology_key: _builtins.str
-    """The label key of the group's topology constraint, if any. `domain` is the label value that was chosen."""
+    """The label key of the group's topology constraint, if any."""
     domain: _builtins.str
+    """The value of `topology_key` that was chosen."""
     search: _builtins.str
     """How the search for another placement ended, if there was one and it found none. `message` ends with this text."""
     @_builtins.property
@@ -328,9 +342,11 @@ class DomainResult(_message.Message):
     value: _builtins.str
     """The value of the topology label."""
     outcome: Global___GroupOutcome.ValueType
+    """Whether the group can be placed in this domain."""
     placed: _builtins.int
     """How many members fit in this domain."""
     message: _builtins.str
+    """Why the group does not fit here, if it does not."""
     score: _builtins.int
     """From 0 to 200; the domain with the highest score is chosen. Set only if the group fits in several domains."""
     blocking_group: _builtins.str
@@ -426,10 +442,13 @@ class MemberResult(_message.Message):
     scheduled: _builtins.bool
     """True if the member is already assigned or reserved on the candidate."""
     message: _builtins.str
+    """Why the member has no candidate, or what its bind waits for."""
     reserved: _builtins.bool
     """True if a `scheduled` member is only reserved, and not bound yet. If its bind waits for a claim, `message` says so."""
     @_builtins.property
-    def item(self) -> _resources_pb2.ObjectKey: ...
+    def item(self) -> _resources_pb2.ObjectKey:
+        """The member."""
+
     @_builtins.property
     def candidate(self) -> _resources_pb2.CandidateRef:
         """The candidate that the member is on or would go to. If unset, `message` has the reason."""
@@ -483,17 +502,25 @@ class ReserveGroupRequest(_message.Message):
     brief: _builtins.bool
     """Omit `plan.root` and `reservations`. For a large gang, building them takes longer than the decision."""
     @_builtins.property
-    def pod_group(self) -> _resources_pb2.ObjectKey: ...
+    def pod_group(self) -> _resources_pb2.ObjectKey:
+        """A PodGroup of the cluster."""
+
     @_builtins.property
-    def composite_pod_group(self) -> _resources_pb2.ObjectKey: ...
+    def composite_pod_group(self) -> _resources_pb2.ObjectKey:
+        """A CompositePodGroup of the cluster."""
+
     @_builtins.property
-    def member(self) -> _resources_pb2.Item: ...
+    def member(self) -> _resources_pb2.Item:
+        """A Run or Pod that belongs to the tree."""
+
     @_builtins.property
     def hold(self) -> _duration_pb2.Duration:
         """How long the reservations are held. Defaults to 30 s; at most 120 s."""
 
     @_builtins.property
-    def read(self) -> _resources_pb2.ReadOptions: ...
+    def read(self) -> _resources_pb2.ReadOptions:
+        """The profile to use, and how fresh the server's view must be."""
+
     def __init__(
         self,
         *,
@@ -574,11 +601,17 @@ class BindGroupRequest(_message.Message):
     attempt_id: _builtins.str
     """The attempt of QueueService.Pop that this call belongs to, if any."""
     @_builtins.property
-    def pod_group(self) -> _resources_pb2.ObjectKey: ...
+    def pod_group(self) -> _resources_pb2.ObjectKey:
+        """A PodGroup of the cluster."""
+
     @_builtins.property
-    def composite_pod_group(self) -> _resources_pb2.ObjectKey: ...
+    def composite_pod_group(self) -> _resources_pb2.ObjectKey:
+        """A CompositePodGroup of the cluster."""
+
     @_builtins.property
-    def member(self) -> _resources_pb2.Item: ...
+    def member(self) -> _resources_pb2.Item:
+        """A Run or Pod that belongs to the tree."""
+
     def __init__(
         self,
         *,
@@ -611,7 +644,9 @@ class BindGroupResponse(_message.Message):
     failed: _builtins.int
     """The number of members with a `failure`."""
     @_builtins.property
-    def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MemberBinding]: ...
+    def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MemberBinding]:
+        """The result of each member's bind."""
+
     def __init__(
         self,
         *,
@@ -639,11 +674,17 @@ class MemberBinding(_message.Message):
     kind: _builtins.str
     """Run or Pod."""
     @_builtins.property
-    def item(self) -> _resources_pb2.ObjectKey: ...
+    def item(self) -> _resources_pb2.ObjectKey:
+        """The member."""
+
     @_builtins.property
-    def bound(self) -> _placement_service_pb2.BindResponse: ...
+    def bound(self) -> _placement_service_pb2.BindResponse:
+        """The member is assigned."""
+
     @_builtins.property
-    def failure(self) -> _placement_service_pb2.Failure: ...
+    def failure(self) -> _placement_service_pb2.Failure:
+        """The error of the member's bind."""
+
     def __init__(
         self,
         *,
@@ -678,11 +719,17 @@ class ReleaseGroupRequest(_message.Message):
     only_own: _builtins.bool
     """Never release the hold of another owner, even if the caller has the right to delete reservations."""
     @_builtins.property
-    def pod_group(self) -> _resources_pb2.ObjectKey: ...
+    def pod_group(self) -> _resources_pb2.ObjectKey:
+        """A PodGroup of the cluster."""
+
     @_builtins.property
-    def composite_pod_group(self) -> _resources_pb2.ObjectKey: ...
+    def composite_pod_group(self) -> _resources_pb2.ObjectKey:
+        """A CompositePodGroup of the cluster."""
+
     @_builtins.property
-    def member(self) -> _resources_pb2.Item: ...
+    def member(self) -> _resources_pb2.Item:
+        """A Run or Pod that belongs to the tree."""
+
     def __init__(
         self,
         *,

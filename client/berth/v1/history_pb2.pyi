@@ -118,6 +118,7 @@ class WatchDecisionsResponse(_message.Message):
     RESUME_ID_FIELD_NUMBER: _builtins.int
     MISSED_FIELD_NUMBER: _builtins.int
     type: Global___WatchEventType.ValueType
+    """What this event reports."""
     resume_id: _builtins.str
     """Pass it as `since_id` to continue after this message."""
     missed: _builtins.int
@@ -170,11 +171,15 @@ class Decision(_message.Message):
     owner: _builtins.str
     """`driver`, or the caller that requested the decision."""
     profile: _builtins.str
+    """The profile whose plugins were used."""
     outcome: Global___DecisionOutcome.ValueType
+    """What was decided."""
     victim_count: _builtins.int
     """The number of victims, including those that are not listed."""
     @_builtins.property
-    def decided_at(self) -> _timestamp_pb2.Timestamp: ...
+    def decided_at(self) -> _timestamp_pb2.Timestamp:
+        """When the decision was made."""
+
     @_builtins.property
     def key(self) -> _resources_pb2.ObjectKey:
         """The item, or the root of the tree."""
@@ -234,8 +239,11 @@ class DecidedVictim(_message.Message):
     kind: _builtins.str
     """Run or Pod."""
     namespace: _builtins.str
+    """The victim's namespace."""
     name: _builtins.str
+    """The victim's name."""
     uid: _builtins.str
+    """The victim's UID."""
     candidate: _builtins.str
     """The name of its Node or Runtime Pod."""
     def __init__(
@@ -268,9 +276,13 @@ class DecidedPlacement(_message.Message):
     kind: _builtins.str
     """Run or Pod."""
     name: _builtins.str
+    """The item's name."""
     uid: _builtins.str
+    """The item's UID."""
     @_builtins.property
-    def candidate(self) -> _resources_pb2.CandidateRef: ...
+    def candidate(self) -> _resources_pb2.CandidateRef:
+        """The Runtime Pod or Node that was reserved."""
+
     def __init__(
         self,
         *,

@@ -257,9 +257,13 @@ class RunSummary(_message.Message):
     PRIORITY_FIELD_NUMBER: _builtins.int
     SHARE_FIELD_NUMBER: _builtins.int
     runtime: _builtins.str
+    """The runtime that the Run asks for."""
     phase: _builtins.str
+    """The Run's phase, such as Pending."""
     attempt: _builtins.int
+    """The Run's `status.attempt`, which counts executions and not scheduling attempts."""
     message: _builtins.str
+    """The message of the Run's status."""
     fault: _builtins.str
     """Set if the spec is invalid or unsupported: a reason such as InvalidResources or UnsupportedField."""
     priority: _builtins.int
@@ -275,9 +279,13 @@ class RunSummary(_message.Message):
         """Set while the Run is assigned."""
 
     @_builtins.property
-    def requests(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]: ...
+    def requests(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """The amounts that the Run needs, by resource."""
+
     @_builtins.property
-    def created_at(self) -> _timestamp_pb2.Timestamp: ...
+    def created_at(self) -> _timestamp_pb2.Timestamp:
+        """When the Run was created."""
+
     def __init__(
         self,
         *,
@@ -312,7 +320,9 @@ class ListRunsResponse(_message.Message):
     next_page_token: _builtins.str
     """Empty on the last page."""
     @_builtins.property
-    def runs(self) -> _containers.RepeatedCompositeFieldContainer[Global___RunSummary]: ...
+    def runs(self) -> _containers.RepeatedCompositeFieldContainer[Global___RunSummary]:
+        """The Runs of this page."""
+
     def __init__(
         self,
         *,
@@ -416,7 +426,9 @@ class PodSummary(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     FAULT_FIELD_NUMBER: _builtins.int
     phase: _builtins.str
+    """The Pod's phase, such as Pending."""
     priority: _builtins.int
+    """The Pod's priority. A higher one goes first."""
     message: _builtins.str
     """The message of the Pod's PodScheduled condition."""
     fault: _builtins.str
@@ -434,7 +446,9 @@ class PodSummary(_message.Message):
         """The Pod's effective requests: cpu in millicores, everything else in whole units."""
 
     @_builtins.property
-    def created_at(self) -> _timestamp_pb2.Timestamp: ...
+    def created_at(self) -> _timestamp_pb2.Timestamp:
+        """When the Pod was created."""
+
     def __init__(
         self,
         *,
@@ -466,7 +480,9 @@ class ListPodsResponse(_message.Message):
     next_page_token: _builtins.str
     """Empty on the last page."""
     @_builtins.property
-    def pods(self) -> _containers.RepeatedCompositeFieldContainer[Global___PodSummary]: ...
+    def pods(self) -> _containers.RepeatedCompositeFieldContainer[Global___PodSummary]:
+        """The Pods of this page."""
+
     def __init__(
         self,
         *,
@@ -544,6 +560,7 @@ class GroupSummary(_message.Message):
     kind: _builtins.str
     """PodGroup or CompositePodGroup."""
     state: Global___GroupState.ValueType
+    """How far the group's scheduling has got."""
     message: _builtins.str
     """Human-readable details of the state."""
     gang: _builtins.bool
@@ -551,16 +568,17 @@ class GroupSummary(_message.Message):
     minimum: _builtins.int
     """minCount or minGroupCount; 1 for the basic policy."""
     assigned: _builtins.int
-    """The assigned members of the subtree. `reserved` and `pending` count its other members. Members that have ended are
-    not counted.
-    """
+    """The assigned members of the subtree. Members that have ended are not counted."""
     reserved: _builtins.int
+    """The members of the subtree that are reserved, and not yet assigned."""
     pending: _builtins.int
+    """The members of the subtree that wait."""
     topology_key: _builtins.str
     """The label key of the group's topology constraint, if any."""
     parent: _builtins.str
     """The name of the parent CompositePodGroup, or empty for a root."""
     priority: _builtins.int
+    """The group's priority. A higher one goes first."""
     @_builtins.property
     def key(self) -> _resources_pb2.ObjectKey:
         """Its `min_resource_version` is the resourceVersion that the server has seen."""
@@ -570,7 +588,9 @@ class GroupSummary(_message.Message):
         """How long the group has been in that state. Set only if a status condition records the time."""
 
     @_builtins.property
-    def created_at(self) -> _timestamp_pb2.Timestamp: ...
+    def created_at(self) -> _timestamp_pb2.Timestamp:
+        """When the group was created."""
+
     def __init__(
         self,
         *,
@@ -608,7 +628,9 @@ class ListGroupsResponse(_message.Message):
     next_page_token: _builtins.str
     """Empty on the last page."""
     @_builtins.property
-    def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupSummary]: ...
+    def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupSummary]:
+        """The groups of this page."""
+
     def __init__(
         self,
         *,
@@ -684,6 +706,7 @@ class ResourceUse(_message.Message):
     CAPACITY_FIELD_NUMBER: _builtins.int
     USED_FIELD_NUMBER: _builtins.int
     capacity: _builtins.int
+    """The total amount, used or not."""
     used: _builtins.int
     """Active plus reserved use. It saturates at 2^62."""
     def __init__(
@@ -762,12 +785,15 @@ class CandidateSummary(_message.Message):
     STATE_FIELD_NUMBER: _builtins.int
     NEXT_STEP_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
+    """The namespace of a Runtime Pod. Empty for a Node."""
     runtime: _builtins.str
+    """The runtime of a Runtime Pod."""
     available: _builtins.bool
     """True if the candidate's own state allows it to take items."""
     reason: _builtins.str
     """Why the candidate is not available, such as StaleHeartbeat."""
     node: _builtins.str
+    """The Node that a Runtime Pod runs on."""
     overcommitted: _builtins.bool
     """True if the use of some resource exceeds the capacity."""
     kind: _builtins.str
@@ -779,9 +805,13 @@ class CandidateSummary(_message.Message):
     next_step: _builtins.str
     """What to do about a Runtime Pod's `reason` or `state`, in whole sentences."""
     @_builtins.property
-    def candidate(self) -> _resources_pb2.CandidateRef: ...
+    def candidate(self) -> _resources_pb2.CandidateRef:
+        """The Runtime Pod or Node."""
+
     @_builtins.property
-    def resources(self) -> _containers.MessageMap[_builtins.str, Global___ResourceUse]: ...
+    def resources(self) -> _containers.MessageMap[_builtins.str, Global___ResourceUse]:
+        """Capacity and use, by resource."""
+
     @_builtins.property
     def labels(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """Set only with `include_labels`."""
@@ -827,7 +857,9 @@ class ListCandidatesResponse(_message.Message):
     next_page_token: _builtins.str
     """Empty on the last page."""
     @_builtins.property
-    def candidates(self) -> _containers.RepeatedCompositeFieldContainer[Global___CandidateSummary]: ...
+    def candidates(self) -> _containers.RepeatedCompositeFieldContainer[Global___CandidateSummary]:
+        """The candidates of this page."""
+
     def __init__(
         self,
         *,
@@ -934,7 +966,9 @@ class RuntimeSummary(_message.Message):
     SHARES_FIELD_NUMBER: _builtins.int
     SHARE_COUNT_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
+    """The runtime's namespace."""
     name: _builtins.str
+    """The runtime's name."""
     pods: _builtins.int
     """The number of Runtime Pods, in any state."""
     share_count: _builtins.int
@@ -1102,14 +1136,17 @@ class RuntimeShare(_message.Message):
     placed: _builtins.int
     """The number of its Runs that are assigned or reserved."""
     waiting: _builtins.int
-    """As in RuntimeBacklog, and so are `oldest_wait` and `blocked`."""
+    """As in RuntimeBacklog, for this team's Runs."""
     blocked: _builtins.int
+    """As in RuntimeBacklog, for this team's Runs."""
     @_builtins.property
     def used(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
         """What those Runs use. A session uses all of its Pod."""
 
     @_builtins.property
-    def oldest_wait(self) -> _duration_pb2.Duration: ...
+    def oldest_wait(self) -> _duration_pb2.Duration:
+        """As in RuntimeBacklog, for this team's Runs."""
+
     def __init__(
         self,
         *,
@@ -1139,7 +1176,9 @@ class ListRuntimesResponse(_message.Message):
     next_page_token: _builtins.str
     """Empty on the last page."""
     @_builtins.property
-    def runtimes(self) -> _containers.RepeatedCompositeFieldContainer[Global___RuntimeSummary]: ...
+    def runtimes(self) -> _containers.RepeatedCompositeFieldContainer[Global___RuntimeSummary]:
+        """The pools of this page."""
+
     def __init__(
         self,
         *,
@@ -1199,7 +1238,9 @@ class ListReservationsResponse(_message.Message):
     next_page_token: _builtins.str
     """Empty on the last page."""
     @_builtins.property
-    def reservations(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.Reservation]: ...
+    def reservations(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.Reservation]:
+        """The reservations of this page."""
+
     def __init__(
         self,
         *,
@@ -1277,6 +1318,7 @@ class PendingItem(_message.Message):
     SHARE_FIELD_NUMBER: _builtins.int
     BEHIND_FIELD_NUMBER: _builtins.int
     state: Global___PendingState.ValueType
+    """The part of the queue that the entry is in."""
     position: _builtins.int
     """The position among all entries in the same state, starting at 1."""
     attempts: _builtins.int
@@ -1300,7 +1342,9 @@ class PendingItem(_message.Message):
     own team uses 95% of the pool's slots, the other 5%)". Empty if nothing does.
     """
     @_builtins.property
-    def item(self) -> _resources_pb2.ObjectKey: ...
+    def item(self) -> _resources_pb2.ObjectKey:
+        """The item, or the root of a tree of groups."""
+
     @_builtins.property
     def reasons(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The rejection reasons of the last attempt, most frequent first."""
@@ -1356,7 +1400,9 @@ class ListPendingResponse(_message.Message):
     next_page_token: _builtins.str
     """Empty on the last page."""
     @_builtins.property
-    def items(self) -> _containers.RepeatedCompositeFieldContainer[Global___PendingItem]: ...
+    def items(self) -> _containers.RepeatedCompositeFieldContainer[Global___PendingItem]:
+        """The entries of this page."""
+
     def __init__(
         self,
         *,
@@ -1383,9 +1429,13 @@ class ExplainRequest(_message.Message):
     matrix_rows: _builtins.int
     """How many candidates the matrix shows, at most 1000. If 0, the response has no matrix."""
     @_builtins.property
-    def item(self) -> _resources_pb2.Item: ...
+    def item(self) -> _resources_pb2.Item:
+        """The Run or Pod to explain."""
+
     @_builtins.property
-    def read(self) -> _resources_pb2.ReadOptions: ...
+    def read(self) -> _resources_pb2.ReadOptions:
+        """The profile to use, and how fresh the server's view must be."""
+
     def __init__(
         self,
         *,
@@ -1412,12 +1462,15 @@ class QueuePlace(_message.Message):
     POOL_OF_FIELD_NUMBER: _builtins.int
     WAIT_DETAIL_FIELD_NUMBER: _builtins.int
     of: _builtins.int
-    """The number of entries in the item's state. `pool_of` counts those that are also in its pool."""
+    """The number of entries in the item's state."""
     pool_of: _builtins.int
+    """The number of entries in the item's state that are also in its pool."""
     wait_detail: _builtins.str
     """What holds the entry back: the item's `message`, without the rejections with which that of a preemptor begins."""
     @_builtins.property
-    def item(self) -> Global___PendingItem: ...
+    def item(self) -> Global___PendingItem:
+        """The item's entry in the queue."""
+
     def __init__(
         self,
         *,
@@ -1445,8 +1498,11 @@ class MatrixRow(_message.Message):
     SCORES_FIELD_NUMBER: _builtins.int
     TOTAL_FIELD_NUMBER: _builtins.int
     total: _builtins.int
+    """The sum of the weighted scores."""
     @_builtins.property
-    def candidate(self) -> _resources_pb2.CandidateRef: ...
+    def candidate(self) -> _resources_pb2.CandidateRef:
+        """The Runtime Pod or Node."""
+
     @_builtins.property
     def rejections(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.Rejection]:
         """The rejections of all filters, not only of the first. Empty if the candidate is feasible."""
@@ -1485,10 +1541,12 @@ class Matrix(_message.Message):
     """How many candidates are not shown."""
     @_builtins.property
     def filters(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The filter plugins, in the order in which they run. `scores` lists the score plugins in the same way."""
+        """The filter plugins, in the order in which they run."""
 
     @_builtins.property
-    def scores(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def scores(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The score plugins, in the order in which they run."""
+
     @_builtins.property
     def rows(self) -> _containers.RepeatedCompositeFieldContainer[Global___MatrixRow]:
         """Feasible candidates come first, best first. The others follow, fewest rejections first."""
@@ -1547,7 +1605,9 @@ class ExplainResponse(_message.Message):
         """The result of a dry run of Plan on the same state."""
 
     @_builtins.property
-    def created_at(self) -> _timestamp_pb2.Timestamp: ...
+    def created_at(self) -> _timestamp_pb2.Timestamp:
+        """When the item was created."""
+
     @_builtins.property
     def now(self) -> _timestamp_pb2.Timestamp:
         """The time to compute ages from. For a cluster loaded from files, this is that cluster's fixed time."""
@@ -1643,11 +1703,13 @@ class Report(_message.Message):
     COUNT_FIELD_NUMBER: _builtins.int
     AGE_FIELD_NUMBER: _builtins.int
     meaning: Global___ReportMeaning.ValueType
+    """What the report means for the workload."""
     source: _builtins.str
     """The program, such as `kubelet` or `karpenter`. Empty if it gave no name."""
     kind: _builtins.str
     """The kind of the object that it is about, which is in the namespace of the answer."""
     name: _builtins.str
+    """The name of the object that it is about."""
     reason: _builtins.str
     """The program's own word, such as `FailedMount`."""
     message: _builtins.str
@@ -1687,7 +1749,9 @@ class NearestCandidate(_message.Message):
     CANDIDATE_FIELD_NUMBER: _builtins.int
     REASONS_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def candidate(self) -> _resources_pb2.CandidateRef: ...
+    def candidate(self) -> _resources_pb2.CandidateRef:
+        """The Runtime Pod or Node."""
+
     @_builtins.property
     def reasons(self) -> _containers.RepeatedCompositeFieldContainer[_resources_pb2.ReasonCount]:
         """One entry for each filter that rejects the candidate. `nearest_miss` names the label, taint or amount at fault."""
@@ -1728,7 +1792,9 @@ class ExplainPendingRequest(_message.Message):
     max_names: _builtins.int
     """How many items and workloads each cause names. Defaults to 100; at most 1000."""
     @_builtins.property
-    def read(self) -> _resources_pb2.ReadOptions: ...
+    def read(self) -> _resources_pb2.ReadOptions:
+        """The profile to use, and how fresh the server's view must be."""
+
     def __init__(
         self,
         *,
@@ -1757,9 +1823,11 @@ class PendingWorkload(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     COUNT_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
+    """The workload's namespace."""
     kind: _builtins.str
     """The top-level controller, such as Deployment. An item without a controller is its own workload."""
     name: _builtins.str
+    """The workload's name."""
     count: _builtins.int
     """The number of its items that wait for this cause."""
     def __init__(
@@ -1852,16 +1920,21 @@ class Stalled(_message.Message):
     WANTED_FIELD_NUMBER: _builtins.int
     REPORTS_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
+    """The namespace of the workload or Pod."""
     kind: _builtins.str
     """Pod, or the kind of the top-level controller."""
     name: _builtins.str
+    """The name of the workload or Pod."""
     missing: _builtins.int
-    """For a workload, the number of Pods that its controller has not created, and the number that it wants.
-    Both are 0 for a workload without Pods that Berth knows only from reports.
+    """For a workload, the number of Pods that its controller has not created.
+    Like `wanted`, it is 0 for a workload without Pods that Berth knows only from reports.
     """
     wanted: _builtins.int
+    """For a workload, the number of Pods that its controller wants."""
     @_builtins.property
-    def cause(self) -> _resources_pb2.Cause: ...
+    def cause(self) -> _resources_pb2.Cause:
+        """Why it waits."""
+
     @_builtins.property
     def reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___Report]:
         """What other programs say about the workload and its controller."""
@@ -1912,6 +1985,7 @@ class ExplainPendingResponse(_message.Message):
     incomplete: _builtins.bool
     """Whether `pending` may be too low, because Pods were not looked at or the namespace does not exist. `notes` says why."""
     stalled_count: _builtins.int
+    """The number of stalled workloads and Pods, including those that `stalled` leaves out."""
     unready: _builtins.int
     """The number of those Pods, including those of the causes that are left out."""
     restarted: _builtins.int
@@ -1936,7 +2010,7 @@ class ExplainPendingResponse(_message.Message):
 
     @_builtins.property
     def stalled(self) -> _containers.RepeatedCompositeFieldContainer[Global___Stalled]:
-        """Up to `max_names`, workloads first. `stalled_count` includes those that are left out."""
+        """Up to `max_names`, workloads first."""
 
     @_builtins.property
     def unready_causes(self) -> _containers.RepeatedCompositeFieldContainer[Global___PendingCause]:
@@ -2093,10 +2167,13 @@ class PluginInfo(_message.Message):
     WEIGHT_FIELD_NUMBER: _builtins.int
     ARGUMENTS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
+    """The plugin's name."""
     weight: _builtins.int
     """The weight of the plugin's score, or 0 if it does not score."""
     @_builtins.property
-    def arguments(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+    def arguments(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The plugin's settings in this profile, by name."""
+
     def __init__(
         self,
         *,
@@ -2121,6 +2198,7 @@ class ProfileInfo(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     PLUGINS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
+    """The name by which a request selects the profile."""
     @_builtins.property
     def plugins(self) -> _containers.RepeatedCompositeFieldContainer[Global___PluginInfo]:
         """In the order in which they run."""
@@ -2153,9 +2231,11 @@ class ViewInfo(_message.Message):
     ABSENT_FIELD_NUMBER: _builtins.int
     LIMITATION_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
+    """The kind of the objects, such as Pod."""
     objects: _builtins.int
     """The number of objects that the server knows of, including those that it cannot decode."""
     resource_version: _builtins.str
+    """The resourceVersion that the view has reached."""
     undecodable: _builtins.int
     """The number of objects whose current version cannot be decoded. The server logs their names and keeps the last good
     version of each, if any.
@@ -2168,7 +2248,9 @@ class ViewInfo(_message.Message):
     limitation: _builtins.str
     """With `Forbidden`, `OtherVersion` or `Unavailable`, what the server cannot do without the kind."""
     @_builtins.property
-    def age(self) -> _duration_pb2.Duration: ...
+    def age(self) -> _duration_pb2.Duration:
+        """The time since the view was last known to be up to date."""
+
     def __init__(
         self,
         *,
@@ -2228,10 +2310,15 @@ class GetServerInfoResponse(_message.Message):
     REVISION_FIELD_NUMBER: _builtins.int
     FOUR_CALLS_FIELD_NUMBER: _builtins.int
     version: _builtins.str
+    """The server's version of Berth."""
     instance: _builtins.str
+    """Identifies the server process, as in Snapshot."""
     leader: _builtins.bool
+    """True if this replica is the one that schedules."""
     synced: _builtins.bool
+    """True once the server has loaded the cluster's objects."""
     generation: _builtins.int
+    """The current generation of the server's state, as in Snapshot."""
     brake: _builtins.str
     """Why the driver has stopped taking items, if it has."""
     revision: _builtins.str
@@ -2239,9 +2326,13 @@ class GetServerInfoResponse(_message.Message):
     four_calls: _builtins.bool
     """Whether Filter and Reserve take an `attempt_id`. False for a server before 0.7."""
     @_builtins.property
-    def views(self) -> _containers.RepeatedCompositeFieldContainer[Global___ViewInfo]: ...
+    def views(self) -> _containers.RepeatedCompositeFieldContainer[Global___ViewInfo]:
+        """The state of the view of each kind."""
+
     @_builtins.property
-    def profiles(self) -> _containers.RepeatedCompositeFieldContainer[Global___ProfileInfo]: ...
+    def profiles(self) -> _containers.RepeatedCompositeFieldContainer[Global___ProfileInfo]:
+        """The profiles that a request may name."""
+
     @_builtins.property
     def counts(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
         """Named counts: candidates, runs, reservations, overcommitted_candidates, uncompiled_terms, ..."""
@@ -2251,7 +2342,9 @@ class GetServerInfoResponse(_message.Message):
         """For a cluster loaded from files, the time against which freshness is evaluated."""
 
     @_builtins.property
-    def cluster(self) -> Global___ClusterInfo: ...
+    def cluster(self) -> Global___ClusterInfo:
+        """The cluster that the server answers about."""
+
     def __init__(
         self,
         *,

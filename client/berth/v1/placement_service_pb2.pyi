@@ -495,7 +495,9 @@ class Fits(_message.Message):
     group: _builtins.str
     """The item's group, if it has one. A member is only placed together with its group."""
     @_builtins.property
-    def candidate(self) -> _resources_pb2.CandidateRef: ...
+    def candidate(self) -> _resources_pb2.CandidateRef:
+        """Where the item would go."""
+
     @_builtins.property
     def reservation(self) -> _resources_pb2.Reservation:
         """The item's existing reservation, of any owner. The dry run does not count it as used capacity."""
@@ -553,10 +555,13 @@ class Ineligible(_message.Message):
     UNTIL_FIELD_NUMBER: _builtins.int
     DETAIL_FIELD_NUMBER: _builtins.int
     why: Global___IneligibleReason.ValueType
+    """What keeps the item from being scheduled."""
     detail: _builtins.str
     """Details, such as the path and value of an unsupported field."""
     @_builtins.property
-    def until(self) -> _timestamp_pb2.Timestamp: ...
+    def until(self) -> _timestamp_pb2.Timestamp:
+        """For a Run that waits for a retry, when the delay ends."""
+
     def __init__(
         self,
         *,
@@ -580,7 +585,9 @@ class AlreadyAssigned(_message.Message):
 
     CANDIDATE_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def candidate(self) -> _resources_pb2.CandidateRef: ...
+    def candidate(self) -> _resources_pb2.CandidateRef:
+        """The Runtime Pod or Node that has the item."""
+
     def __init__(
         self,
         *,
@@ -602,7 +609,9 @@ class Invalid(_message.Message):
 
     VIOLATIONS_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def violations(self) -> _containers.RepeatedCompositeFieldContainer[Global___Violation]: ...
+    def violations(self) -> _containers.RepeatedCompositeFieldContainer[Global___Violation]:
+        """The errors in the spec."""
+
     def __init__(
         self,
         *,
@@ -630,6 +639,7 @@ class Violation(_message.Message):
     field: _builtins.str
     """The path of the field, such as spec.resources.requests.gpu."""
     message: _builtins.str
+    """What is wrong with the field."""
     def __init__(
         self,
         *,
@@ -680,19 +690,33 @@ class PlanResponse(_message.Message):
         """Up to 3 candidates, best first. Set only for dry runs, because ranking costs more than choosing one candidate."""
 
     @_builtins.property
-    def reserved(self) -> _resources_pb2.Reservation: ...
+    def reserved(self) -> _resources_pb2.Reservation:
+        """The item fits, and this call has reserved its place. Bind it next."""
+
     @_builtins.property
-    def fits(self) -> Global___Fits: ...
+    def fits(self) -> Global___Fits:
+        """The item fits, and this dry run has reserved nothing."""
+
     @_builtins.property
-    def unschedulable(self) -> Global___Unschedulable: ...
+    def unschedulable(self) -> Global___Unschedulable:
+        """No candidate can take the item. `diagnosis` says why."""
+
     @_builtins.property
-    def ineligible(self) -> Global___Ineligible: ...
+    def ineligible(self) -> Global___Ineligible:
+        """The item is not being scheduled."""
+
     @_builtins.property
-    def already_reserved(self) -> _resources_pb2.Reservation: ...
+    def already_reserved(self) -> _resources_pb2.Reservation:
+        """The reservation that the item had before this call."""
+
     @_builtins.property
-    def already_assigned(self) -> Global___AlreadyAssigned: ...
+    def already_assigned(self) -> Global___AlreadyAssigned:
+        """The item is assigned already."""
+
     @_builtins.property
-    def invalid(self) -> Global___Invalid: ...
+    def invalid(self) -> Global___Invalid:
+        """The item's spec is invalid."""
+
     @_builtins.property
     def verdict(self) -> _resources_pb2.Verdict:
         """Whether the item would be placed and, if not, why."""
@@ -788,8 +812,11 @@ class Failure(_message.Message):
     reason: _builtins.str
     """ErrorInfo.reason."""
     message: _builtins.str
+    """The error in words."""
     @_builtins.property
-    def metadata(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+    def metadata(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """ErrorInfo.metadata."""
+
     def __init__(
         self,
         *,
@@ -815,9 +842,13 @@ class PlanBatchResult(_message.Message):
     RESPONSE_FIELD_NUMBER: _builtins.int
     FAILURE_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def response(self) -> Global___PlanResponse: ...
+    def response(self) -> Global___PlanResponse:
+        """What Plan would have returned."""
+
     @_builtins.property
-    def failure(self) -> Global___Failure: ...
+    def failure(self) -> Global___Failure:
+        """The error with which Plan would have failed."""
+
     def __init__(
         self,
         *,
@@ -842,7 +873,9 @@ class PlanBatchResponse(_message.Message):
 
     RESULTS_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___PlanBatchResult]: ...
+    def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___PlanBatchResult]:
+        """The results, in the order of the request's plans."""
+
     def __init__(
         self,
         *,
@@ -976,7 +1009,9 @@ class RenewReservationResponse(_message.Message):
 
     RESERVATION_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def reservation(self) -> _resources_pb2.Reservation: ...
+    def reservation(self) -> _resources_pb2.Reservation:
+        """The reservation after the renewal."""
+
     def __init__(
         self,
         *,
@@ -1024,7 +1059,9 @@ class GetReservationResponse(_message.Message):
 
     RESERVATION_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def reservation(self) -> _resources_pb2.Reservation: ...
+    def reservation(self) -> _resources_pb2.Reservation:
+        """The reservation as it is now."""
+
     def __init__(
         self,
         *,
@@ -1046,7 +1083,9 @@ class RenewReservationsRequest(_message.Message):
 
     RENEWALS_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def renewals(self) -> _containers.RepeatedCompositeFieldContainer[Global___Renewal]: ...
+    def renewals(self) -> _containers.RepeatedCompositeFieldContainer[Global___Renewal]:
+        """The reservations to extend."""
+
     def __init__(
         self,
         *,
@@ -1163,11 +1202,17 @@ class WaitForReservationRequest(_message.Message):
     known_reason: _builtins.str
     """The `reason` of the last answer, if any."""
     @_builtins.property
-    def item(self) -> _resources_pb2.Item: ...
+    def item(self) -> _resources_pb2.Item:
+        """A Run or Pod of the cluster."""
+
     @_builtins.property
-    def pod_group(self) -> _resources_pb2.ObjectKey: ...
+    def pod_group(self) -> _resources_pb2.ObjectKey:
+        """A PodGroup of the cluster."""
+
     @_builtins.property
-    def composite_pod_group(self) -> _resources_pb2.ObjectKey: ...
+    def composite_pod_group(self) -> _resources_pb2.ObjectKey:
+        """A CompositePodGroup of the cluster."""
+
     @_builtins.property
     def wait(self) -> _duration_pb2.Duration:
         """The longest wait. It also ends just before the call's deadline. Defaults to 30 s."""
@@ -1246,6 +1291,7 @@ class TransferReservationRequest(_message.Message):
     HOLD_FIELD_NUMBER: _builtins.int
     OWNER_TOKEN_FIELD_NUMBER: _builtins.int
     reservation_id: _builtins.str
+    """The reservation whose place is passed on."""
     owner_token: _builtins.str
     """Separates callers that use the same credentials. Use the same value to reserve, bind and release."""
     @_builtins.property
@@ -1280,7 +1326,9 @@ class TransferReservationResponse(_message.Message):
 
     RESERVATION_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def reservation(self) -> _resources_pb2.Reservation: ...
+    def reservation(self) -> _resources_pb2.Reservation:
+        """The reservation of the item that has taken the place."""
+
     def __init__(
         self,
         *,
@@ -1336,6 +1384,7 @@ class ReleaseResponse(_message.Message):
 
     RELEASED_FIELD_NUMBER: _builtins.int
     released: _builtins.bool
+    """False if there was no reservation to release."""
     def __init__(
         self,
         *,

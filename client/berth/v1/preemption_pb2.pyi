@@ -71,15 +71,25 @@ class PreviewPreemptionRequest(_message.Message):
     INLINE_GROUP_FIELD_NUMBER: _builtins.int
     READ_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def item(self) -> _resources_pb2.Item: ...
+    def item(self) -> _resources_pb2.Item:
+        """An existing or hypothetical Run or Pod."""
+
     @_builtins.property
-    def pod_group(self) -> _resources_pb2.ObjectKey: ...
+    def pod_group(self) -> _resources_pb2.ObjectKey:
+        """A PodGroup of the cluster."""
+
     @_builtins.property
-    def composite_pod_group(self) -> _resources_pb2.ObjectKey: ...
+    def composite_pod_group(self) -> _resources_pb2.ObjectKey:
+        """A CompositePodGroup of the cluster."""
+
     @_builtins.property
-    def inline_group(self) -> _group_service_pb2.InlineGroup: ...
+    def inline_group(self) -> _group_service_pb2.InlineGroup:
+        """A tree of groups that is given as manifests."""
+
     @_builtins.property
-    def read(self) -> _resources_pb2.ReadOptions: ...
+    def read(self) -> _resources_pb2.ReadOptions:
+        """The profile to use, and how fresh the server's view must be."""
+
     def __init__(
         self,
         *,
@@ -116,8 +126,11 @@ class Victim(_message.Message):
     kind: _builtins.str
     """Pod or Run."""
     namespace: _builtins.str
+    """The victim's namespace."""
     name: _builtins.str
+    """The victim's name."""
     uid: _builtins.str
+    """The victim's UID."""
     candidate: _builtins.str
     """The name of its Node or Runtime Pod."""
     priority: _builtins.int
@@ -157,7 +170,9 @@ class BrokenBudget(_message.Message):
     ALLOWED_FIELD_NUMBER: _builtins.int
     EVICTIONS_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
+    """The PodDisruptionBudget's namespace."""
     name: _builtins.str
+    """The PodDisruptionBudget's name."""
     allowed: _builtins.int
     """How many evictions the budget allows now."""
     evictions: _builtins.int
@@ -191,7 +206,9 @@ class PreemptorPlacement(_message.Message):
     kind: _builtins.str
     """Pod or Run."""
     namespace: _builtins.str
+    """The item's namespace."""
     name: _builtins.str
+    """The item's name."""
     candidate: _builtins.str
     """The name of the Node or Runtime Pod."""
     def __init__(
@@ -240,6 +257,7 @@ class PreviewPreemptionResponse(_message.Message):
     title: _builtins.str
     """A human-readable name for the preemptor, such as `PodGroup data/train`."""
     outcome: Global___PreemptionOutcome.ValueType
+    """Whether evictions are needed, and whether they would help."""
     reason: _builtins.str
     """Why the preemptor, or the surplus of a group, gets no capacity. See docs/api/PreviewPreemption.md."""
     message: _builtins.str
@@ -247,14 +265,19 @@ class PreviewPreemptionResponse(_message.Message):
     priority: _builtins.int
     """The preemptor's priority."""
     victim_count: _builtins.int
+    """The number of victims, including those that `victims` leaves out."""
     awaited_count: _builtins.int
+    """The number of awaited items, including those that `awaited` leaves out."""
     broken_budget_count: _builtins.int
+    """The number of such budgets, including those that `broken_budgets` leaves out."""
     budget_violations: _builtins.int
     """The number of evictions beyond a budget."""
     unplaced: _builtins.int
     """The number of waiting members that would still have no candidate."""
     @_builtins.property
-    def snapshot(self) -> _resources_pb2.Snapshot: ...
+    def snapshot(self) -> _resources_pb2.Snapshot:
+        """The state of the cluster that the answer is based on."""
+
     @_builtins.property
     def victims(self) -> _containers.RepeatedCompositeFieldContainer[Global___Victim]:
         """The items that would be evicted, by namespace and name."""
@@ -264,7 +287,9 @@ class PreviewPreemptionResponse(_message.Message):
         """The items that are terminating already, and whose capacity the preemptor needs."""
 
     @_builtins.property
-    def broken_budgets(self) -> _containers.RepeatedCompositeFieldContainer[Global___BrokenBudget]: ...
+    def broken_budgets(self) -> _containers.RepeatedCompositeFieldContainer[Global___BrokenBudget]:
+        """The PodDisruptionBudgets that the evictions would violate."""
+
     @_builtins.property
     def placements(self) -> _containers.RepeatedCompositeFieldContainer[Global___PreemptorPlacement]:
         """Where the waiting members would go. Empty in the result of a simulation, which has its own placements."""

@@ -233,8 +233,9 @@ class WatchQueueStatsResponse(_message.Message):
     DONE_FIELD_NUMBER: _builtins.int
     BRAKE_FIELD_NUMBER: _builtins.int
     popped: _builtins.int
-    """The attempts begun since the server started. `done` counts those that have ended."""
+    """The attempts begun since the server started."""
     done: _builtins.int
+    """The attempts that have ended since the server started."""
     brake: _builtins.str
     """Why the queue has paused handing out items, or empty if it has not."""
     @_builtins.property
@@ -306,15 +307,21 @@ class DriveCall(_message.Message):
         """The time limit, counted from when the server reads the call. Defaults to 30 s; at most 300 s."""
 
     @_builtins.property
-    def pop(self) -> Global___PopRequest: ...
+    def pop(self) -> Global___PopRequest:
+        """A call of Pop."""
+
     @_builtins.property
-    def done(self) -> Global___DoneRequest: ...
+    def done(self) -> Global___DoneRequest:
+        """A call of Done."""
+
     @_builtins.property
     def filter(self) -> _placement_service_pb2.FilterRequest:
         """Filters and Reserves with an `attempt_id` are decided in stream order, as such plans are."""
 
     @_builtins.property
-    def score(self) -> _placement_service_pb2.ScoreRequest: ...
+    def score(self) -> _placement_service_pb2.ScoreRequest:
+        """A call of Score."""
+
     @_builtins.property
     def plan(self) -> _placement_service_pb2.PlanRequest:
         """Adjacent plans in one message are decided one after another and answered together. Plans with an `attempt_id` are
@@ -322,11 +329,17 @@ class DriveCall(_message.Message):
         """
 
     @_builtins.property
-    def reserve(self) -> _placement_service_pb2.ReserveRequest: ...
+    def reserve(self) -> _placement_service_pb2.ReserveRequest:
+        """A call of Reserve."""
+
     @_builtins.property
-    def release(self) -> _placement_service_pb2.ReleaseRequest: ...
+    def release(self) -> _placement_service_pb2.ReleaseRequest:
+        """A call of Release."""
+
     @_builtins.property
-    def bind(self) -> _placement_service_pb2.BindRequest: ...
+    def bind(self) -> _placement_service_pb2.BindRequest:
+        """A call of Bind."""
+
     def __init__(
         self,
         *,
@@ -359,7 +372,9 @@ class DriveResponse(_message.Message):
 
     ANSWERS_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def answers(self) -> _containers.RepeatedCompositeFieldContainer[Global___DriveAnswer]: ...
+    def answers(self) -> _containers.RepeatedCompositeFieldContainer[Global___DriveAnswer]:
+        """The answers, which may come in another order than their calls."""
+
     def __init__(
         self,
         *,
@@ -399,21 +414,37 @@ class DriveAnswer(_message.Message):
         """The error that the RPC of the same name would have returned."""
 
     @_builtins.property
-    def pop(self) -> Global___PopResponse: ...
+    def pop(self) -> Global___PopResponse:
+        """The response of Pop."""
+
     @_builtins.property
-    def done(self) -> Global___DoneResponse: ...
+    def done(self) -> Global___DoneResponse:
+        """The response of Done."""
+
     @_builtins.property
-    def filter(self) -> _placement_service_pb2.FilterResponse: ...
+    def filter(self) -> _placement_service_pb2.FilterResponse:
+        """The response of Filter."""
+
     @_builtins.property
-    def score(self) -> _placement_service_pb2.ScoreResponse: ...
+    def score(self) -> _placement_service_pb2.ScoreResponse:
+        """The response of Score."""
+
     @_builtins.property
-    def plan(self) -> _placement_service_pb2.PlanResponse: ...
+    def plan(self) -> _placement_service_pb2.PlanResponse:
+        """The response of Plan."""
+
     @_builtins.property
-    def reserve(self) -> _placement_service_pb2.ReserveResponse: ...
+    def reserve(self) -> _placement_service_pb2.ReserveResponse:
+        """The response of Reserve."""
+
     @_builtins.property
-    def release(self) -> _placement_service_pb2.ReleaseResponse: ...
+    def release(self) -> _placement_service_pb2.ReleaseResponse:
+        """The response of Release."""
+
     @_builtins.property
-    def bind(self) -> _placement_service_pb2.BindResponse: ...
+    def bind(self) -> _placement_service_pb2.BindResponse:
+        """The response of Bind."""
+
     def __init__(
         self,
         *,

@@ -912,9 +912,13 @@ class Toleration(_message.Message):
     VALUE_FIELD_NUMBER: _builtins.int
     EFFECT_FIELD_NUMBER: _builtins.int
     key: _builtins.str
+    """The key of the taint."""
     operator: _builtins.str
+    """Equal or Exists."""
     value: _builtins.str
+    """The value of the taint, for the operator Equal."""
     effect: _builtins.str
+    """The effect of the taint, such as NoSchedule."""
     def __init__(
         self,
         *,
@@ -942,9 +946,13 @@ class SelectorFix(_message.Message):
     NEW_KEY_FIELD_NUMBER: _builtins.int
     NEW_VALUE_FIELD_NUMBER: _builtins.int
     key: _builtins.str
+    """The label key that the Pod asks for."""
     value: _builtins.str
+    """The label value that the Pod asks for."""
     new_key: _builtins.str
+    """The key to ask for instead."""
     new_value: _builtins.str
+    """The value to ask for instead."""
     def __init__(
         self,
         *,
@@ -970,6 +978,7 @@ class ClaimFix(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     STORAGE_CLASS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
+    """The claim's name."""
     storage_class: _builtins.str
     """Create the claim with this class. If empty, remove the claim's annotation `volume.kubernetes.io/selected-node`."""
     def __init__(
@@ -1033,6 +1042,7 @@ class Remedy(_message.Message):
     DELETE_PODS_FIELD_NUMBER: _builtins.int
     MAX_UNAVAILABLE_FIELD_NUMBER: _builtins.int
     kind: Global___RemedyKind.ValueType
+    """The kind of change, which says which other fields are set."""
     message: _builtins.str
     """The change, worded to follow "It would fit with". It names no Pod of another workload."""
     snippet: _builtins.str
@@ -1042,6 +1052,7 @@ class Remedy(_message.Message):
     candidate: _builtins.str
     """The Node that a single Pod would go to, unless that is a new one."""
     like: _builtins.str
+    """The Node of which to add copies."""
     count: _builtins.int
     """The number of Nodes to add, or of Pods to wait for."""
     workload: _builtins.str
@@ -1049,17 +1060,25 @@ class Remedy(_message.Message):
     max_unavailable: _builtins.int
     """The value for the Deployment's `strategy.rollingUpdate.maxUnavailable`, as the remedy or as one of its steps."""
     @_builtins.property
-    def tolerations(self) -> _containers.RepeatedCompositeFieldContainer[Global___Toleration]: ...
+    def tolerations(self) -> _containers.RepeatedCompositeFieldContainer[Global___Toleration]:
+        """The tolerations to add to the Pods."""
+
     @_builtins.property
-    def selector(self) -> Global___SelectorFix: ...
+    def selector(self) -> Global___SelectorFix:
+        """The label to correct."""
+
     @_builtins.property
     def requests(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
         """The largest total requests of one Pod without its overhead, by resource. cpu is in millicores."""
 
     @_builtins.property
-    def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The Nodes to uncordon or repair."""
+
     @_builtins.property
-    def claim(self) -> Global___ClaimFix: ...
+    def claim(self) -> Global___ClaimFix:
+        """The claim to create or correct."""
+
     @_builtins.property
     def awaited(self) -> _containers.RepeatedCompositeFieldContainer[Global___ObjectKey]:
         """Only the Pods of the namespaces in which the caller may list Pods."""

@@ -87,7 +87,9 @@ class SimulateRequest(_message.Message):
         """At most 100. They are applied in order, before the first step."""
 
     @_builtins.property
-    def read(self) -> _resources_pb2.ReadOptions: ...
+    def read(self) -> _resources_pb2.ReadOptions:
+        """The profile to use, and how fresh the server's view must be."""
+
     @_builtins.property
     def objects(self) -> _containers.RepeatedCompositeFieldContainer[_struct_pb2.Struct]:
         """Manifests of objects that affect placement, such as claims, StorageClasses and LimitRanges. They are applied before
@@ -142,13 +144,21 @@ class SimulationStep(_message.Message):
     autoscaled: _builtins.bool
     """With `update`, keep the number of Pods that run if that is higher, as an autoscaler would."""
     @_builtins.property
-    def item(self) -> _resources_pb2.Item: ...
+    def item(self) -> _resources_pb2.Item:
+        """An existing or hypothetical Run or Pod."""
+
     @_builtins.property
-    def pod_group(self) -> _resources_pb2.ObjectKey: ...
+    def pod_group(self) -> _resources_pb2.ObjectKey:
+        """A PodGroup of the cluster."""
+
     @_builtins.property
-    def composite_pod_group(self) -> _resources_pb2.ObjectKey: ...
+    def composite_pod_group(self) -> _resources_pb2.ObjectKey:
+        """A CompositePodGroup of the cluster."""
+
     @_builtins.property
-    def inline_group(self) -> _group_service_pb2.InlineGroup: ...
+    def inline_group(self) -> _group_service_pb2.InlineGroup:
+        """A tree of groups that is given as manifests."""
+
     def __init__(
         self,
         *,
@@ -185,6 +195,7 @@ class CandidateKey(_message.Message):
     namespace: _builtins.str
     """The namespace of a Runtime Pod. Defaults to `default`."""
     name: _builtins.str
+    """The name of the Runtime Pod or Node."""
     def __init__(
         self,
         *,
@@ -285,7 +296,9 @@ class ResizeCandidate(_message.Message):
     CANDIDATE_FIELD_NUMBER: _builtins.int
     CAPACITY_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def candidate(self) -> Global___CandidateKey: ...
+    def candidate(self) -> Global___CandidateKey:
+        """The Runtime Pod or Node to resize."""
+
     @_builtins.property
     def capacity(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """Quantities by resource name. Other resources are unchanged."""
@@ -319,9 +332,13 @@ class ClusterChange(_message.Message):
     WITHOUT_COMPOSITE_POD_GROUP_FIELD_NUMBER: _builtins.int
     DRAIN_FIELD_NUMBER: _builtins.int
     @_builtins.property
-    def add(self) -> Global___AddCandidates: ...
+    def add(self) -> Global___AddCandidates:
+        """Adds Runtime Pods or Nodes."""
+
     @_builtins.property
-    def resize(self) -> Global___ResizeCandidate: ...
+    def resize(self) -> Global___ResizeCandidate:
+        """Changes the capacity of a Runtime Pod or Node."""
+
     @_builtins.property
     def cordon(self) -> Global___CandidateKey:
         """Mark a candidate unschedulable. Its items stay."""
@@ -377,7 +394,9 @@ class CandidateCount(_message.Message):
     CANDIDATE_FIELD_NUMBER: _builtins.int
     COUNT_FIELD_NUMBER: _builtins.int
     candidate: _builtins.str
+    """The name of the Runtime Pod or Node."""
     count: _builtins.int
+    """The number of items that go there."""
     def __init__(
         self,
         *,
@@ -429,12 +448,14 @@ class SimulationResult(_message.Message):
     requested: _builtins.int
     """The number of copies of the item or tree that were requested; 0 with `fill`."""
     placed: _builtins.int
+    """The number of copies that were placed."""
     reason: _builtins.str
     """Why the next copy was not placed, or empty if all were. It is a reason of Explain or PlanGroup, or LimitReached
     (the simulation hit its time or size limit, and more may fit), or Assigned (the item was already placed),
     or Forbidden or ExceededQuota (the API server would refuse the Pod).
     """
     message: _builtins.str
+    """The `reason` in words."""
     items_requested: _builtins.int
     """The number of Runs and Pods in all requested copies; 0 with `fill`."""
     items_placed: _builtins.int
@@ -442,9 +463,11 @@ class SimulationResult(_message.Message):
     per_node: _builtins.bool
     """True for a DaemonSet. `requested` is then the number of Nodes that it selects."""
     kind: _builtins.str
-    """The parts of `title`: the kind of the item, of its controller or of the root group, its namespace and its name."""
+    """The kind in `title`: that of the item, of its controller or of the root group."""
     namespace: _builtins.str
+    """The namespace in `title`."""
     name: _builtins.str
+    """The name in `title`."""
     existing: _builtins.int
     """The number of running Pods that the workload has already. Without `update`, they use capacity too."""
     @_builtins.property
@@ -540,6 +563,7 @@ class Forecast(_message.Message):
     FIX_FIELD_NUMBER: _builtins.int
     DEPENDS_ON_FIELD_NUMBER: _builtins.int
     outcome: Global___ForecastOutcome.ValueType
+    """Whether the rollout or the drain completes."""
     fix: _builtins.str
     """What removes that obstacle."""
     depends_on: _builtins.str
@@ -585,8 +609,9 @@ class Rollout(_message.Message):
     updated: _builtins.int
     """The number of available Pods that are as the manifest wants them when the rollout ends or gets stuck."""
     max_surge: _builtins.int
-    """The limits of a rolling update, as numbers of Pods. Both are 0 for other strategies."""
+    """How many extra Pods a rolling update may create. 0 for other strategies."""
     max_unavailable: _builtins.int
+    """How many Pods a rolling update may leave unavailable. 0 for other strategies."""
     @_builtins.property
     def verdict(self) -> _resources_pb2.Verdict:
         """If it gets stuck, the verdict on the Pod that it waits for."""
@@ -621,6 +646,7 @@ class AddedCandidates(_message.Message):
     like: _builtins.str
     """The name of the candidate that was copied."""
     count: _builtins.int
+    """The number of candidates that were created."""
     daemon_pods: _builtins.int
     """The number of DaemonSet Pods and static Pods on each copy."""
     def __init__(
