@@ -2,74 +2,107 @@
 
 Each Score must see the reservation of the item before it, so items are decided one by one. That would take three round
 trips for each. But a stream answers the calls of attempts in order, so the Reserve of one Run can share a round trip
-with the Filter and Score of the next. Binds overlap as in `loop`.
+with the Filter and Score of the next. The Binds of a batch are then sent together, as they are after Plan.
 """
 
 import asyncio
+from contextlib import AsyncExitStack, suppress
 from functools import cached_property
 from typing import Final
 
 from typing_extensions import override
 
 from berth_server.api.errors import POSTPONED, PlacementError, Reason
+from berth_server.api.ports.service import Scored
 from berth_server.api.requests import FilterRequest, ReserveRequest, ScoreRequest
 from berth_server.api.results import PoppedItem
 from berth_server.driver.loop import Driver
 from berth_server.driver.plan_order import PlanOrder
 from berth_server.objects.candidate import CandidateRef
+from berth_server.objects.frozen import Mutable
 
 TRIES: Final = 3
 """After this many conflicts the attempt ends, so that the rest of its batch does not outlast the lease."""
+_LONGEST_BIND_DELAY_SECONDS: Final = 0.5
+"""How long a Bind waits for the rest of its batch. Over a slow link, the whole batch could outlast the lease."""
 _CONFLICTS: Final = frozenset({Reason.RESERVATION_CONFLICT, Reason.STALE_TARGET, Reason.UNKNOWN_CANDIDATE})
+
+
+class _CandidateLostError(Exception):
+    """The cluster has changed since Filter, so the item's calls start again."""
+
+
+class _Attempt(Mutable):
+    popped: PoppedItem
+    may_overlap: bool
+    """Whether its calls may share round trips with each other, and with those of other items."""
+    order_lock: AsyncExitStack
+    early_score: Scored | None = None
+    """The result of a Score that was sent together with Filter."""
 
 
 class FourCallDriver(Driver):
     """A Driver that does not call Plan."""
 
+    async def _make_calls(self, attempt: _Attempt) -> None:
+        """Filter, Score, Reserve and Bind."""
+        if not await self._filter(attempt):
+            return  # the server has recorded why, and what will wake the item
+        chosen = await self._score(attempt)
+        reservation_id = await self._reserve(attempt.popped, chosen)
+        await self._make_way(attempt)
+        await self._bind(attempt.popped, reservation_id)
+
     @override
     async def _place_item(self, popped: PoppedItem, order: PlanOrder) -> None:
-        """Filter, Score, Reserve and Bind. If the candidate is lost in between, start again."""
+        """Make the four calls in queue order. If the candidate is lost in between, start again."""
         # Only for Runs does the server hold back the later items after a conflict.
         may_overlap = self._pipelined and popped.is_independent and popped.item.kind == "Run"
-        reservation_id = None
-        async with order.shared_lock() if may_overlap else order.exclusive_lock():
+        async with AsyncExitStack() as order_lock:
+            await order_lock.enter_async_context(order.shared_lock() if may_overlap else order.exclusive_lock())
             for _ in range(TRIES):
-                async with self._choosing:
-                    if may_overlap:
-                        feasible, chosen = await asyncio.gather(self._filter(popped), self._score(popped))
-                    else:
-                        feasible = await self._filter(popped)
-                        chosen = await self._score(popped) if feasible else None
-                if not feasible:
-                    return  # the server has recorded why, and what will wake the item
-                reservation_id = await self._reserve(popped, chosen) if chosen else None
-                if reservation_id:
-                    break
-        if reservation_id:
-            await self._bind(popped, reservation_id)
-
-    @cached_property
-    def _choosing(self) -> asyncio.Lock:
-        """Lets one item at a time choose. Its Reserve is sent before the next item's task can run."""
-        return asyncio.Lock()
+                with suppress(_CandidateLostError):
+                    await self._make_calls(_Attempt(popped, may_overlap, order_lock))
+                    return
 
     @override
     async def step(self, *, wait: float) -> int:
-        async with self._choosing:
-            pass  # pop no further while items wait to choose, or an urgent one would come after all of them
+        # Pop no further while items wait to choose, or an urgent one would come after all of them.
+        await self._plan_order.wait_for_overlapping_plans()
         return await super().step(wait=wait)
 
-    async def _filter(self, popped: PoppedItem) -> int:
+    @cached_property
+    def _choosing(self) -> asyncio.Lock:
+        """Lets one overlapping item at a time choose. Its Reserve is sent before the next item's task can run."""
+        return asyncio.Lock()
+
+    async def _filter(self, attempt: _Attempt) -> int:
         """Return how many candidates can take the item."""
+        popped = attempt.popped
         request = FilterRequest(popped.item, page_size=1, attempt_id=popped.attempt_id, owner=self._owner)
-        return (await self._service.filter(request)).feasible
+        if not attempt.may_overlap:
+            return (await self._service.filter(request)).feasible
+        async with self._choosing:
+            scoring = asyncio.create_task(self._send_score(popped))  # it starts once Filter has been sent
+            try:
+                filtered = await self._service.filter(request)
+                attempt.early_score = await scoring
+            finally:
+                scoring.cancel()
+        return filtered.feasible
 
-    async def _score(self, popped: PoppedItem) -> CandidateRef | None:
-        """Return the best candidate, or None if the last one was lost since Filter."""
-        return (await self._service.score(ScoreRequest(popped.item, limit=1))).chosen
+    async def _score(self, attempt: _Attempt) -> CandidateRef:
+        """Return the best candidate."""
+        scored = attempt.early_score or await self._send_score(attempt.popped)
+        if scored.chosen is None:
+            raise _CandidateLostError
+        return scored.chosen
 
-    async def _reserve(self, popped: PoppedItem, chosen: CandidateRef) -> str | None:
-        """Return the id of the reservation, or None if the candidate was lost since Score."""
+    async def _send_score(self, popped: PoppedItem) -> Scored:
+        return await self._service.score(ScoreRequest(popped.item, limit=1))
+
+    async def _reserve(self, popped: PoppedItem, chosen: CandidateRef) -> str:
+        """Return the id of the reservation."""
         request = ReserveRequest(popped.item, chosen, self._owner, attempt_id=popped.attempt_id)
         try:
             return (await self._service.reserve(request)).reservation_id
@@ -77,4 +110,12 @@ class FourCallDriver(Driver):
             must_give_way = error.metadata.get("why") == POSTPONED
             if error.reason not in _CONFLICTS or must_give_way:
                 raise
-            return None
+            raise _CandidateLostError from error
+
+    async def _make_way(self, attempt: _Attempt) -> None:
+        """Let the later items be decided. Overlapping items wait for each other, so that their Binds share messages."""
+        await attempt.order_lock.aclose()
+        if attempt.may_overlap:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_LONGEST_BIND_DELAY_SECONDS):
+                    await self._plan_order.wait_for_overlapping_plans()

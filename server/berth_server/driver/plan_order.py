@@ -31,6 +31,10 @@ class PlanOrder:
         async with self._lock:
             return
 
+    async def wait_for_overlapping_plans(self) -> None:
+        """Return when no plan has the shared lock."""
+        await self._no_overlapping_plans.wait()
+
     @asynccontextmanager
     async def exclusive_lock(self) -> AsyncIterator[None]:
         """Wait until all earlier plans have ended, and keep later plans waiting until this one ends."""

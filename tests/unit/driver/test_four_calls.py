@@ -1,5 +1,6 @@
 """Over gRPC, the driver with the four calls decides as the driver with Plan does."""
 
+import asyncio
 from collections import Counter
 from dataclasses import replace
 from random import Random
@@ -111,6 +112,28 @@ async def test_no_later_run_gains_from_a_conflict(channel, monkeypatch):
     async with connected(harness, channel) as client:
         await drive(harness, driver_on(harness, client))
     assert harness.placements() == {"ns/other": "ns/p1", "ns/r0": "ns/p2"}
+
+
+async def test_a_stalled_call_does_not_hold_back_the_binds_of_its_batch(monkeypatch):
+    harness = await Harness(runtime_pod(), team_run("first", age=9), team_run("second", age=1)).start()
+    reserve = harness.service.reserve
+    bind = harness.service.bind
+    has_bound = asyncio.Event()
+
+    async def stall_the_second(request):
+        if request.item.name == "second":
+            await asyncio.wait_for(has_bound.wait(), LEASE)
+        return await reserve(request)
+
+    async def note_bind(request):
+        has_bound.set()
+        return await bind(request)
+
+    monkeypatch.setattr(harness.service, "reserve", stall_the_second)
+    monkeypatch.setattr(harness.service, "bind", note_bind)
+    async with connected(harness, berth.StreamClient) as client:
+        await drive(harness, driver_on(harness, client))
+    assert harness.placements().keys() == {"ns/first", "ns/second"}
 
 
 @pytest.mark.parametrize(
