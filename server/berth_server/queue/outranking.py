@@ -19,7 +19,7 @@ from berth_server.queue.wait import FAILED, IMMEDIATE, Wait, WaitReason
 
 
 class Outranking:
-    """Compares an attempt with the other entries of the queue. It changes no entry."""
+    """Compares an attempt with the other entries of the queue. It moves no entry."""
 
     __slots__ = ("_hints", "_offers", "_order_lapsed", "_queues")
 
@@ -45,7 +45,8 @@ class Outranking:
         earlier += [other.entry for other in popped_later if self._is_earlier(other, record)]
         if any(precedence.can_afford(entry, record.entry, now) for entry in earlier):
             return True
-        if any(entry.level > record.entry.level for entry in earlier):
+        if not record.has_lapsed_order and any(entry.level > record.entry.level for entry in earlier):
+            record.has_lapsed_order = True
             self._order_lapsed()
         return False
 

@@ -339,6 +339,7 @@ class PendingQueue(QueueReads):
         record.started_at = now
         record.work = 0
         record.has_reserved = False
+        record.has_lapsed_order = False
         self._queues.enter(record, EntryState.IN_FLIGHT)
         self._classes.start_probe_timeout(record, now)
         return Popped(record.attempt, record.entry)

@@ -44,6 +44,8 @@ class EntryRecord(Mutable, eq=False):
     is_bystander: bool = False
     """Whether the attempt has passed earlier entries, which it cannot affect."""
     has_reserved: bool = False
+    has_lapsed_order: bool = False
+    """Whether the attempt was counted for passing a higher level. Both its Filter and its Reserve check the order."""
     was_activated_in_flight: bool = False
     """Whether the entry was activated while in flight. This takes effect when the attempt is done."""
     must_reset_at_done: bool = False

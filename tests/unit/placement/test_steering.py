@@ -10,6 +10,8 @@ from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import ExistingItem, ScoreRequest
 from berth_server.app.dump_records import RECORDS
 from berth_server.config.file import Config, QueueConfig
+from berth_server.driver.four_calls import FourCallDriver
+from berth_server.driver.loop import Driver
 from berth_server.framework.standing import StandingReservations
 from berth_server.groups.algorithm.bounds import Supply
 from berth_server.inspection.replay import dump
@@ -447,10 +449,12 @@ async def test_a_gang_that_queues_elsewhere_does_not_switch_steering_off(config,
 
 
 @pytest.mark.parametrize(("is_spent", "passes_count", "want"), [(False, True, 0), (True, True, 1), (True, False, 0)])
-async def test_a_lapse_of_the_order_is_counted_and_costs_no_new_node(is_spent, passes_count, want, monkeypatch):
+@pytest.mark.parametrize("driver", [Driver, FourCallDriver], ids=["Plan", "four calls"])
+async def test_a_lapse_of_the_order_is_counted_and_costs_no_new_node(driver, is_spent, passes_count, want, monkeypatch):
     if passes_count:
         monkeypatch.setattr(Supply, "meets", lambda *_: True)
     harness = await configured(*busy("old"), *gang(priority=5))
+    harness.driver = driver(harness.service, harness.log)
     await harness.drive()
     if is_spent:
         spend_allowance(harness)
