@@ -90,6 +90,9 @@ class Pool:
 
     def _is_within_limit(self, recipients):
         """Whether each recipient, in this order, finds fewer than MAX_RESERVATIONS on the Pods that it could use."""
+        priorities = [self.waiting[name].priority for name in recipients]
+        if priorities != sorted(priorities, reverse=True):
+            return False  # within a priority any order may be right: one who was given up on goes to the back
         for position, name in enumerate(recipients):
             usable = {pod.name for pod in self.pods.values() if self.could_fit(self.waiting[name], pod)}
             if sum(self.kept[earlier] in usable for earlier in recipients[:position]) >= MAX_RESERVATIONS:
@@ -115,11 +118,11 @@ class Pool:
         oldest = {}
         stuck = set()
         for run in viable:
-            lane = run.team if self.has_shares else "", run.priority
-            if oldest.setdefault(lane, run) is run or lane in stuck:
+            cohort = run.team if self.has_shares else "", run.priority
+            if oldest.setdefault(cohort, run) is run or cohort in stuck:
                 run.may_be_due_at = min(run.may_be_due_at, self.now + RESERVE_AFTER)
             if run.may_be_due_at + RESERVE_AFTER <= self.now:
-                stuck.add(lane)
+                stuck.add(cohort)
         firsts = set(oldest.values())
         latest = self.now + RESERVE_AFTER + 2 * CHECK_SECONDS
         for run in self.waiting.values():
@@ -153,8 +156,8 @@ class Pool:
         return is_old and (not self.has_shares or run.may_be_due_at < inf or self._is_oldest(run))
 
     def _is_oldest(self, run):
-        lane = (each for each in self.waiting.values() if (each.team, each.priority) == (run.team, run.priority))
-        older = [each for each in lane if each.number < run.number]
+        cohort = (each for each in self.waiting.values() if (each.team, each.priority) == (run.team, run.priority))
+        older = [each for each in cohort if each.number < run.number]
         return not any(self.could_fit(each, pod) for each in older for pod in self.pods.values())
 
     # --- the filters ------------------------------------------------------------------------------------------------
