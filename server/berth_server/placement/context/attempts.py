@@ -18,7 +18,7 @@ from msgspec import Struct
 from berth_server.api.errors import POSTPONED, PlacementError, Reason
 from berth_server.groups.algorithm.context import Pause
 from berth_server.objects.clock import Clock
-from berth_server.objects.frozen import Frozen, Mutable
+from berth_server.objects.frozen import Mutable
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.timers import Deadlines, Timers
 from berth_server.queue.pending import PendingQueue
@@ -94,13 +94,6 @@ _UNDECIDED = (Done.NOTHING, WaitReason.POSTPONED)
 """The results of an attempt for which no cycle has decided anything yet."""
 
 
-class PassedFilter(Frozen):
-    """The generation of the state, and the profile, with which a driver's Filter has found a candidate."""
-
-    generation: int
-    profile: str
-
-
 class Attempt(Mutable):
     """One queue entry between Pop and Done. Times are monotonic seconds."""
 
@@ -124,8 +117,10 @@ class Attempt(Mutable):
     """Whether a bind continues in the background. Until it ends, the attempt has no lease and Done is deferred."""
     is_done: bool = False
     """Whether the driver has called Done, or has gone, while the attempt was retained."""
-    passed_filter: PassedFilter | None = None
-    """Set once the attempt's Filter has found a candidate."""
+    seen_generation: int = 0
+    """The generation of the state at the Pop, or at the attempt's last Filter."""
+    feasible_in_profile: str | None = None
+    """The profile with which the attempt's Filter has found a candidate, if it has."""
 
 
 class Attempts:

@@ -1,8 +1,8 @@
 """Runs the cycle of `plan` in two halves, for a driver that calls Filter and Reserve with an `attempt_id`.
 
 Filter runs `Planner.find_row`, and Reserve runs `Planner.take_row`. In between, the driver chooses a candidate while
-the cluster goes on changing. So a Filter that finds a candidate decides nothing, and the entry keeps its position in the
-queue. Reserve checks everything again. If the candidate was lost meanwhile, the entry is tried again at once.
+the cluster goes on changing. So a Filter that finds a candidate decides nothing, and the entry keeps its position in
+the queue. Reserve checks everything again. If the candidate was lost meanwhile, the entry is tried again at once.
 
 A driver's own refusal or mistake has a backoff instead. Otherwise that entry would block the head of the queue.
 """
@@ -18,13 +18,7 @@ from berth_server.framework.contracts import PluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid
 from berth_server.objects.item import Item
-from berth_server.placement.context.attempts import (
-    RESERVED_FOR_OTHER,
-    Attempt,
-    CycleResult,
-    Done,
-    PassedFilter,
-)
+from berth_server.placement.context.attempts import RESERVED_FOR_OTHER, Attempt, CycleResult, Done
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.descriptions import not_eligible, reservation_info, reserved_by_other
 from berth_server.placement.cycle.evaluation import Evaluation
@@ -62,11 +56,12 @@ class SplitPlanner:
         if self._has_reserved(attempt):
             return filter_result(evaluation, request)
 
+        attempt.seen_generation = self._reader.state.generation
         with self._telemetry.tracer.span("scheduling_cycle", run_uid=item.uid) as attempt.trace:
             postponed = self._cycle.warm_ups.postponed(item.uid, item.namespace, [item])
             found = postponed or self._if_reserved(item) or self._planner.find_row(evaluation, plan)
             if not isinstance(found, CycleResult):
-                attempt.passed_filter = PassedFilter(self._reader.state.generation, request.read.profile)
+                attempt.feasible_in_profile = request.read.profile
                 return filter_result(evaluation, request)
 
             self._attempts.mark_snapshot(attempt)
@@ -98,13 +93,13 @@ class SplitPlanner:
     def before_done(self, attempt_id: str) -> None:
         """Keep the position of an entry whose last candidate was lost after Filter, so that Score could choose none."""
         attempt = self._attempts.find(attempt_id)
-        if attempt is None or attempt.passed_filter is None or attempt.result.code is not Done.NOTHING:
+        if attempt is None or attempt.feasible_in_profile is None or attempt.result.code is not Done.NOTHING:
             return
         item = self._reader.state.items.get(attempt.uid)
         if item is None or self._reader.ineligibility(item):
             return  # the item's own change activates or removes its entry
         with suppress(PluginError):  # the entry backs off, and its next attempt reports the error
-            cycle = self._reader.new_cycle(item, attempt.passed_filter.profile)
+            cycle = self._reader.new_cycle(item, attempt.feasible_in_profile)
             if not Evaluation(self._reader, cycle).summary().feasible:
                 self._attempts.postpone(attempt)
 
@@ -152,12 +147,9 @@ class SplitPlanner:
         return self._planner.take_row(cycle, row, None, plan)
 
     def _result_of_conflict(self, attempt: Attempt, error: PlacementError) -> CycleResult[Any]:
-        passed = attempt.passed_filter
-        if passed is not None and passed.generation == self._reader.state.generation:
+        if attempt.seen_generation == self._reader.state.generation:
             # Nothing has changed, so the driver would make the same mistake again.
-            return CycleResult(
-                Wait(WaitReason.ERROR, "the driver chose a candidate that Filter had not accepted"), error
-            )
+            return CycleResult(Wait(WaitReason.ERROR, "the driver chose a candidate that does not fit"), error)
         return CycleResult(Wait(WaitReason.POSTPONED), error)
 
 

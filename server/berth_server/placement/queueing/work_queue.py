@@ -91,6 +91,7 @@ class WorkQueue:
         """Start the attempt on a popped entry, and return what the driver gets."""
         entry = popped.entry
         attempt = self._attempts.start(popped.attempt, entry.uid, now=now, lease=lease, is_group=entry.is_group)
+        attempt.seen_generation = self._reader.state.generation
         return self._popped_tree(attempt) if entry.is_group else self._popped_item(attempt)
 
     def _popped_tree(self, attempt: Attempt) -> results.PoppedItem:

@@ -187,3 +187,25 @@ async def test_only_the_drivers_own_doing_has_a_backoff(event, want_state):
         await refusal(reserve(harness, key, pod="p2"))
     await harness.service.done(key.attempt_id)
     assert harness.service.queue_counts()[want_state] == 1
+
+
+@pytest.mark.parametrize("pod", ["p1", "missing"], ids=["a full Pod", "an unknown Pod"])
+@pytest.mark.parametrize("calls_filter", [False, True], ids=["without Filter", "after a Filter that found nothing"])
+async def test_a_blind_reserve_does_not_block_the_head_of_the_queue(calls_filter, pod):
+    harness = await Harness(P1, run("old", on=P1), run()).start()
+    (key,) = await pop(harness)
+    if calls_filter:
+        await filter_(harness, key)
+    await refusal(reserve(harness, key, pod=pod))
+    await harness.service.done(key.attempt_id)
+    assert harness.service.queue_counts()["backoff"] == 1
+
+
+async def test_a_conflict_keeps_the_position_without_filter_too():
+    harness = await Harness(P1, P2, run()).start()
+    (key,) = await pop(harness)
+    harness.put(run("other", on=P1))
+    harness.pump()
+    await refusal(reserve(harness, key))
+    await harness.service.done(key.attempt_id)
+    assert harness.service.queue_counts()["active"] == 1
