@@ -16,7 +16,7 @@ Who gets one, and for how long:
 
 - `recipients`: finds what an entry of the queue has to place, and whether keeping capacity could help that entry.
 - `rules`: which entries may get a reservation now, and on which candidates.
-- `large_runs`: which Runs need one, and when it is their turn.
+- `large_runs`: which Runs need one, and when they get it.
 - `due`: which Runs have been the oldest of their share for long.
 - `progress`: whether a reservation is getting nearer to its start.
 

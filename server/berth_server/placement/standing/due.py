@@ -7,7 +7,7 @@ priority of a share has its own oldest Run. Two sorts of Run do not count as the
 - A Run that has been due for a further `reserveAfter` while others were placed, and the Runs that wait for the same.
   For example, they need a GPU that a session holds for hours.
 
-The Run whose turn has come anyway need not pass anybody, so it may have a reservation as soon as its age is
+The Run that goes next anyway need not pass anybody, so it may have a reservation as soon as its age is
 `reserveAfter`. Otherwise a team's sessions would start only one in each `reserveAfter`, however small its share.
 """
 
@@ -52,17 +52,17 @@ class DueRuns:
         async for entry, since in pause.each(timed):
             self._update(entry, since)
 
-        lanes: dict[Hashable, list[QueueEntry]] = defaultdict(list)
+        cohorts: dict[Hashable, list[QueueEntry]] = defaultdict(list)
         async for entry in pause.each([*waiting, *(entry for entry, _since in self._timed.values())]):
             if entry.share is not None:
-                lanes[_lane_of(entry)].append(entry)
-        for entries in lanes.values():
+                cohorts[_cohort_of(entry)].append(entry)
+        for entries in cohorts.values():
             await self._time_oldest(entries, pause)
-        for entry in self._next_in_turn():
+        for entry in self._next_in_order():
             if entry.arrival <= self._rules.latest_due_arrival():
                 self._allow_reservation(entry)
 
-    def _next_in_turn(self) -> list[QueueEntry]:
+    def _next_in_order(self) -> list[QueueEntry]:
         """Return the first entry after the due ones, for each pool and priority."""
         shares = self._queue.shares
         oldest = [entry for entry, _since in self._timed.values() if not shares.is_due(entry.uid)]
@@ -79,7 +79,7 @@ class DueRuns:
     def _update(self, entry: QueueEntry, since: float) -> None:
         now = self._clock.monotonic()
         current = self._queue.entry(entry.uid)
-        if current is None or _lane_of(current) != _lane_of(entry) or not self.could_fit(entry):
+        if current is None or _cohort_of(current) != _cohort_of(entry) or not self.could_fit(entry):
             del self._timed[entry.uid]
             self._rules.oldest_since.pop(entry.uid, None)
             self._queue.set_due(entry.uid, now, is_due=False)
@@ -125,5 +125,6 @@ class DueRuns:
         self._could_fit.pop(pool, None)
 
 
-def _lane_of(entry: QueueEntry) -> tuple[PoolKey, str | None, int]:
+def _cohort_of(entry: QueueEntry) -> tuple[PoolKey, str | None, int]:
+    """Return what the entries have in common among which one is the oldest."""
     return entry.pool, entry.share, entry.priority

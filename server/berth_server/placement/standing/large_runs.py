@@ -1,4 +1,4 @@
-"""Gives standing reservations to the Runs that need room to gather, in their turn.
+"""Gives standing reservations to the Runs that need room to gather, in queue order.
 
 A Run that needs one slot gets the next one anyway. But a session needs an empty Runtime Pod, and later Runs would take
 each slot as it is freed. Such a *large* Run, or a gang of Runs, gets a reservation in two cases:
@@ -258,9 +258,9 @@ class LargeRuns:
             return True
         now = self._reader.clock.monotonic()
         if self._rules.has_waited_enough(entry) and not self._queue.may_fit_before(entry, now):
-            in_turn = usable & with_free_slot  # no earlier Run has a use for these slots
-            if in_turn:
-                maybe_closed = _ALL_OPEN if entry.is_group else usable - in_turn
+            uncontested = usable & with_free_slot  # no earlier Run has a use for these slots
+            if uncontested:
+                maybe_closed = _ALL_OPEN if entry.is_group else usable - uncontested
                 return await self._reserve(entry, pause, is_early=False, maybe_closed=maybe_closed)
         return entry.priority > lowest_priority and await self._reserve(entry, pause, is_early=True)
 

@@ -7,7 +7,7 @@ A reservation makes progress in two ways:
 
 The time without progress is counted in two ways. A hard reservation blocks other items, so its time is charged to the
 candidates that it keeps, in `Patience`. Those counts outlive the reservation: the next one of the same priority goes on
-from them. A soft reservation blocks nobody. It is timed by itself, and only to give the next gang a turn.
+from them. A soft reservation blocks nobody. It is timed by itself, and only to give the next gang a try.
 """
 
 from collections.abc import Iterable
@@ -50,7 +50,7 @@ class StandingProgress(Mutable):
             self._record_progress(standing, patience, now)
 
         if standing.is_early and outlook.share_in_use == 1:
-            # Runs of its own priority keep the Pod full, so nothing idles. The Pod must stay open for the Run's turn.
+            # Runs of its own priority keep the Pod full, so nothing idles. It must stay open until the Run is next.
             self.counted_until = now
         if standing.is_soft:
             return now - self.counted_until

@@ -142,7 +142,7 @@ class StandingRules:
     async def within_limit(
         self, entries: Iterable[QueueEntry], pause: Pause, *, is_soft: bool
     ) -> AsyncIterator[QueueEntry]:
-        """Of entries in queue order, yield those that are within the limit when their turn comes."""
+        """Of entries in queue order, yield those that are within the limit when they are reached."""
         full: set[tuple[tuple[PoolKey, ...], frozenset[str]]] = set()
         for entry in entries:
             await pause()
