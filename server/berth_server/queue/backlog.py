@@ -10,7 +10,7 @@ comparison closes all their heads.
 from collections.abc import Hashable, Mapping
 from functools import reduce
 from heapq import heapify, heappop, heappush
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 from weakref import WeakValueDictionary
 
 import numpy as np
@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from berth_server.queue.entry import QueueEntry
 from berth_server.queue.heap import EntryHeap
-from berth_server.queue.order import Order, Shares, Track
+from berth_server.queue.order import Order, Rank, Shares, Track
 from berth_server.queue.screen import Footprint, Room
 
 if TYPE_CHECKING:
@@ -28,10 +28,14 @@ _ANY_ROW: Final = -1
 _NO_ROW: Final = -2
 
 
-class _Head(Order):
-    """An entry's live order, with its index in the arrays. A nested `Order` would be compared twice in each step."""
+class _Head(NamedTuple):
+    """The fields of an entry's live `Order`, and its index. Thousands are sorted at a time, and tuples do that best."""
 
-    index: int
+    negated_level: int
+    rank: Rank
+    seniority: int
+    uid: str
+    array_index: int
 
 
 class _Token:
@@ -106,7 +110,7 @@ class Backlog:
 
         while self._heap:
             head = self._heap[0]
-            if self._is_open[head.index] and self._heads[head.index] is head:
+            if self._is_open[head.array_index] and self._heads[head.array_index] is head:
                 return Order(head.negated_level, head.rank, head.seniority, head.uid)
             heappop(self._heap)
         return None
