@@ -271,17 +271,6 @@ class View:
         added = None if self._overlay is None else self._overlay.added_in_namespace
         return added is not None and added.has_effects
 
-    @property
-    def has_effects_anywhere(self) -> bool:
-        """Whether any placed item of this kind, in any namespace, has an effect."""
-        kind = self.pool.key.kind
-        overlay = self._overlay
-        if self._state.occupancy.catalogs[kind].has_effects:
-            return True
-        if overlay is None:
-            return False
-        return any(targets.has_effects for (target_kind, _), targets in overlay.added.items() if target_kind == kind)
-
     def may_be_selected(self, item: Item) -> bool:
         """Whether `terms_selecting` may find a term. This is much faster."""
         if self._overlay is not None and any(targets.has_effects for targets in self._overlay.added.values()):
