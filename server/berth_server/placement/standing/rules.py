@@ -6,6 +6,8 @@ Earlier failures count against an entry, separately for each form:
 
 - An entry that could not get a reservation is passed over for a while.
 - An entry whose reservation was given up goes to the back of the line.
+
+Two limits apply: `maxReservations` among an entry's rivals (see `reach`), and for Runs a quarter of their pool.
 """
 
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
