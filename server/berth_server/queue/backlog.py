@@ -7,7 +7,7 @@ For example, 3,000 Runs differ in memory, and each needs a GPU. If no Runtime Po
 comparison closes all their heads.
 """
 
-from collections.abc import Hashable, Mapping
+from collections.abc import Hashable, Iterator, Mapping
 from functools import reduce
 from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -134,6 +134,10 @@ class Backlog:
         indexes = np.flatnonzero(self._is_woken)
         fits = _fit_on_any_row(self._amounts.take(indexes, axis=1), free)
         return [self._heads[index].uid for index in indexes[fits].tolist()]
+
+    def all_woken(self) -> Iterator[str]:
+        """Yield the UIDs of the woken heads."""
+        return (self._heads[index].uid for index in np.flatnonzero(self._is_woken).tolist())
 
     def first_woken(self) -> str | None:
         """Return the UID of the woken head that goes first."""

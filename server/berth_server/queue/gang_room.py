@@ -55,13 +55,18 @@ class GangRoom:
             if first_uid is None:
                 self.forget(backlog)
             elif self._goes_before(first_uid, later) and any(map(could_take, places)):
-                gangs, candidates = self._compare_rooms(backlog, self._free_room_of(first_uid))
+                room = self._free_room_of(first_uid) or self._any_room(backlog)
+                gangs, candidates = self._compare_rooms(backlog, room)
                 if any(map(could_take, candidates)):
                     uids += gangs
                     freed |= candidates
                 elif gangs:
                     self._places[backlog] = candidates
         return sorted((self._queues.records[uid].entry for uid in uids), key=self._queues.shares.order_of), freed
+
+    def _any_room(self, backlog: Backlog) -> Room | None:
+        """A class's footprint is outdated once the gang that it was read from has gone. Other classes may have one."""
+        return next(filter(None, map(self._free_room_of, backlog.all_woken())), None)
 
     def _goes_before(self, uid: str, later: QueueEntry | None) -> bool:
         gang = self._queues.records[uid].entry
@@ -72,7 +77,7 @@ class GangRoom:
         """Return the UIDs of the gangs that can use what was freed, and those of the freed candidates."""
         places = self._places.pop(backlog)
         if room is None:
-            return [], set()  # the footprint is outdated, and its successor is noted again
+            return [], set()  # all footprints are outdated, and their successors are noted again
         is_freed = np.ones(len(room.uids), np.bool_)
         last = self._last_rooms.get(backlog)
         if last is not None and last.uids is room.uids:

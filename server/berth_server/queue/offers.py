@@ -316,6 +316,9 @@ class Offers:
             footprint is None and entry_class.is_of_groups and entry_class.wait.reason is WaitReason.UNSCHEDULABLE
         )
         entry_class.reach = self.screen.reach(entry) if needs_attempts else EVERYTHING
+        # A new Node without its GPUs causes no attempt. So no rejection will make the class wait for those GPUs.
+        if widening := entry_class.reach.widening_hints():
+            self._queues.waiting.block(entry_class, entry_class.hints | widening, entry_class.wait)
         if footprint is None:
             self._unfile(entry_class)
         elif entry_class.heads is None or entry_class.heads.footprint != footprint:

@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from berth_server.objects.frozen import Frozen
 from berth_server.queue.entry import QueueEntry
-from berth_server.queue.events import Place
+from berth_server.queue.events import Place, QueueingHint
 from berth_server.queue.wait import Wait
 
 
@@ -22,6 +22,10 @@ class EntryReach:
         """Whether an event in this place may let the entry fit."""
         del place
         return True
+
+    def widening_hints(self) -> frozenset[QueueingHint]:
+        """Return the events that can bring a candidate within the reach."""
+        return frozenset()
 
     def is_apart_from(self, later: "EntryReach") -> bool:
         """Whether no placement of the `later` entry can change where this entry fits."""

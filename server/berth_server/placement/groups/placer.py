@@ -331,7 +331,8 @@ class GroupPlacer:
         rejections = Rejections(self._reader.kinds)
         outcome = await evaluate(self._trees.context(_OWN_PROFILES, pause), ready.tree, rejections, skip=True)
         if not outcome.fits:
-            return build_wait_without_placement(ready, outcome, rejections)
+            wait = build_wait_without_placement(ready, outcome, rejections)
+            return await with_blocked_member(self._reader, ready.tree, _OWN_PROFILES, wait, pause)
         return not await find_not_judged_verdict(self._reader, outcome.placed, _OWN_PROFILES, pause)
 
 

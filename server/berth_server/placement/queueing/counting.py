@@ -15,10 +15,13 @@ from itertools import chain
 from math import inf
 from typing import Protocol
 
+import numpy as np
+
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded
 from berth_server.groups.algorithm.bounds import (
     Evictable,
+    Mask,
     Supply,
     access_of,
     device_types_of_resources,
@@ -31,7 +34,8 @@ from berth_server.groups.algorithm.needs import MAX_CLASSES, OnePer, TreeNeed, T
 from berth_server.groups.model.tree import pending_members
 from berth_server.kinds.pod.devices.counting import DeviceType, claims_of, has_leftovers
 from berth_server.kinds.pod.devices.stored import ResourceClaim
-from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
+from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES, needs_of
+from berth_server.kinds.pod.plugins.node_ports import NodePorts
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
@@ -124,8 +128,8 @@ class Counting:
         for need in needs:
             yield _Watched(replace(need, examples=supply.distinct(need.examples)), evicts)
         # With affinity or spread, a later member can end a rejection.
-        if len(examples) <= MAX_CLASSES and all(map(self._trees.context("").is_independent, examples)):
-            for need in needs:
+        if all(map(self._trees.context("").is_independent, examples)):
+            for need in (each for each in needs if len(each.examples) <= MAX_CLASSES):
                 if filters := sorted({name for item in need.examples for name in _in_the_way(supply.cycle(item))}):
                     yield _Watched(need, evicts, tuple(filters))
 
@@ -213,7 +217,21 @@ class Counting:
             return Supply(context, partial(rows_passing_filters, watched.filters) if watched.filters else None)
         resources = [each for each in watched.need.amounts if isinstance(each, str)]
         evictable = self._victims.evictable_for(example, resources)
-        return evictable and Supply(context, evictable=evictable)
+        if evictable is None:
+            return None
+        minds_ports = NodePorts.NAME in watched.filters
+        return Supply(context, partial(self._rows_with_ports, evictable) if minds_ports else None, evictable)
+
+    def _rows_with_ports(self, evictable: Evictable, cycle: Cycle) -> Mask:
+        """Return the rows on which the Pod's host ports are free, or could be after evictions."""
+        wanted = needs_of(cycle.item).host_ports
+        rows = rows_passing_filters({NodePorts.NAME}, cycle)
+        for row in np.flatnonzero(~rows & rows_passing_fixed_filters(cycle)).tolist():
+            placed = self._state.items_placed_on(cycle.view.columns.uids[row])
+            staying = (pod for pod in placed if pod.effects and evictable.stays(pod.uid))
+            taken = (port for pod in staying for port in needs_of(pod).host_ports)
+            rows[row] = not any(port.conflicts(own) for port in taken for own in wanted)
+        return rows
 
 
 def _in_the_way(cycle: Cycle) -> list[str]:

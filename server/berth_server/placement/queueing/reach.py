@@ -11,7 +11,7 @@ import numpy as np
 from typing_extensions import override
 
 from berth_server.framework.contracts import PluginError
-from berth_server.groups.algorithm.bounds import Mask, usable_rows
+from berth_server.groups.algorithm.bounds import Mask, device_types_of_resources, usable_rows
 from berth_server.groups.algorithm.likeness import classify_by_spec
 from berth_server.groups.algorithm.needs import MAX_CLASSES, Resource, amounts_of
 from berth_server.groups.model.assembly import ReadyTree
@@ -19,11 +19,12 @@ from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.preemption import reach_of as keys_reached_by
+from berth_server.objects.changes import FREEING, ChangeKind
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
 from berth_server.queue.entry import QueueEntry
-from berth_server.queue.events import Place
+from berth_server.queue.events import Place, QueueingHint, Scope
 from berth_server.queue.screen import EVERYTHING, EntryReach
 
 
@@ -98,6 +99,14 @@ class MembersReach(EntryReach):
         # The candidate may have joined a topology domain, with the items on it.
         has_spreading = not all(map(self._is_independent, (member.example for member in self.members)))
         return has_spreading or any(map(self._is_affected_by, self._state.items_placed_on(candidate.uid)))
+
+    @override
+    def widening_hints(self) -> frozenset[QueueingHint]:
+        hints = {QueueingHint(change, Scope.POOL) for change in FREEING - {ChangeKind.CAPACITY_RELEASED}}
+        pods = (member.example for member in self.members if not member.example.pool.is_of_runs)
+        if any(needs_of(pod).resource_claims or device_types_of_resources(self._reader.new_cycle(pod)) for pod in pods):
+            hints.add(QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE))
+        return frozenset(hints)
 
     @override
     def is_apart_from(self, later: EntryReach) -> bool:

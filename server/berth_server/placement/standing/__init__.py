@@ -27,6 +27,7 @@ Where it goes:
 - `gathering`: finds where a part of a gang fits now.
 - `exchange`: moves a gang's plan to such places.
 - `freed_room`: decides when the gangs that get no attempt gather.
+- `mixed_gangs`: finds freed room for the members that the queue does not watch.
 - `forecast`: predicts when the running items end.
 - `waiting_gangs`: records what each gang needs, so that new Nodes are used last without any planning.
 

@@ -18,6 +18,7 @@ from berth_server.groups.model.assembly import ReadyTree
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.standing.creator import TRIES_A_CHECK
+from berth_server.placement.standing.mixed_gangs import MixedGangs
 from berth_server.placement.standing.rules import StandingRules
 from berth_server.queue.entry import QueueEntry
 
@@ -35,6 +36,7 @@ class FreedRoom:
         self._trees = Trees(context.reader)
         self._rules = rules
         self._gather = gather
+        self._mixed_gangs = MixedGangs(context)
         self._lock = asyncio.Lock()
         self._handed_out: list[set[str]] = []
         """The candidates of the calls in progress. Gathering pauses, and no entry may take those meanwhile."""
@@ -42,12 +44,16 @@ class FreedRoom:
     @property
     def is_pending(self) -> bool:
         """Whether `hand_out` has anything to do, or to wait for."""
-        return bool(self._queue.gang_room or self._handed_out)
+        return bool(self._queue.gang_room or self._mixed_gangs or self._handed_out)
 
     async def hand_out(self, pause: Pause, before: QueueEntry | None = None) -> None:
         """Let gangs gather the room that the entry could take, or all room."""
         could_take = cache(partial(self._could_take, before))
         gangs, places = self._queue.gang_room.take(before, could_take)
+        mixed_gangs, their_places = self._mixed_gangs.take(before, could_take)
+        if mixed_gangs:
+            gangs = sorted({*gangs, *mixed_gangs}, key=self._queue.shares.order_of)
+            places |= their_places
         if not gangs and not any(could_take(place) for each in self._handed_out for place in each):
             return
         self._handed_out.append(places)

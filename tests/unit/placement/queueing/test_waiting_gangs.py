@@ -12,6 +12,7 @@ from testkit.groups.group_objects import RACK, gang, pod_group, room, stage
 from testkit.groups.progress import after_binds
 from testkit.groups.training import GPU, REQUIRED, ZONE, TrainingJob, gpu_node, system_pods
 from testkit.objects.devices import CLAIM, allocated, device_class, taint_rule
+from testkit.objects.volumes import free_volume, mounts, waiting_claim
 from testkit.pods import node_json, node_of, pod_json
 from testkit.victims.preempting import Preempting
 
@@ -110,6 +111,34 @@ async def test_a_gang_that_may_evict_is_tried_once_its_victims_would_suffice(cla
     assert harness.evicted == ["on-n7-0"]
 
 
+async def test_a_gang_that_may_evict_counts_only_the_ports_that_it_could_get():
+    job = TrainingJob("j", [[1] * 3], priority=50, rule="port")
+    harness = await full_cluster(job, rule="port", gpus=1, low=["n7"])
+    assert await free(harness, "n0") == 0
+    await free(harness, "n1", seconds=0)
+    assert harness.evicted == ["on-n7-0"]
+
+
+def mount_local_volume(pod, node):
+    """Give the Pod a claim of its own name, and return that with its volume."""
+    name = pod["metadata"]["name"]
+    pod["spec"]["volumes"] = mounts(name)
+    bound = {"metadata": {"annotations": {"pv.kubernetes.io/bind-completed": "yes"}}, "status": {"phase": "Bound"}}
+    return [merge_patch(waiting_claim(name, volumeName=name), bound), free_volume(name, on=[node])]
+
+
+@pytest.mark.parametrize("size", [3, 12])
+async def test_members_with_volumes_of_their_own_wait_for_their_nodes(size):
+    job = TrainingJob("j", [[2] * size])
+    group, *pods = job.objects()
+    volumes = [thing for number, pod in enumerate(pods) for thing in mount_local_volume(pod, f"n{number % 3}")]
+    harness = await full_cluster()
+    harness.api.load([*volumes, group, *pods])
+    await after_binds(harness)
+    assert [await free(harness, f"n{number}") for number in "456012"] == [0, 0, 0, 0, 0, 1]
+    assert has_started(harness, job)
+
+
 async def test_a_gang_that_may_evict_is_counted_again_when_its_wait_ends():
     """The deletion of a PodGroup lowers the priority of its member, and is no event."""
     harness = await full_cluster(low=["n7"])
@@ -161,6 +190,53 @@ async def test_the_sweep_brings_the_status_up_to_date():
     assert "1 node(s) were unschedulable" in harness.condition("j-0")["message"]
 
 
+async def test_the_sweep_finds_a_member_that_has_lost_its_claim():
+    harness = await full_cluster()
+    *others, launcher = TrainingJob("j", [[8, 8, 8, 0]]).objects()
+    harness.api.load([*mount_local_volume(launcher, "cpu"), *others, launcher])
+    await after_binds(harness)
+    await harness.delete("PersistentVolumeClaim", "j-3")
+    await free(harness, "n0")
+    await harness.service.recovery.group_sweeper.sweep()
+    await after_binds(harness, LONGER_THAN_BACKOFFS)
+    assert harness.condition("j-0")["reason"] == "MemberBlocked"
+
+
+async def gathered_after_freeing(harness, job, node):
+    """Free a Node, let a Pod arrive that could take it, and return the Nodes that the job has gathered."""
+    await free(harness, node, seconds=0)
+    harness.api.load(TrainingJob(f"after-{node}", [[0]], age=0).objects())
+    await after_binds(harness)
+    standing = harness.service.reader.state.kept_places.standing(job.uid)
+    return {uid.removeprefix("node/") for _member, uid in standing.gathered} if standing else set()
+
+
+async def test_a_gang_gathers_after_an_equal_one_is_deleted():
+    harness = await full_cluster(TrainingJob("young", [[8] * 4], age=10))
+    await harness.service.standing.check(QueueConfig())
+    first, equal = TrainingJob("a", [[8] * 3], age=100), TrainingJob("b", [[8] * 3], age=50)
+    harness.api.load([*first.objects(), *equal.objects()])
+    await after_binds(harness)
+    await pass_by(harness)
+    for member in equal.gpus:
+        await harness.delete("Pod", member)
+    assert await gathered_after_freeing(harness, first, "n5") == {"n5"}
+
+
+@pytest.mark.parametrize("freed", ["015", "510", "056"])
+async def test_a_gang_gathers_in_each_pool_that_its_members_select(freed):
+    job = TrainingJob("j", [[8, 8], [8, 8]])
+    things = job.objects()
+    for pod, zone in zip((each for each in things if each["kind"] == "Pod"), ("z0", "z0", "z1", "z1"), strict=True):
+        pod["spec"]["nodeSelector"] = {ZONE: zone}
+    harness = await full_cluster()
+    harness.api.load(things)
+    await after_binds(harness)
+    await harness.service.standing.check(QueueConfig())
+    for number in freed:
+        assert f"n{number}" in await gathered_after_freeing(harness, job, f"n{number}")
+
+
 async def test_kept_devices_are_chosen_again_only_on_a_node_that_has_changed(monkeypatch):
     harness = await full_cluster(TrainingJob("old", [[8] * 8], claims=True), claims=True)
     await harness.service.standing.check(QueueConfig(reserve_after=1.0))
@@ -208,6 +284,31 @@ async def test_it_backs_off_and_starts_in_the_end():
     assert await free(harness, "n1", seconds=0) == 0
     assert await free(harness, "n4") == 1
     assert node_of(harness, "j-0")
+
+
+@pytest.mark.parametrize("lacks", ["readiness", "its device plugin", "its slice"])
+async def test_it_wakes_when_a_node_comes_within_its_reach(lacks):
+    """The gang has never been rejected for what the new Node lacks."""
+    claims = lacks == "its slice"
+    job = TrainingJob("j", [[1, 1]], claims=claims)
+    things = job.objects()
+    for pod, cpu in zip((each for each in things if each["kind"] == "Pod"), ("60", "40"), strict=True):
+        pod["spec"]["containers"][0]["resources"]["requests"]["cpu"] = cpu  # they pass each count on 96 CPUs
+    harness = await Preempting(device_class(), *gpu_node("old", claims=claims), *things).start()
+    await harness.drive()
+
+    (complete,) = gpu_node("new")
+    without_gpus, devices = gpu_node("new", claims=True)
+    harness.put(merge_patch(complete, {"spec": {"unschedulable": True}}) if lacks == "readiness" else without_gpus)
+    assert await after_binds(harness, LONGER_THAN_BACKOFFS) == 0
+    assert not has_started(harness, job)
+    if claims:
+        harness.put(devices)
+    else:
+        await harness.change("Node", "new", {"spec": {"unschedulable": False}}, "")
+        await harness.set_status("Node", "new", "", **complete["status"])
+    await after_binds(harness, LONGER_THAN_BACKOFFS)
+    assert has_started(harness, job)
 
 
 NEWCOMERS = pytest.mark.parametrize(
