@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import compress
 from math import inf
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -28,6 +29,9 @@ from berth_server.state.cluster import ClusterState
 from berth_server.state.pool import Columns, Int64s
 from berth_server.state.trial import Trial
 from berth_server.state.view import View
+
+_SESSION_SECONDS: Final = 86_400.0
+"""The guess for a session without a deadline. It lasts until somebody closes it, so tasks are expected to end first."""
 
 
 class OutdatedError(Exception):
@@ -263,6 +267,8 @@ def _guess_ends(items: Iterable[Item], now: int) -> Iterator[tuple[float, Item]]
             yield 0.0, item
         elif item.max_run_time is not None:
             yield declared_end(item, now), item
+        elif item.is_exclusive:
+            yield _SESSION_SECONDS, item
         else:
             without_deadline.append(item)
 

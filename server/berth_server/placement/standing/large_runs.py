@@ -279,13 +279,33 @@ class LargeRuns:
 
         recipient = await self._recipients.of_entry(ranked, pause)
         if recipient is not None:
-            recipient = replace(recipient, is_early=is_early, maybe_closed=maybe_closed)
-            planner = StandingPlanner(self._reader, pause)
-            max_delay = self._rules.config.reserve_after
-            if await self._creator.reserve_on_emptiest(recipient, planner, is_soft=False, max_delay=max_delay):
+            reserve = partial(
+                self._creator.reserve_on_emptiest,
+                planner=StandingPlanner(self._reader, pause),
+                is_soft=False,
+                max_delay=self._rules.config.reserve_after,
+            )
+            if await reserve(replace(recipient, is_early=is_early, maybe_closed=maybe_closed)):
                 return True
+            if maybe_closed:  # only now is it worth a look at the whole backlog
+                closed = await self._awaited_before(entry, maybe_closed, pause)
+                if await reserve(replace(recipient, closed=closed)):
+                    return True
         self._rules.pass_over(entry, PERIOD_SECONDS if maybe_closed else REVIEW_SECONDS, is_soft=False)
         return False
+
+    async def _awaited_before(self, entry: QueueEntry, pods: frozenset[str], pause: ShortSteps) -> frozenset[str]:
+        """Return those of `pods` that an earlier Run without a reservation could use, or all if many such Runs wait."""
+        order_of = self._queue.shares.order_of
+        prospects = []
+        async for other in pause.each(self._queue.heads()):
+            item = self._state.items.get(other.uid)
+            is_earlier = other.pool == entry.pool and order_of(other) < order_of(entry)
+            if item is not None and is_earlier and not self._state.kept_places.is_recipient(item.uid):
+                prospects.append(RunProspect(self._reader, item))
+            if len(prospects) > TRIES_A_CHECK:
+                return pods
+        return pods.intersection(uid for each in prospects for uid in compress(each.columns.uids, each.is_usable))
 
     def _is_within_limits(self, ranked: QueueEntry) -> bool:
         return self._rules.leaves_pool_open(ranked) and self._rules.is_within_limit(ranked, is_soft=False)

@@ -29,11 +29,10 @@ class Recipient(Frozen):
     """The pending items of `tree`."""
     is_early: bool = False
     """See `Standing.is_early`."""
+    closed: frozenset[str] = frozenset()
+    """The UIDs of the candidates for which earlier entries wait."""
     maybe_closed: frozenset[str] = frozenset()
-    """The UIDs of the candidates for which earlier entries may wait.
-
-    A try leaves them out, and fails if they would be free much sooner.
-    """
+    """Those for which that is not known yet. A try leaves them out, and fails if they would be free much sooner."""
 
     @property
     def is_gang(self) -> bool:

@@ -129,7 +129,7 @@ class StandingRules:
         if not entry.pool.is_of_runs:
             return kept_in_vain | await planner.autoscaled_nodes()
         if not recipient.is_early:
-            return kept_in_vain
+            return kept_in_vain | recipient.closed
         # Early reservations of one priority do not block each other, so the filters would put all on the same Pod.
         others = [each for each in self._kept_places.standings_in(entry.pool) if each.uid != entry.uid]
         return kept_in_vain.union(*(each.kept for each in others if each.is_early and each.priority == entry.priority))

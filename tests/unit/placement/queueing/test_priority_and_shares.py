@@ -236,10 +236,9 @@ async def test_an_old_session_whose_turn_has_come_does_not_wait_a_second_time(te
 
 
 @pytest.mark.parametrize("large", [{"mode": SESSION}, {"requests": {"runs": 2}}], ids=["session", "two slots"])
-async def test_room_is_gathered_where_tasks_end_and_not_behind_a_long_session(large):
+async def test_room_is_gathered_where_tasks_end_and_not_behind_a_session(large):
     held = runtime_pod("held", capacity={"runs": 4})
-    session = team_run("s", on=held, age=900, mode=SESSION)
-    harness = await driven(POD, held, *RUNNING, session, team_run("r", age=400, **large))
+    harness = await driven(POD, held, *RUNNING, team_run("s", on=held, mode=SESSION), team_run("r", age=400, **large))
     await checked_for(harness, 100)
     (standing,) = harness.service.state.kept_places.standings
     assert list(standing.kept) == [POD["metadata"]["uid"]]
@@ -286,20 +285,28 @@ async def test_room_is_gathered_on_the_emptiest_pod_unless_its_runs_will_stay(sh
 
 @pytest.mark.parametrize("shape", ["a session", "four slots"])
 @pytest.mark.parametrize("tie", [{"workspace": "w"}, {"requests": {"gpu": 1}}], ids=["workspace", "GPU"])
-async def test_a_large_run_keeps_a_quicker_pod_once_earlier_runs_leave_a_slot_there(shape, tie):
-    slow = runtime_pod("slow", capacity={"runs": 4})
-    quick = runtime_pod("quick", capacity={"runs": 4, "gpu": 1})
-    placed = team_run("short", on=quick, requests={"runs": 4}), team_run("long", on=slow, timeout="8h")
-    waiting = team_run("earlier", age=900, **tie), *whole_pod(shape, is_urgent=False), team_run("later")
-    harness = await Harness(slow, quick, workspace(bound="quick"), *placed, *waiting, queue=STANDING).start()
+@pytest.mark.parametrize(
+    ("quick", "ahead", "want"),
+    [
+        pytest.param(["awaited"], 1, "slow", id="the only quick Pod is awaited"),
+        pytest.param(["awaited", "other"], 8, "other", id="another is not"),
+        pytest.param(["awaited", "other"], 9, "slow", id="too many Runs to check"),
+    ],
+)
+async def test_a_quicker_pod_counts_only_if_no_earlier_run_waits_for_it(shape, tie, quick, ahead, want):
+    pods = {
+        name: runtime_pod(name, capacity={"runs": 4, "memory": 9, "gpu": int(name == "awaited")})
+        for name in ("slow", *quick)
+    }
+    placed = [team_run(f"on-{name}", on=pods[name], requests={"runs": 4}) for name in quick]
+    placed.append(team_run("long", on=pods["slow"], timeout="1h"))
+    sizes = [tie.get("requests", {}) | {"memory": 1 + number} for number in range(ahead)]
+    earlier = [team_run(f"earlier{size['memory']}", age=900, **tie | {"requests": size}) for size in sizes]
+    waiting = *earlier, *whole_pod(shape, is_urgent=False), team_run("later")
+    harness = await Harness(*pods.values(), workspace(bound="awaited"), *placed, *waiting, queue=STANDING).start()
     await harness.drive()
-    assert (recipients(harness), scheduled(harness)) == ([], ["later"])
-    await harness.delete("Run", "short")
-    await harness.drive()
-    await checked_for(harness, 100)
     (standing,) = harness.service.state.kept_places.standings
-    assert (standing.name, *standing.kept) == ("large", quick["metadata"]["uid"])
-    assert scheduled(harness) == ["earlier", "later"]
+    assert (standing.name, *standing.kept) == ("large", pods[want]["metadata"]["uid"])
 
 
 @pytest.mark.parametrize("popped", [0, 1, 2])

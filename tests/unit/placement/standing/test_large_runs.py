@@ -1,10 +1,12 @@
-"""On how many Runtime Pods large Runs gather room."""
+"""On how many Runtime Pods large Runs gather room, and that later Runs do not starve them."""
 
 import pytest
 
 from berth_server.config.file import QueueConfig
 from testkit.builders import ago, run, runtime_pod
 from testkit.groups.group_objects import gang, pod_group, stage
+from testkit.harness import Harness
+from testkit.queueing.shares import priority_class, team_run
 
 WHOLE = {"requests": {"runs": 4}}
 
@@ -47,3 +49,44 @@ async def test_slots_are_gathered_on_a_quarter_of_the_pods(pod_count, waiting, w
     harness.put(run("short"))
     await harness.drive()
     assert harness.item("short").assigned
+
+
+async def tasks_that_pass(*things):
+    """Let a backlog of tasks keep the Pod `quick` full, and count those that start while the Run `large` waits."""
+    quick = runtime_pod("quick", capacity={"runs": 4, "memory": 4})
+    running = [team_run(f"task-{number:02}", on=quick, requests={"memory": 1}) for number in range(4)]
+    backlog = [team_run(f"task-{number:02}", requests={"memory": 1}) for number in range(4, 16)]
+    config = QueueConfig()
+    harness = await Harness(priority_class("urgent", 1), quick, *things, *running, *backlog, queue=config).start()
+    await harness.drive()
+    for number in range(len(backlog)):
+        await harness.advance(20)
+        await harness.service.standing.check(config)
+        await harness.delete("Run", f"task-{number:02}")
+        await harness.drive()
+        if harness.item("large").assigned:
+            break
+    items = harness.service.state.items.values()
+    return len(backlog) - sum(item.name.startswith("task") and not item.assigned for item in items)
+
+
+SHAPES = pytest.mark.parametrize("shape", [WHOLE, {"mode": {"session": {}}}], ids=["four slots", "a session"])
+
+
+@SHAPES
+@pytest.mark.parametrize("earlier_count", [1, 8])
+async def test_an_idle_slot_on_a_slow_pod_does_not_starve_a_large_run(shape, earlier_count):
+    slow = runtime_pod("slow", capacity={"runs": 4, "memory": 9})
+    long = team_run("long", on=slow, age=7200, requests={"memory": 9})
+    with_disk = runtime_pod("with-disk", capacity={"runs": 1, "disk": 99})
+    holder = team_run("holder", on=with_disk, age=7200)
+    earlier = [team_run(f"earlier-{size}", age=900, requests={"disk": 1 + size}) for size in range(earlier_count)]
+    assert await tasks_that_pass(slow, long, with_disk, holder, *earlier, team_run("large", age=400, **shape)) == 0
+
+
+@SHAPES
+@pytest.mark.parametrize("claim", [{"priority": "urgent"}, {"age": 400}], ids=["urgent", "due"])
+async def test_a_large_run_does_not_wait_behind_a_session_that_has_just_begun(shape, claim):
+    held = runtime_pod("held", capacity={"runs": 4})
+    session = team_run("session", on=held, age=1, mode={"session": {}})
+    assert await tasks_that_pass(held, session, team_run("large", **claim, **shape)) == 0
