@@ -177,6 +177,11 @@ class Domain:
         return sum(tile.free for tile in self.tiles)
 
     @property
+    def unavailable(self) -> int:
+        """The capacity of the candidates that take no new item."""
+        return sum(tile.capacity for tile in self.tiles if tile.unavailable)
+
+    @property
     def most_free_on_one(self) -> int:
         """The most that one item can get."""
         return max((tile.free for tile in self.tiles), default=0)

@@ -69,6 +69,20 @@ def test_a_remedy_without_the_configuration_states_its_order(tmp_path, others, w
     assert ("assumes no fair shares" in Cluster(tmp_path, *FULL, run(), *others).ask("why", "a").output) == want
 
 
+@pytest.mark.parametrize(
+    ("waiting", "want"),
+    [
+        pytest.param([run()], True, id="a slot"),
+        pytest.param([run(mode={"session": {}})], True, id="a session"),
+        pytest.param([run(workspace="w"), workspace(bound="p2")], True, id="a workspace there"),
+        pytest.param([run(workspace="w"), workspace(bound="p1")], False, id="a workspace elsewhere"),
+        pytest.param([run(requests={"tpu": 1})], False, id="a resource that the Pod lacks"),
+    ],
+)
+def test_a_draining_pod_is_named_only_if_the_run_could_use_it(tmp_path, waiting, want):
+    assert ("Draining, and closed" in Cluster(tmp_path, *FULL, DRAINING, *waiting).ask("why", "a").output) == want
+
+
 def test_a_runtime_shows_its_own_kept_slots(tmp_path):
     pod = runtime_pod(capacity={"runs": 4})
     large = team_run("large", age=900, requests={"runs": 4}, status={"message": "no room"})

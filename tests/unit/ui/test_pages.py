@@ -74,6 +74,14 @@ async def test_a_cause_lists_all_its_items(serve):
 
 
 @pytest.mark.costly
+async def test_the_card_of_a_pool_has_one_total(serve, tmp_path):
+    ready = runtime_pod(capacity={"runs": 4})
+    unready = runtime_pod("p2", ready="False", capacity={"runs": 8})
+    site = await serve(Cluster(tmp_path, ready, unready, run(on=ready)).path)
+    assert "3 of 4 free, 8 more unavailable Use runs 1/4" in await site.text("/?kind=Run")
+
+
+@pytest.mark.costly
 async def test_the_pages_of_a_busy_pool(serve, tmp_path):
     draining = runtime_pod(capacity={"runs": 0})
     waiting = [run(f"r{number:02}", runtime="go") for number in range(60)]

@@ -6,11 +6,13 @@ from typing import Final
 
 from berth.durations import span
 from berth_server.framework.advice import joined
+from berth_server.framework.cycle import Cycle
 from berth_server.inspection.explain.causes import trouble_with_runtime_pod
 from berth_server.inspection.explain.queue_view import QueueView
 from berth_server.inspection.pools.pod_state import is_long_unclaimed, step_for_unclaimed
+from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import SECOND
-from berth_server.objects.item import Item, is_waiting
+from berth_server.objects.item import SLOTS, Item, is_waiting
 from berth_server.placement.context.priorities import priority_warning
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
@@ -59,13 +61,15 @@ class RunNotes:
             yield "Its runtimed has not claimed it yet."
 
     def on_pool(self, evaluation: Evaluation) -> Iterator[str]:
-        """For a Run that fits nowhere, name the draining Pods or the other runtimes. These reveal Runtime Pods."""
+        """For a Run that fits nowhere, name the drains in its way, or the other runtimes. These reveal Runtime Pods."""
         run = evaluation.item
         if not run.pool.is_of_runs:
             return
         pods = evaluation.cycle.view.pool.candidates()
-        if draining := [pod.name for pod in pods if pod.is_draining]:
-            yield f"Draining, and closed to new Runs by kruntimes.io/capacity.runs=0: {joined(draining)}."
+        draining = [pod for pod in pods if pod.is_draining]
+        is_pool_closed = len(draining) == len(pods)
+        if names := [pod.name for pod in draining if is_pool_closed or _would_suit(evaluation.cycle, pod)]:
+            yield f"Draining, and closed to new Runs by kruntimes.io/capacity.runs=0: {joined(names)}."
         if pods:
             return
 
@@ -77,3 +81,12 @@ class RunNotes:
         similar = get_close_matches(run.pool.name.lower(), runtimes, 1)
         advice = f"Did you mean {similar[0]} in spec.runtime?" if similar else "Check spec.runtime."
         yield f"{advice} The runtimes with Pods in namespace {run.namespace} are: {joined(runtimes)}."
+
+
+def _would_suit(cycle: Cycle, pod: Candidate) -> bool:
+    """Whether a draining Pod is large enough for the Run apart from its slots, and only lacks free capacity."""
+    capacity = pod.capacity or {}
+    if any(amount > capacity.get(resource, 0) for resource, amount in cycle.item.requests if resource != SLOTS):
+        return False
+    row = cycle.view.columns.row_of_uid[pod.uid]
+    return all(cycle.lacks(row, code) for code in cycle.filter_all(row))
