@@ -36,7 +36,8 @@ class Cluster:
     ) -> None:
         """Load the manifests in `path`, a file or folder. With `driver`, the server places pending items itself.
 
-        `config` is a server configuration, as a file or as its content. Only `profiles` and `preemption` apply.
+        `config` is a server configuration, as a file or as its content. Only `profiles`, `preemption`,
+        `kinds.run.shareBy` and the routing of Pods apply.
         """
         self._config = config
         self._path = path
