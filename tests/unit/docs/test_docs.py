@@ -310,3 +310,10 @@ def _title(record: Path) -> str:
     title = _read(record).splitlines()[0].removeprefix("# ")
     number = re.match(r"\d{4}", record.name)
     return title.removeprefix(f"{number.group()}. ") if number else title
+
+
+def test_the_chart_of_waits_shows_the_means_of_the_table():
+    rows = re.findall(r"^\| (?:first fit|Berth).*", _read(DOCS / "reference" / "waits.md"), re.MULTILINE)
+    drawn = re.findall(r'class="bar .*?" width="(.*?)"', _read(DOCS / "images" / "waits.svg"))
+    assert len(drawn) == 9
+    assert drawn == re.findall(r"([\d.]+) \(", "".join(rows))
