@@ -89,7 +89,7 @@ async def test_the_pages_of_a_busy_pool(serve, tmp_path):
 
     cards = await site.text("/?kind=Run")
     assert "Closed to new Runs Use runs 1/0 Pods 1 (1 Draining)" in cards
-    assert "No Runtime Pods Waiting 60 Runs , up to 59s Lacks 30 Pods" in cards
+    assert "No Runtime Pods Waiting 60 Runs , up to 59s Lacks about 30 Pods" in cards
     assert "Wait for the end of 1 Run" in await site.text("/?kind=Run&name=p1&in=ns")
     for query, want in {"": ("z", 50), "page=2": ("r49", 11), "phase=Running": ("z", 1)}.items():
         names = re.findall(r'href="/runs/ns/(\w+)"', await site.html(f"/runs?{query}"))
