@@ -143,6 +143,7 @@ class LargeRuns:
             by_pool[entry.pool].append(entry)
         self._aside = {pool: aside for pool, aside in self._aside.items() if pool in by_pool}
         for pool, entries in by_pool.items():
+            self._records.end_beyond_limit([pool])  # the pool may have shrunk
             for entry in await self.first_in_line(entries, pause):
                 await self._reserve(entry, pause, is_early=False)
             least_free = self._least_free(pool)

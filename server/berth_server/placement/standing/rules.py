@@ -25,7 +25,9 @@ from berth_server.placement.standing.progress import REVIEW_SECONDS, Patience
 from berth_server.placement.standing.reach import Reaches
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.queue.entry import QueueEntry
+from berth_server.state.events import AVAILABLE
 from berth_server.state.kept_places import Standing
+from berth_server.state.pool import Columns
 from berth_server.state.shortfall import shortfall_of
 
 PERIOD_SECONDS: Final = 5.0
@@ -188,7 +190,7 @@ class StandingRules:
         resources = self._gathered_resources(kept)
         gathering = [standing for standing in ahead if resources & self._gathered_resources(standing.kept)]
         pods = {uid for standing in gathering for uid in standing.kept}
-        return bool(pods) and len(pods | kept.keys()) > len(pool) * _GATHERING_SHARE
+        return bool(pods) and len(pods | kept.keys()) > _count_open_pods(pool.columns()) * _GATHERING_SHARE
 
     def _gathered_resources(self, kept: Mapping[str, Requests]) -> set[str]:
         """Return what idles until the recipient has enough. A Run that waits for one slot and one GPU idles nothing."""
@@ -208,7 +210,7 @@ class StandingRules:
         if item is None or not item.is_exclusive:
             return dict((item or entry).requests).get(SLOTS, 0)
         columns = self._reader.state.view(item).columns
-        return int(columns.capacity[columns.resources[SLOTS]].max()) if SLOTS in columns.resources else 0
+        return int(columns.capacity[columns.resources[SLOTS]].max(initial=0)) if SLOTS in columns.resources else 0
 
     def _ahead_of(self, entry: QueueEntry, rank: "_Rank", pool: PoolKey) -> list[Standing]:
         return [each for each in self._standings_in(pool) if each.uid != entry.uid and _rank_of(each) < rank]
@@ -253,6 +255,14 @@ class StandingRules:
         self._given_up_at = {
             (uid, is_soft): at for (uid, is_soft), at in self._given_up_at.items() if uid in self._queue
         }
+
+
+def _count_open_pods(columns: Columns) -> int:
+    """Count the Runtime Pods that are available, and do not drain."""
+    if SLOTS not in columns.resources:
+        return 0
+    has_slots = columns.capacity[columns.resources[SLOTS]] > 0
+    return int((has_slots & (columns.availability == AVAILABLE)).sum())
 
 
 class _Rank(NamedTuple):

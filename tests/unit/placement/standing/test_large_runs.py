@@ -51,6 +51,29 @@ async def test_slots_are_gathered_on_a_quarter_of_the_pods(pod_count, waiting, w
     assert harness.item("short").assigned
 
 
+@pytest.mark.parametrize("is_later", [False, True], ids=["from the start", "once two Pods are kept"])
+@pytest.mark.parametrize("fault", [{"ready": "False"}, {"capacity": {"runs": 0}}], ids=["unready", "draining"])
+async def test_the_quarter_is_of_the_pods_that_take_runs(fault, is_later):
+    healthy = {"capacity": {"runs": 4}}
+    pods = [runtime_pod(f"p{number}", **healthy) for number in range(8)]
+    closed = [runtime_pod(f"p{number}", **healthy | fault) for number in range(2, 8)]
+    running = [run(f"long-{number}", on=pod) for number, pod in enumerate(pods)]
+    large = [team_run(name, age=900, **WHOLE) for name in "ab"]
+    harness = await stage(*pods[:2], *(pods[2:] if is_later else closed), *running, *large)
+    for _ in large:
+        await harness.drive()
+        await harness.service.standing.check(QueueConfig())
+    assert len(harness.service.state.kept_places.standings) == 1 + is_later
+    for pod in closed:
+        await harness.delete("Pod", pod["metadata"]["name"])
+        harness.put(pod)
+    harness.put(run("short"))
+    await harness.drive()
+    await harness.service.standing.check(QueueConfig())
+    await harness.drive()
+    assert harness.item("short").assigned
+
+
 async def tasks_that_pass(*things):
     """Let a backlog of tasks keep the Pod `quick` full, and count those that start while the Run `large` waits."""
     quick = runtime_pod("quick", capacity={"runs": 4, "memory": 4})
