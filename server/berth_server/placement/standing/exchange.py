@@ -60,8 +60,11 @@ async def _latest_first(
     outlooks = {
         uid: await estimate_outlook(reader.state, {uid: plan.kept[uid]}, reader.now(), plan.is_blocker, planner.pause)
         for uid in by_candidate
+        if uid in reader.state.candidates
     }
-    return [each for uid in sorted(outlooks, key=outlooks.__getitem__, reverse=True) for each in by_candidate[uid]]
+    gone = [uid for uid in by_candidate if uid not in outlooks]
+    latest_first = [*gone, *sorted(outlooks, key=outlooks.__getitem__, reverse=True)]
+    return [each for uid in latest_first for each in by_candidate[uid]]
 
 
 class _Exchange:

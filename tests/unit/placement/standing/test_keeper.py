@@ -234,6 +234,20 @@ async def test_a_freed_node_goes_to_the_gang_before_a_younger_pod(waiting, freed
     assert harness.service.state.items["ns/small"].assigned_name == want_small
 
 
+@pytest.mark.parametrize(("lost", "want"), [("a", ["b", "c"]), ("b", ["a", "c"])], ids=["the emptier", "the fuller"])
+async def test_a_freed_node_replaces_a_kept_node_that_was_deleted(lost, want):
+    running = [on("a"), on("b", cpu="3"), on("c", cpu="4", age=9000)]
+    harness = await started(*nodes(*"abc"), *running, *gang(2, cpu="4"))
+    await harness.delete("Node", lost, "")
+    small = pod_json("small")
+    small["metadata"]["creationTimestamp"] = ago(0)
+    harness.put(small)
+    await harness.delete("Pod", "on-c")
+    await harness.drive()
+    assert not harness.service.state.items["ns/small"].assigned
+    assert places(harness) == {"g": want}
+
+
 async def test_a_gang_keeps_no_freed_node_that_its_own_anti_affinity_rules_out():
     term = {"labelSelector": {"matchLabels": {"app": "g"}}, "topologyKey": RACK}
     apart = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
