@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from berth_server.queue.entry import QueueEntry
 from berth_server.queue.heap import EntryHeap
-from berth_server.queue.order import Order, Rank, Shares, Track
+from berth_server.queue.order import Order, Shares, Track, TrackRank
 from berth_server.queue.screen import Footprint, Room
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ class _Head(NamedTuple):
     """The fields of an entry's live `Order`, and its index. Thousands are sorted at a time, and tuples do that best."""
 
     negated_level: int
-    rank: Rank
+    rank: TrackRank
     seniority: int
     uid: str
     array_index: int

@@ -31,7 +31,7 @@ from berth_server.objects.item import SLOTS, Requests
 from berth_server.queue.entry import QueueEntry
 
 
-class Rank(Mutable, order=True, gc=False):
+class TrackRank(Mutable, order=True, gc=False):
     """Rules 2 to 4. Ranks compare field by field, and the smaller goes first."""
 
     is_not_due: bool = True
@@ -39,16 +39,16 @@ class Rank(Mutable, order=True, gc=False):
     last_served: int = 0
     """The `Shares.version` at which the share last got a place, or at which the entry became due."""
 
-    def copy(self) -> "Rank":
+    def copy(self) -> "TrackRank":
         """Return a rank that stays as it is when the share changes."""
-        return Rank(self.is_not_due, self.size, self.last_served)
+        return TrackRank(self.is_not_due, self.size, self.last_served)
 
 
 class Order(Frozen, order=True, gc=False):
     """An entry's sort key. Orders compare field by field, and the smaller goes first."""
 
     negated_level: int  # rule 1
-    rank: Rank  # rules 2 to 4
+    rank: TrackRank  # rules 2 to 4
     seniority: int  # rule 5
     uid: str
 
@@ -62,7 +62,7 @@ Track = tuple[PoolKey, str] | str | None
 Capacities = Mapping[str, Mapping[str, int]]
 """The capacity of each candidate of a pool, by its UID."""
 
-_FIRST_RANK: Final = Rank()
+_FIRST_RANK: Final = TrackRank()
 _ANY_CANDIDATE: Final = ""
 """The candidate of a session that is not placed yet. It counts as an average one."""
 _REMEMBERED: Final = 1024
@@ -70,7 +70,7 @@ _REMEMBERED: Final = 1024
 
 
 class _Share(Mutable):
-    rank: Rank
+    rank: TrackRank
     entries: int = 0
     requested: Counter[str] = msgspec.field(default_factory=Counter)
     held: Counter[str] = msgspec.field(default_factory=Counter)
@@ -100,7 +100,7 @@ class _SharedPool(Mutable):
         shares = {name: share.copy() for name, share in self.shares.items()}
         return replace(self, shares=shares, empty_handed=self.empty_handed.copy())
 
-    def rank_of_new_share(self) -> Rank:
+    def rank_of_new_share(self) -> TrackRank:
         """Return the rank of the last empty-handed share, whose older entry then wins the tie."""
         return self.shares[self.empty_handed.first()].rank if self.empty_handed else _FIRST_RANK
 
@@ -126,8 +126,8 @@ class Shares:
         self._pools: dict[PoolKey, _SharedPool] = {}
         self._resized: set[PoolKey] = set()
         """The pools whose capacities must be read again. That can wait, because candidates often come in hundreds."""
-        self._due: dict[str, Rank] = {}
-        self._idle: OrderedDict[Track, Rank] = OrderedDict()
+        self._due: dict[str, TrackRank] = {}
+        self._idle: OrderedDict[Track, TrackRank] = OrderedDict()
         """The ranks of shares with nothing placed or queued. Else a team that sends Runs one by one is always new."""
         self._changed: deque[Track] = deque(maxlen=_REMEMBERED)
         self._version = 0
@@ -153,7 +153,7 @@ class Shares:
             order.rank.size, _resource = pool.largest_use(share)
         return order
 
-    def _rank_of(self, entry: QueueEntry) -> Rank:
+    def _rank_of(self, entry: QueueEntry) -> TrackRank:
         if entry.share is None or entry.pool not in self._pools:
             return _FIRST_RANK
         share = self._find(entry)
@@ -245,7 +245,7 @@ class Shares:
         """Move an entry to a track of its own, or back. The entry must be in no heap."""
         if is_due:
             self._note_change(uid)
-            self._due[uid] = Rank(is_not_due=False, last_served=self._version)
+            self._due[uid] = TrackRank(is_not_due=False, last_served=self._version)
         else:
             self._due.pop(uid, None)
 

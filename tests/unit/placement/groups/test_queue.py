@@ -3,6 +3,7 @@
 import pytest
 
 from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
+from berth_server.groups.algorithm.bounds import Supply
 from berth_server.queue.entry import EntryState
 from testkit.builders import Json, run
 from testkit.groups.group_objects import composite, gang, member_pod, member_run, pod_group, room, stage
@@ -87,8 +88,11 @@ async def test_a_group_that_waits_holds_up_nobody() -> None:
 
 
 @pytest.mark.costly
-async def test_alike_gangs_cost_one_attempt_a_cure() -> None:
+@pytest.mark.parametrize(("passes_count", "want"), [(False, 1), (True, 2)], ids=["ruled out by a count", "by a search"])
+async def test_alike_gangs_cost_one_attempt_a_cure(passes_count, want, monkeypatch) -> None:
     """Each of a hundred waiting gangs is tried once. After that, new capacity retries them one at a time."""
+    if passes_count:
+        monkeypatch.setattr(Supply, "meets", lambda *_: True)
     groups = [thing for number in range(100) for thing in (pod_group(f"g{number}", 2), *gang(2, f"g{number}"))]
     harness = await stage(*groups, room(1))
     assert await harness.drive() == 100
@@ -96,7 +100,7 @@ async def test_alike_gangs_cost_one_attempt_a_cure() -> None:
     assert await harness.drive() == 0
     harness.put(room(1, "p2"))
     harness.pump()
-    assert await harness.drive() == 2
+    assert await harness.drive() == want
     assert len(harness.placements()) == 2
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from berth_server.groups.algorithm.bounds import Supply
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.pending import PendingQueue
 from testkit.builders import ago, node_for_runs, run, runtime_pod
@@ -20,8 +21,15 @@ async def alike_gangs(count: int) -> Harness:
 
 
 @pytest.mark.costly
-async def test_alike_gangs_share_one_backoff() -> None:
-    """Fifty wake-up events in five seconds retry only the oldest gang, twice. It gets new capacity first."""
+@pytest.mark.parametrize(
+    ("passes_count", "want_retries", "want_after_cure"),
+    [(False, 0, 1), (True, 2, 2)],
+    ids=["ruled out by a count", "by a search"],
+)
+async def test_alike_gangs_share_one_backoff(passes_count, want_retries, want_after_cure, monkeypatch) -> None:
+    """Fifty wake-up events in five seconds retry at most the oldest gang. It gets new capacity first."""
+    if passes_count:
+        monkeypatch.setattr(Supply, "meets", lambda *_: True)
     harness = await alike_gangs(40)
     attempts = await after(harness, 30)
     for number in range(50):
@@ -29,9 +37,9 @@ async def test_alike_gangs_share_one_backoff() -> None:
         harness.pump()
         await harness.delete("Run", f"short-{number}")
         attempts += await after(harness, 0.1)
-    assert attempts == 2
+    assert attempts == want_retries
     harness.put(room(1, "p2"))
-    assert await after(harness, 15) == 2
+    assert await after(harness, 15) == want_after_cure
     assert set(harness.placements()) == {"ns/g0-0", "ns/g0-1"}
 
 

@@ -151,8 +151,10 @@ async def test_reserve_then_bind_in_an_attempt() -> None:
 
 async def test_lost_at_reserve_in_an_attempt() -> None:
     """After a conflict at Reserve, the entry becomes active again without backoff."""
-    harness = await Harness(run("a"), run("b", on=P1), P1).start()
+    harness = await Harness(run("a"), P1).start()
     popped = await pop(harness)
+    harness.put(run("b", on=P1))
+    harness.pump()
     question = ReserveRequest(popped.item, harness.pod("p1"), "remote", attempt_id=popped.attempt_id)
     with pytest.raises(PlacementError):
         await harness.service.reserve(question)
