@@ -25,6 +25,7 @@ SAME: Final = "the same"
 TIE: Final = "a tie broken otherwise"
 RUNNING: Final = "Scheduled by members that already ran"
 EARLY: Final = "invalid before it is ready"
+GATED: Final = "held for a gated member that the minimum does not need"
 UNDECIDED: Final = "too many ties to tell"
 DIFFERENT: Final = "different"
 MAX_RUNS: Final = 64
@@ -86,6 +87,8 @@ class Comparison:
         theirs = Result(theirs.bound, theirs.conditions | ran)
         if theirs == self.ours:
             return RUNNING
+        if theirs == Result(idle.bound, ran) and await self._goes_on_without_gated_members():
+            return GATED
         while theirs not in self._possible:
             if not self._scripts:
                 return DIFFERENT
@@ -101,6 +104,11 @@ class Comparison:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(faults, "_mismatch", lambda *_: "")
             return await served(self._objects) == await served(self._objects, driven=False)
+
+    async def _goes_on_without_gated_members(self) -> bool:
+        """Whether the service decides as if the gated members did not exist, which is a listed difference."""
+        ungated = [each for each in self._objects if not each["spec"].get("schedulingGates")]
+        return len(ungated) < len(self._objects) and await served(ungated) == self.ours
 
     async def _with_ties(self, script: list[int]) -> Result:
         taken: list[int] = []
