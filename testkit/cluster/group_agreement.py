@@ -95,7 +95,8 @@ class Comparison:
             if len(self._possible) == MAX_RUNS:
                 return UNDECIDED
             self._possible.append(await self._with_ties(self._scripts.pop(0)))
-        return TIE
+        # The first run breaks ties as the service does, so a shortcut that changes the result is no tie.
+        return TIE if self._possible[0] == self.ours else DIFFERENT
 
     async def _is_invalid_and_held(self) -> bool:
         """Whether the tree is invalid and would not be tried even if valid. kube-scheduler only validates on a try."""
@@ -125,8 +126,12 @@ class Comparison:
         def best_row(ranked: Ranked) -> int:
             return int(ranked.rows[best(ranked.total.tolist())]) if len(ranked.rows) else -1
 
+        async def no_ranking(*_args: object, **_kwargs: object) -> None:
+            """With a ranking, the first of two tied domains wins before `best` sees the second."""
+
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(greedy, "shapes_of", no_shapes)
+            patch.setattr(greedy, "rank_regions", no_ranking)
             patch.setattr(scores_module, "best_of", best)
             patch.setattr(Ranked, "best", best_row)
             return await served(self._objects)
