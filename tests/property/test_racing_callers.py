@@ -3,7 +3,7 @@
 import tempfile
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
@@ -16,6 +16,7 @@ from berth import items
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2 as resources_pb
 from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
+from berth_server.api.errors import PlacementError
 from berth_server.api.requests import ExistingItem, PlanRequest
 from berth_server.api.results import PlanResult, Reserved, Unschedulable
 from berth_server.config.file import PluginConfig
@@ -155,9 +156,11 @@ async def race(client: Client, seed: int) -> None:
     async def meanwhile() -> None:
         if rng.random() < 0.6:
             for popped in await harness.service.pop(max_items=rng.choice((1, 2, 4)), wait=0):
-                planned = await harness.driver._plan(popped)
-                if planned is not None and rng.random() < 0.8:
-                    await harness.driver._bind(popped, planned)
+                request = PlanRequest(popped.item, harness.driver._owner, attempt_id=popped.attempt_id)
+                with suppress(PlacementError):  # the driver also goes on to Done, for example if it must give way
+                    plan = await harness.service.plan(request)
+                    if plan.reservation_id and rng.random() < 0.8:
+                        await harness.driver._bind(popped, plan.reservation_id)
                 await harness.driver._done(popped)
         if rng.random() < 0.5:
             harness.pump(count=rng.randrange(6))
