@@ -16,6 +16,7 @@ Shortcuts for large gangs, which give the same result:
 - `likeness`: which members are interchangeable.
 - `shapes`: finds the members that the plugins treat alike. `sort_keys` orders the candidates for such members.
 - `evaluators`, `batch_placer`: evaluate such members in all domains at once.
+- `member_rows`: the rows that one member may use.
 - `needs`, `bounds`: rule out domains, or the whole tree, by counting.
 
 After a decision, `recheck` checks that it still holds in the current cluster.

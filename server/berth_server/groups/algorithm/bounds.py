@@ -7,17 +7,21 @@ low, in whatever order the members are placed.
 The evaluation counts to skip topology domains, the queue to skip attempts, and `berth why` to skip rivals.
 """
 
-from collections.abc import Callable, Container, Hashable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from typing import Final, NamedTuple
 
 import numpy as np
-from numpy.typing import NDArray
 
-from berth_server.framework.contracts import FEASIBLE
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.cycle_state import guarded
 from berth_server.framework.standing import capacity_for_one_item, capacity_not_kept
 from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.member_rows import (
+    Mask,
+    access_of,
+    device_types_of_resources,
+    rows_passing_fixed_filters,
+    rows_that_may_pass,
+)
 from berth_server.groups.algorithm.needs import MAX_CLASSES, OnePer, Resource, TreeNeed, TreeNeeds
 from berth_server.groups.model.outcome import Region
 from berth_server.groups.model.tree import Tree, pending_members
@@ -26,13 +30,8 @@ from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
-if TYPE_CHECKING:
-    from berth_server.framework.profile import Profile
-
-Mask = NDArray[np.bool_]
 MOST_PLACES: Final = 2**40
 """What a row counts for if nothing limits its places."""
-_MAX_CACHED_MASKS: Final = 512
 
 
 async def regions_worth_trying(context: PlacementContext, group: Tree, regions: Sequence[Region]) -> list[Region]:
@@ -185,28 +184,6 @@ class Supply:
         )
 
 
-def access_of(cycle: Cycle) -> Hashable:
-    """Return what decides on an item's free capacity and on its fixed filters, apart from its run time."""
-    item = cycle.item
-    view = cycle.view
-    return (
-        _fixed_inputs(cycle),
-        view.rank_among_kept_places(item),
-        view.is_recipient and (item.namespace, item.group or item.uid),
-        item.passes_kept_capacity,
-        item.pool.is_of_runs and bool(item.effects),
-        tuple(device_types_of_resources(cycle)),
-    )
-
-
-def device_types_of_resources(cycle: Cycle) -> Mapping[str, Hashable]:
-    """Return the item's extended resources that devices provide on the Nodes that do not list them."""
-    if counter := cycle.profile.device_counter:
-        return counter.provided_resources(cycle.item, cycle.view)
-    # If a profile for Pods turns the filter of devices off, nothing may check an extended resource.
-    return {} if cycle.item.pool.is_of_runs else {name: None for name, _amount in cycle.item.requests if "/" in name}
-
-
 def domain_of_rows(view: View, key: str) -> Rows:
     """Number the domains of a topology key. Without a key or without the label, a row has the number 0."""
     if not key:
@@ -229,98 +206,3 @@ def _one_per_domain(view: View, label: str, has_place: Mask, cell_of_row: Rows) 
         _, firsts = np.unique(cell_of_row[rows] * len(domains.values) + domains.codes[rows], return_index=True)
         limits[rows[firsts]] = 1
     return limits
-
-
-# --- the rows and copies of one member ----------------------------------------------------------------------------
-
-
-def usable_rows(cycle: Cycle, amounts: Mapping[Resource, int]) -> Mask:
-    """Return the rows on which the cycle's item, which takes `amounts`, might fit if they were empty."""
-    columns = cycle.view.columns
-    counter = cycle.profile.device_counter
-    by_devices = device_types_of_resources(cycle)
-    usable = rows_passing_fixed_filters(cycle).copy()
-    for resource, amount in amounts.items():
-        if isinstance(resource, OnePer):
-            continue
-        index = columns.resources.get(resource) if isinstance(resource, str) else None
-        has_enough = index is not None and columns.capacity[index] >= amount
-        if resource in by_devices or not isinstance(resource, str):
-            device_type = by_devices[resource] if isinstance(resource, str) else resource
-            has_enough |= counter is None or counter.count_installed(device_type, cycle.view) >= amount
-        usable &= has_enough
-    return usable
-
-
-def rows_passing_fixed_filters(cycle: Cycle) -> Mask:
-    """Return the rows whose labels, taints and the like suit the cycle's item. The mask is cached: do not change it."""
-    view = cycle.view
-    if cycle.item.pool.is_of_runs and cycle.profile.capacity_filters:  # that filter also checks the availability
-        is_available: Mask = view.columns.availability == FEASIBLE
-        return is_available
-
-    masks: dict[Hashable, tuple[Profile, Mask]] = view.facet("fixed filters", lambda _candidates: {})
-    key = _fixed_inputs(cycle)
-    if cached := masks.get(key):
-        return cached[1]
-    mask = rows_passing_filters(cycle.profile.fixed, cycle)
-    if len(masks) == _MAX_CACHED_MASKS:
-        masks.clear()
-    masks[key] = cycle.profile, mask  # the profile must outlive its `id` in the key
-    return mask
-
-
-def rows_passing_filters(names: Container[str], cycle: Cycle) -> Mask:
-    """Prepare and run only the named filters. A row on which a custom filter fails passes."""
-    mask = np.ones(len(cycle.view.columns), np.bool_)
-    for name, plugin in cycle.profile.filter_named.items():
-        prepared = guarded(name, plugin.prepare, cycle.item, cycle.view) if name in names else None
-        if prepared is not None:
-            custom = cycle.profile.custom_filters.get(name)
-            run_filter = plugin.filter if custom is None else custom.filter_tentatively
-            mask[mask] = guarded(name, run_filter, prepared, cycle.view, np.flatnonzero(mask)) == FEASIBLE
-    return mask
-
-
-def _fixed_inputs(cycle: Cycle) -> Hashable:
-    profile = cycle.profile
-    return id(profile), *(profile.plugins[name].class_key(cycle.item) for name in profile.fixed)
-
-
-def count_copies_by_capacity(cycle: Cycle, most: int) -> Int64s:
-    """Return for each row how many copies of the cycle's item its free capacity could take, up to `most`."""
-    view = cycle.view
-    capacity = view.columns.capacity
-    counts = np.full(len(view.columns), most, np.int64)
-    for resource, amount in cycle.profile.checked_requests(cycle.item):
-        index = view.columns.resources.get(resource)
-        if not amount or index is None:
-            continue
-        free = np.maximum(capacity[index] - view.used[index], 0)
-        # Devices can provide a resource that the candidate does not list. If none do, a filter rejects the row.
-        is_listed = capacity[index] > 0
-        np.minimum(counts, free // amount, out=counts, where=is_listed)
-    return counts
-
-
-def rows_that_may_pass(cycle: Cycle, *, is_monotone: bool) -> Mask:
-    """Return a mask of the rows that may pass the filters for the cycle's item, now or after other members are placed.
-
-    `is_monotone` says that placing a member can only take rows away from the others, so every rejection is final.
-    Otherwise a later member may satisfy an affinity, and only the rejections of row-local filters are final. A filter
-    is row-local if its result for a row depends on that row alone.
-    """
-    mask = np.ones(len(cycle.view.columns), np.bool_)
-    for plugin, _offset, prepared in cycle.cycle_state.filters:
-        is_rejection_final = is_monotone or plugin.ROW_LOCAL
-        if not is_rejection_final:
-            continue
-        # A custom filter expects only rows that passed all earlier filters. If some of those filters are skipped, ask
-        # it tentatively: a row on which it raises an error then counts as passing.
-        custom = None if is_monotone else cycle.profile.custom_filters.get(plugin.NAME)
-        run_filter = plugin.filter if custom is None else custom.filter_tentatively
-
-        rows = np.flatnonzero(mask)
-        codes = guarded(plugin.NAME, run_filter, prepared, cycle.view, rows)
-        mask[rows] = codes == 0
-    return mask

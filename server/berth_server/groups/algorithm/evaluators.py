@@ -21,10 +21,10 @@ from typing_extensions import override
 from berth_server.framework.contracts import NO_ROW, Codes
 from berth_server.framework.cycle import ALL
 from berth_server.groups.algorithm.batch_placer import BatchPlacer
-from berth_server.groups.algorithm.bounds import count_copies_by_capacity
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.groups.algorithm.feasibility import leaf_outcome
 from berth_server.groups.algorithm.filling import Explain
+from berth_server.groups.algorithm.member_rows import count_copies_by_capacity
 from berth_server.groups.algorithm.scores import Load
 from berth_server.groups.algorithm.shapes import Shapes
 from berth_server.groups.model.outcome import Outcome, Placed, Refused, Region

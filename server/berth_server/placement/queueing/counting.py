@@ -19,17 +19,15 @@ import numpy as np
 
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded
-from berth_server.groups.algorithm.bounds import (
-    Evictable,
+from berth_server.groups.algorithm.bounds import Evictable, Supply, domain_of_rows
+from berth_server.groups.algorithm.likeness import MemberLikeness
+from berth_server.groups.algorithm.member_rows import (
     Mask,
-    Supply,
     access_of,
     device_types_of_resources,
-    domain_of_rows,
     rows_passing_filters,
     rows_passing_fixed_filters,
 )
-from berth_server.groups.algorithm.likeness import MemberLikeness
 from berth_server.groups.algorithm.needs import MAX_CLASSES, OnePer, TreeNeed, TreeNeeds
 from berth_server.groups.model.tree import pending_members
 from berth_server.kinds.pod.devices.counting import DeviceType, claims_of, has_leftovers
@@ -195,16 +193,11 @@ class Counting:
         cycles = [supply.cycle(item) for item in need.examples]
         view = cycles[0].view
         domain_of_row = domain_of_rows(view, need.key)
-        names = set(watched.filters)
-        if any(isinstance(each, DeviceType) for each in need.amounts) or any(map(device_types_of_resources, cycles)):
-            names.add(DYNAMIC_RESOURCES)
-        rejections = {rejection for cycle in cycles for rejection in cycle.profile.reasons} if names else ()
-        reasons = tuple(reason for name, reason in rejections if name in names)
         return Room(
             supply.free(need, domain_of_row),
             view.columns.row_of_name,
             alike_run_times(self._state, need.examples[0]),
-            reasons=reasons,
+            reasons=_reasons_behind(watched, cycles),
             domain_of_row=domain_of_row,
             uids=view.columns.uids,
         )
@@ -232,6 +225,18 @@ class Counting:
             taken = (port for pod in staying for port in needs_of(pod).host_ports)
             rows[row] = not any(port.conflicts(own) for port in taken for own in wanted)
         return rows
+
+
+def _reasons_behind(watched: _Watched, cycles: Sequence[Cycle]) -> tuple[str, ...]:
+    """Return the rejections of the filters on which the count of a need depends."""
+    names = set(watched.filters)
+    claims_devices = any(isinstance(each, DeviceType) for each in watched.need.amounts)
+    if claims_devices or any(map(device_types_of_resources, cycles)):
+        names.add(DYNAMIC_RESOURCES)
+    if not names:
+        return ()
+    rejections = {rejection for cycle in cycles for rejection in cycle.profile.reasons}
+    return tuple(reason for name, reason in rejections if name in names)
 
 
 def _in_the_way(cycle: Cycle) -> list[str]:

@@ -11,8 +11,8 @@ import numpy as np
 from typing_extensions import override
 
 from berth_server.framework.contracts import PluginError
-from berth_server.groups.algorithm.bounds import Mask, device_types_of_resources, usable_rows
 from berth_server.groups.algorithm.likeness import classify_by_spec
+from berth_server.groups.algorithm.member_rows import Mask, device_types_of_resources, usable_rows
 from berth_server.groups.algorithm.needs import MAX_CLASSES, Resource, amounts_of
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.tree import Leaf, Tree

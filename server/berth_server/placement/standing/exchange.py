@@ -13,9 +13,9 @@ from berth_server.groups.algorithm.likeness import MemberLikeness
 from berth_server.groups.algorithm.recheck import place_again
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.groups.trees import Trees
 from berth_server.placement.standing.planner import StandingPlan, StandingPlanner, estimate_outlook
 from berth_server.placement.standing.recipients import Recipient
-from berth_server.state.trial import Trial
 
 _Placement = tuple[Region, Placed]
 
@@ -33,7 +33,7 @@ async def with_free_places(
 
     Each member stays in its topology domain, and outside `closed`.
     """
-    context = PlacementContext(reader.state, reader.engines_of(""), reader.kinds, Trial(reader.state), planner.pause)
+    context = Trees(reader).context("", planner.pause)
     try:
         exchange = _Exchange(context, plan)
         waiting = await exchange.place_those_that_fit(plan.placed)

@@ -12,8 +12,8 @@ from functools import cache, partial
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.standing import capacity_for_one_item
-from berth_server.groups.algorithm.bounds import rows_passing_fixed_filters
 from berth_server.groups.algorithm.context import Pause
+from berth_server.groups.algorithm.member_rows import rows_passing_fixed_filters
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.groups.trees import Trees

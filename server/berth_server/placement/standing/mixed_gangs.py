@@ -7,7 +7,7 @@ that a Node of another pool is freed for the job's data loaders. The job must ga
 from collections.abc import Callable
 
 from berth_server.framework.contracts import PluginError
-from berth_server.groups.algorithm.bounds import count_copies_by_capacity, usable_rows
+from berth_server.groups.algorithm.member_rows import count_copies_by_capacity, usable_rows
 from berth_server.groups.algorithm.needs import amounts_of
 from berth_server.groups.model.assembly import members_below
 from berth_server.objects.changes import FREEING

@@ -13,8 +13,8 @@ from numpy.typing import NDArray
 
 from berth_server.framework.contracts import PluginError
 from berth_server.framework.cycle import Cycle
-from berth_server.groups.algorithm.bounds import usable_rows
 from berth_server.groups.algorithm.likeness import classify_by_spec
+from berth_server.groups.algorithm.member_rows import usable_rows
 from berth_server.groups.algorithm.needs import amounts_of
 from berth_server.groups.model.assembly import members_below
 from berth_server.kinds.pod.model.spec import needs_of
