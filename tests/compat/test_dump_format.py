@@ -41,6 +41,7 @@ FORMAT_2 = [
     "dump-2-12cef179-held",
     "dump-2-a6e71e3b-held",
     "dump-2-7cd2305f-shares",
+    "dump-2-034ae8d3-shares",
 ]
 NOT_IN_THE_QUEUE = {"PENDING_STATE_OTHER_SCHEDULER", "PENDING_STATE_NOT_QUEUED"}
 
