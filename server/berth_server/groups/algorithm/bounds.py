@@ -98,8 +98,13 @@ class Supply:
     def meets(self, need: TreeNeed) -> bool:
         """Whether the cluster may have the places."""
         domain_of_row = domain_of_rows(self.cycle(need.examples[0]).view, need.key)
-        places_by_domain = np.bincount(domain_of_row, _places(need, self.free(need, domain_of_row)))
+        places_by_domain = np.bincount(domain_of_row, self.places(need))
         return bool((places_by_domain // need.count).sum() >= need.domains)
+
+    def places(self, need: TreeNeed) -> Int64s:
+        """Return how many places of the need each row may have."""
+        domain_of_row = domain_of_rows(self.cycle(need.examples[0]).view, need.key)
+        return _places(need, self.free(need, domain_of_row))
 
     def regions_that_meet(self, need: TreeNeed, regions: Sequence[Region]) -> list[Region]:
         """Return the regions that may have the places. The regions must not overlap."""

@@ -11,6 +11,7 @@ import numpy as np
 from typing_extensions import override
 
 from berth_server.framework.contracts import PluginError
+from berth_server.framework.cycle import Cycle
 from berth_server.groups.algorithm.likeness import classify_by_spec
 from berth_server.groups.algorithm.member_rows import Mask, device_types_of_resources, usable_rows
 from berth_server.groups.algorithm.needs import MAX_CLASSES, Resource, amounts_of
@@ -103,8 +104,7 @@ class MembersReach(EntryReach):
     @override
     def widening_hints(self) -> frozenset[QueueingHint]:
         hints = {QueueingHint(change, Scope.POOL) for change in FREEING - {ChangeKind.CAPACITY_RELEASED}}
-        pods = (member.example for member in self.members if not member.example.pool.is_of_runs)
-        if any(needs_of(pod).resource_claims or device_types_of_resources(self._reader.new_cycle(pod)) for pod in pods):
+        if any(needs_devices(self._reader.new_cycle(member.example)) for member in self.members):
             hints.add(QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE))
         return frozenset(hints)
 
@@ -147,6 +147,12 @@ class MembersReach(EntryReach):
 
     def _is_independent(self, item: Item) -> bool:
         return Trees(self._reader).context("").is_independent(item)
+
+
+def needs_devices(cycle: Cycle) -> bool:
+    """Whether the cycle's item gets devices, by a claim or behind an extended resource."""
+    item = cycle.item
+    return not item.pool.is_of_runs and bool(needs_of(item).resource_claims or device_types_of_resources(cycle))
 
 
 def _repels_across_nodes(pod: Item) -> bool:

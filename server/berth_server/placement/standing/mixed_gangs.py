@@ -6,14 +6,18 @@ that a Node of another pool is freed for the job's data loaders. The job must ga
 
 from collections.abc import Callable
 
+import numpy as np
+
 from berth_server.framework.contracts import PluginError
-from berth_server.groups.algorithm.member_rows import count_copies_by_capacity, usable_rows
-from berth_server.groups.algorithm.needs import amounts_of
+from berth_server.groups.algorithm.bounds import Supply
+from berth_server.groups.algorithm.needs import TreeNeed, amounts_of
 from berth_server.groups.model.assembly import members_below
-from berth_server.objects.changes import FREEING
+from berth_server.objects.changes import FREEING, ChangeKind
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.updates import Update
+from berth_server.placement.groups.trees import Trees
+from berth_server.placement.queueing.reach import needs_devices
 from berth_server.queue.entry import QueueEntry
 from berth_server.state.kept_places import Standing
 
@@ -24,28 +28,32 @@ class MixedGangs:
     def __init__(self, context: ContextParts) -> None:
         self._state = context.state
         self._queue = context.queue
-        self._reader = context.reader
+        self._trees = Trees(context.reader)
         self._freed: set[str] = set()
+        self._may_have_freed_devices = False
+        """A claim ends after its Pod, and that event names no candidate."""
         self._places_of_gang: dict[str, set[str]] = {}
         self._offered: set[tuple[str, int, str]] = set()
         """(gang, members gathered, candidate) since the last periodic check. A place in a wrong rack costs one try."""
         context.ingest.subscribe(self._updated)
 
     def __bool__(self) -> bool:
-        return bool(self._freed or self._places_of_gang)
+        return bool(self._freed or self._may_have_freed_devices or self._places_of_gang)
 
     def _updated(self, change: Update) -> None:
         if self._state.kept_places.all_standings:
             self._freed.update(event.subject for event in change.events if event.change in FREEING)
+            self._may_have_freed_devices |= any(event.change is ChangeKind.RELATED_CHANGED for event in change.events)
 
     def take(self, later: QueueEntry | None, could_take: Callable[[str], bool]) -> tuple[list[QueueEntry], set[str]]:
         """Return the gangs that must gather before the `later` entry is planned, and the candidates in question."""
         if later is None:
             self._offered.clear()
-        if self._freed:
+        if self._freed or self._may_have_freed_devices:
             for standing in self._state.kept_places.all_standings:
                 self._note_places_for(standing)
             self._freed.clear()
+            self._may_have_freed_devices = False
 
         gangs = []
         freed: set[str] = set()
@@ -69,13 +77,17 @@ class MixedGangs:
 
     def _freed_for(self, member: Item) -> list[str]:
         """Return the freed candidates on which the member may fit."""
-        cycle = self._reader.new_cycle(member)
+        supply = Supply(self._trees.context(""))
+        cycle = supply.cycle(member)
         try:
-            may_fit = usable_rows(cycle, amounts_of(cycle)) & (count_copies_by_capacity(cycle, most=1) > 0)
+            places = supply.places(TreeNeed([member], amounts_of(cycle), count=1))
+            is_anywhere = self._may_have_freed_devices and needs_devices(cycle)
         except PluginError:
             return []
-        row_of_uid = cycle.view.columns.row_of_uid
-        return [uid for uid in self._freed if uid in row_of_uid and may_fit[row_of_uid[uid]]]
+        columns = cycle.view.columns
+        if is_anywhere:
+            return [columns.uids[row] for row in np.flatnonzero(places).tolist()]
+        return [uid for uid in self._freed if uid in columns.row_of_uid and places[columns.row_of_uid[uid]]]
 
     def _examples_without_place(self, standing: Standing) -> list[Item]:
         """Return a member of each role that has yet to gather, or nothing if all members have one role."""

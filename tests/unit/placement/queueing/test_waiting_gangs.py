@@ -202,11 +202,14 @@ async def test_the_sweep_finds_a_member_that_has_lost_its_claim():
     assert harness.condition("j-0")["reason"] == "MemberBlocked"
 
 
-async def gathered_after_freeing(harness, job, node):
-    """Free a Node, let a Pod arrive that could take it, and return the Nodes that the job has gathered."""
-    await free(harness, node, seconds=0)
-    harness.api.load(TrainingJob(f"after-{node}", [[0]], age=0).objects())
-    await after_binds(harness)
+async def gathered_after_freeing(harness, job, node, steps=(("Pod",),)):
+    """Free a Node, let a Pod that could use it arrive after each step, and return the Nodes that the job gathered."""
+    for number, kinds in enumerate(steps):
+        for kind in kinds:
+            await harness.delete(kind, f"on-{node}-0")
+        await after_binds(harness, 0)
+        harness.api.load(TrainingJob(f"after-{node}-{number}", [[0]], age=0).objects())
+        await after_binds(harness)
     standing = harness.service.reader.state.kept_places.standing(job.uid)
     return {uid.removeprefix("node/") for _member, uid in standing.gathered} if standing else set()
 
@@ -224,17 +227,26 @@ async def test_a_gang_gathers_after_an_equal_one_is_deleted():
 
 
 @pytest.mark.parametrize("freed", ["015", "510", "056"])
-async def test_a_gang_gathers_in_each_pool_that_its_members_select(freed):
-    job = TrainingJob("j", [[8, 8], [8, 8]])
+@pytest.mark.parametrize(
+    ("cluster", "claims", "steps"),
+    [
+        pytest.param({}, False, [["Pod"]], id="plugin"),
+        pytest.param({"claims": True}, True, [["Pod", CLAIM]], id="a claim ends with its Pod"),
+        pytest.param({"claims": True}, True, [["Pod"], [CLAIM]], id="a claim ends after its Pod"),
+        pytest.param({"claims": True, "extended": True}, False, [["Pod"], [CLAIM]], id="devices behind a resource"),
+    ],
+)
+async def test_a_gang_gathers_in_each_pool_that_its_members_select(cluster, claims, steps, freed):
+    job = TrainingJob("j", [[8, 8], [8, 8]], claims=claims)
     things = job.objects()
     for pod, zone in zip((each for each in things if each["kind"] == "Pod"), ("z0", "z0", "z1", "z1"), strict=True):
         pod["spec"]["nodeSelector"] = {ZONE: zone}
-    harness = await full_cluster()
+    harness = await full_cluster(**cluster)
     harness.api.load(things)
     await after_binds(harness)
     await harness.service.standing.check(QueueConfig())
     for number in freed:
-        assert f"n{number}" in await gathered_after_freeing(harness, job, f"n{number}")
+        assert f"n{number}" in await gathered_after_freeing(harness, job, f"n{number}", steps)
 
 
 async def test_kept_devices_are_chosen_again_only_on_a_node_that_has_changed(monkeypatch):
