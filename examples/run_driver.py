@@ -1,4 +1,4 @@
-"""A whole scheduler for Runs: pops each Run, and calls Filter, Score, Reserve and Bind for it.
+"""A whole scheduler: pops each Run or Pod, and calls Filter, Score, Reserve and Bind for it. It places gangs too.
 
 The server keeps the queue, the backoffs and the reservations, so the driver has no state. To try it:
     berth-server serve --cluster examples/quickstart.yaml --driver off

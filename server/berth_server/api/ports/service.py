@@ -106,7 +106,7 @@ class Service(Protocol):
         ...
 
     async def done(self, attempt_id: str) -> None:
-        """End an attempt, and requeue its entry according to the results of Plan and Bind. Raises ATTEMPT_OVER."""
+        """End an attempt, and requeue its entry according to the results of its calls. Raises ATTEMPT_OVER."""
         ...
 
     def abandon(self, attempt_ids: "Sequence[str]") -> None:
