@@ -1,7 +1,7 @@
 """The rule of order. The queue, the standing reservations and every view get it from `Shares.order_of`.
 
 1. The higher level goes first.
-2. Then a *due* entry, which has been the oldest of its share for `reserveAfter`.
+2. Then a *due* entry, which has been the oldest of its share for `reserveAfter`. Of two, the one that was due first.
 3. Then the smaller share. Its size is its largest fraction of any resource of the pool.
 4. Then the share that was served longest ago.
 5. Then the senior entry.
