@@ -31,7 +31,7 @@ class FailingPodPause(Alike):
     """Filter: rejects a paused Pod, except for its next probe."""
 
     NAME: ClassVar[str] = "FailingPodPause"
-    RELUCTANT_BECAUSE = "is paused, so a gang uses it last"
+    RELUCTANT_BECAUSE = "is paused, so it is used last"
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
     ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = ("RuntimePodPaused",)
