@@ -29,7 +29,7 @@ async def serving(cluster: str, *more: str, driver: bool = False, config: str = 
 
     `cluster` is a file, a folder, an archive, or `-` for standard input. With `driver`, the server places all
     schedulable items before the block begins. `more` sources are merged with it. `config` is a server configuration
-    file, whose profiles and preemption settings are used. Raises EmbeddedError.
+    file, whose profiles, preemption, shares and routing are used. Raises EmbeddedError.
     """
     async with running(cluster, *more, driver=driver, config=config) as served:
         yield served.target
@@ -101,7 +101,7 @@ async def snapshot(
             Raises EmbeddedError if the user lacks a permission that a subject needs.
         seconds: The timeout of each list request.
         progress: Called with a line that describes the current step, or with "" to clear that line.
-        config: A server configuration file, whose profiles and preemption settings are used.
+        config: A server configuration file, whose profiles, preemption, shares and routing are used.
         scheduler_config: A KubeSchedulerConfiguration file, whose profiles apply to the Pods that name them.
         as_user: The user to impersonate, as with `kubectl --as`.
         as_groups: The groups to impersonate.

@@ -50,7 +50,7 @@ class OfflineClient(Client):
             source: A file, a folder, an archive, or `-` for standard input.
             more: Further sources to merge with it.
             deadline: The time limit of one call in seconds.
-            config: A server configuration file, whose profiles and preemption settings are used.
+            config: A server configuration file, whose profiles, preemption, shares and routing are used.
             scheduler_config: A KubeSchedulerConfiguration file, whose profiles apply to the Pods that name them.
             progress: Called with a line that describes the current step of reading.
             note: Called with each remark about the files. The default logs it as a warning.
