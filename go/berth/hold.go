@@ -82,10 +82,11 @@ type Hold struct {
 	done       chan struct{}
 	releaseErr error
 
-	// turn is taken by whatever may end or replace the reservations, and guards the next three fields. Renewals do not
-	// take it, so they go on during a slow bind. But a renewal that fails because of that bind must not report a loss.
-	turn    chan struct{}
-	subject subject
+	// changeLock is taken by whatever may end or replace the reservations, and guards the next three fields. Renewals
+	// do not take it, so they go on during a slow bind. But a renewal that fails because of that bind must not report a
+	// loss.
+	changeLock chan struct{}
+	subject    subject
 	// mayHaveMore is true if the server may have a reservation or a turn in the queue that `reservations` lacks,
 	// because an answer did not arrive.
 	mayHaveMore bool
@@ -121,13 +122,13 @@ func (c *Client) hold(ctx context.Context, what subject, options HoldOptions) (*
 		return nil, err
 	}
 	h := &Hold{
-		client:   c,
-		options:  options,
-		subject:  what,
-		renewals: make(chan *Error, 1),
-		done:     make(chan struct{}),
-		turn:     make(chan struct{}, 1),
-		isBound:  map[string]bool{},
+		client:     c,
+		options:    options,
+		subject:    what,
+		renewals:   make(chan *Error, 1),
+		done:       make(chan struct{}),
+		changeLock: make(chan struct{}, 1),
+		isBound:    map[string]bool{},
 	}
 	h.ctx, h.end = context.WithCancelCause(ctx)
 	if err := c.register(h); err != nil {
@@ -209,10 +210,10 @@ func (h *Hold) change(ctx context.Context, call func(context.Context) error) err
 	defer cancel(nil)
 	defer context.AfterFunc(h.ctx, func() { cancel(context.Cause(h.ctx)) })()
 
-	if err := h.takeTurn(ctx); err != nil {
+	if err := h.lockChanges(ctx); err != nil {
 		return err
 	}
-	defer h.endTurn()
+	defer h.unlockChanges()
 	for {
 		err := call(ctx)
 		if err == nil || !asError(err).hasEnded() {
@@ -225,28 +226,28 @@ func (h *Hold) change(ctx context.Context, call func(context.Context) error) err
 	}
 }
 
-func (h *Hold) takeTurn(ctx context.Context) error {
+func (h *Hold) lockChanges(ctx context.Context) error {
 	select {
-	case h.turn <- struct{}{}:
+	case h.changeLock <- struct{}{}:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 	if h.ctx.Err() != nil {
-		h.endTurn()
+		h.unlockChanges()
 		return context.Cause(h.ctx)
 	}
 	return nil
 }
 
-func (h *Hold) endTurn() { <-h.turn }
+func (h *Hold) unlockChanges() { <-h.changeLock }
 
 // finish releases what the hold has left. It runs once, after the hold has ended or is bound.
 func (h *Hold) finish() {
-	h.turn <- struct{}{} // a call in progress is being cancelled
+	h.changeLock <- struct{}{} // a call in progress is being cancelled
 	if len(h.reserved()) > 0 || h.mayHaveMore {
 		h.releaseErr = h.client.withReason(h.releaseInTime())
 	}
-	h.endTurn()
+	h.unlockChanges()
 	h.client.unregister(h)
 	close(h.done)
 }
@@ -266,7 +267,7 @@ func (h *Hold) releaseInTime() error {
 	return h.subject.release(ctx, h)
 }
 
-// reserved returns the reservations that the server is believed to have. The caller must have the turn.
+// reserved returns the reservations that the server is believed to have. The caller must hold changeLock.
 func (h *Hold) reserved() []*berthv1.Reservation {
 	if h.isLost {
 		return nil

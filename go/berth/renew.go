@@ -133,10 +133,10 @@ func (h *Hold) watch() {
 
 // verify renews the hold by itself, once no bind or transfer is in progress. Such a call may be why a renewal failed.
 func (h *Hold) verify() error {
-	if err := h.takeTurn(h.ctx); err != nil {
+	if err := h.lockChanges(h.ctx); err != nil {
 		return err
 	}
-	defer h.endTurn()
+	defer h.unlockChanges()
 	ctx, cancel := context.WithTimeout(h.ctx, h.client.config.TryTimeout)
 	defer cancel()
 	err := h.renewAlone(ctx)
@@ -161,7 +161,7 @@ func (h *Hold) renewAlone(ctx context.Context) error {
 }
 
 // recover decides what the end of a reservation means. It returns nil if the hold is bound or has new reservations.
-// If the reservation is lost, it ends the hold. The caller must have the turn.
+// If the reservation is lost, it ends the hold. The caller must hold changeLock.
 func (h *Hold) recover(ctx context.Context, ended *Error) error {
 	if ended.Cause == "" {
 		// BindGroup names no reservation, so a new leader cannot say how it ended. An ID tells it more.

@@ -17,7 +17,7 @@ from fractions import Fraction
 from itertools import permutations
 from math import inf
 
-from testkit.queueing.turns import Turns
+from testkit.queueing.last_served import LastServed
 
 RESERVE_AFTER = 20
 MAX_RESERVATIONS = 2
@@ -63,14 +63,14 @@ class Pool:
         self.pods = {}
         self.waiting = {}
         """By name, the oldest first."""
-        self.turns = Turns()
+        self.last_served = LastServed()
         self.kept = {}
         """The standing reservations that the service states: the recipient's name -> the Pod's name."""
         self.now = 0
 
     # --- what holds -------------------------------------------------------------------------------------------------
 
-    def check_turn(self, run, pod):
+    def check_order(self, run, pod):
         assert self.fits(run, pod), f"{run} does not fit on {pod}"
         ranks = {team: self.rank_of(team) for team in self.teams}
         own_order = self.order(run, ranks, run.may_be_due_at, slack=-inf)
@@ -148,7 +148,7 @@ class Pool:
                 if run.team == team:
                     used.update(pod.capacity if run.is_session else run.requests)
         share = max((Fraction(used[resource], total[resource]) for resource in total), default=0)
-        return share, self.turns.get(team, 0)
+        return share, self.last_served.get(team, 0)
 
     def is_due(self, run):
         """Whether a Pod that is kept for the Run may be closed to its own priority."""
@@ -188,16 +188,16 @@ class Pool:
     # --- changes ----------------------------------------------------------------------------------------------------
 
     def submit(self, run):
-        self.turns.meet(run.team, self.waiting.values(), self.placed())
+        self.last_served.meet(run.team, self.waiting.values(), self.placed())
         self.waiting[run.name] = run
 
     def place(self, run, pod):
         del self.waiting[run.name]
         pod.runs.append(run)
-        self.turns.serve(run.team)
+        self.last_served.serve(run.team)
 
     def restart(self):
-        self.turns = Turns((run.team, 0) for run in (*self.waiting.values(), *self.placed()))
+        self.last_served = LastServed((run.team, 0) for run in (*self.waiting.values(), *self.placed()))
         for run in self.waiting.values():
             run.may_be_due_at = run.must_be_due_at = inf
 

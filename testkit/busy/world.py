@@ -106,7 +106,7 @@ class World:
             if self.rng.random() < 0.02:
                 await self.replace_pod(pool)
         self.fill_backlogs()
-        await self.reserve_out_of_turn()
+        await self.reserve_out_of_order()
         await self.drive()
         for pool in self.pools.values():
             pool.pass_time(self.now)
@@ -139,7 +139,7 @@ class World:
         self.read_kept_places(pool)
         try:
             if run.name != self.direct_caller:
-                pool.check_turn(run, pool.pods[pod_name])
+                pool.check_order(run, pool.pods[pod_name])
         except AssertionError as violation:  # the driver would only log it
             self.violations.append(f"{violation}; kept: {pool.kept}")
         pool.place(run, pool.pods[pod_name])
@@ -249,7 +249,7 @@ class World:
                 await self.harness.rest()
         return len(self.calls) < waiting_before
 
-    async def reserve_out_of_turn(self):
+    async def reserve_out_of_order(self):
         """A caller that does not wait in line takes whatever is free."""
         name = self.rng.choice(list(self.rng.choice(list(self.pools.values())).waiting))
         if name in self.calls or self.rng.random() < 0.7:
@@ -260,4 +260,4 @@ class World:
         self.direct_caller = ""
         if reservation := self.harness.service.reservations.of_item(f"ns/{name}"):
             await self.harness.bind(reservation.id, owner=name)
-            self.counts["callers served out of turn"] += 1
+            self.counts["callers served out of order"] += 1

@@ -64,7 +64,7 @@ class Model:
         self.hints = hints
         self.records: dict[str, Record] = {}
         self.history: list[ClusterEvent] = []
-        self.turns: dict[int, list[PoolKey]] = {}
+        self.rounds: dict[int, list[PoolKey]] = {}
         self.allowance = Allowance()
         """The real one, which `test_precedence.py` tests."""
 
@@ -149,14 +149,14 @@ class Model:
         priority = active[0].entry.priority
         active = [record for record in active if record.entry.priority == priority]
         pools = {record.pool for record in active}
-        turns = self.turns.get(priority, [])
-        while turns and turns[0] not in pools:
-            turns = turns[1:]
-        if not turns:
+        rounds = self.rounds.get(priority, [])
+        while rounds and rounds[0] not in pools:
+            rounds = rounds[1:]
+        if not rounds:
             oldest = {record.pool: record.entry.arrival for record in reversed(active)}
-            turns = sorted(pools, key=lambda pool: (oldest[pool], pool))
-        self.turns[priority] = turns[1:]
-        return next(record for record in active if record.pool == turns[0])
+            rounds = sorted(pools, key=lambda pool: (oldest[pool], pool))
+        self.rounds[priority] = rounds[1:]
+        return next(record for record in active if record.pool == rounds[0])
 
     def earliest_backoff(self) -> Record | None:
         """Return the record to pop early from backoff. Records that are backing off after an error are excluded."""
@@ -195,7 +195,7 @@ class Model:
     def settle(self) -> None:
         """Drop the round-robin order of each priority that has no active entries."""
         priorities = {record.entry.priority for record in self.among(ACTIVE)}
-        self.turns = {priority: turns for priority, turns in self.turns.items() if priority in priorities}
+        self.rounds = {priority: rounds for priority, rounds in self.rounds.items() if priority in priorities}
 
 
 def delay(failures: int) -> float:

@@ -187,7 +187,7 @@ class Queue(RuleBasedStateMachine):
     def lists_the_active_in_the_order_of_popping(self) -> None:
         """`rows` lists the active entries in the order in which a driver would pop them."""
         rows = [row.entry.uid for row in self.queue.rows() if row.state is EntryState.ACTIVE]
-        turns = {priority: list(pools) for priority, pools in self.model.turns.items()}
+        rounds = {priority: list(pools) for priority, pools in self.model.rounds.items()}
         popped: list[Record] = []
         while record := self.model.next_active():
             record.state = EntryState.IN_FLIGHT
@@ -195,7 +195,7 @@ class Queue(RuleBasedStateMachine):
             self.model.settle()
         for record in popped:
             record.state = EntryState.ACTIVE
-        self.model.turns = turns
+        self.model.rounds = rounds
         assert rows == [record.entry.uid for record in popped]
 
     @invariant()

@@ -12,8 +12,8 @@ from berth_server.config.file import QueueConfig
 from berth_server.kinds.run.objects import PRIORITY_LABEL
 from testkit.builders import KINDS, runtime_pod
 from testkit.harness import Harness
+from testkit.queueing.last_served import LastServed
 from testkit.queueing.shares import BY_TEAM, priority_class, team_run
-from testkit.queueing.turns import Turns
 from testkit.sampling import sampled
 from testkit.seeds import base_seed
 
@@ -41,7 +41,7 @@ class World:
 
     def __init__(self, rng, kinds):
         self.rng, self.runs, self.classes, self.placed = rng, [], {}, []
-        self.turns = Turns()
+        self.last_served = LastServed()
         self.harness = Harness(runtime_pod(capacity={"runs": SLOTS}), kinds=kinds)
 
     def those(self, *states):
@@ -55,7 +55,7 @@ class World:
         if self.harness.kinds is not BY_TEAM:
             return -self.classes.get(run.priority_class, 0), run.number
         used = sum(other.slots for other in self.those("placed", "reserved") if other.team == run.team)
-        return -self.classes.get(run.priority_class, 0), used, self.turns[run.team], run.number
+        return -self.classes.get(run.priority_class, 0), used, self.last_served[run.team], run.number
 
     def check_placements(self):
         """Each placed Run was the first of those that fitted then, and no Run fits now."""
@@ -64,12 +64,12 @@ class World:
             assert run in self.fitting()
             assert self.order(run) == min(map(self.order, self.fitting()))
             run.state = "placed"
-            self.turns.serve(run.team)
+            self.last_served.serve(run.team)
         assert not self.fitting()
 
     def draw_team(self):
         team = self.rng.choice(TEAMS)
-        self.turns.meet(team, self.those("waiting"), self.those("placed", "reserved"))
+        self.last_served.meet(team, self.those("waiting"), self.those("placed", "reserved"))
         return team
 
     def some(self, runs):
@@ -109,7 +109,7 @@ class World:
     async def reserve(self):
         for run in self.some(self.fitting())[:1]:
             run.state = "reserved"
-            self.turns.serve(run.team)
+            self.last_served.serve(run.team)
             run.reservation_id = (await self.harness.reserve(run.name, owner=run.name, hold=9000)).id
 
     async def release(self):
@@ -132,7 +132,7 @@ class World:
         await self.release()
         await self.harness.advance(1)
         self.harness.kill()
-        self.turns = Turns((run.team, 0) for run in self.those("waiting", "placed"))
+        self.last_served = LastServed((run.team, 0) for run in self.those("waiting", "placed"))
         self.harness = Harness(kinds=self.harness.kinds, store=self.harness.store, clock=self.harness.clock)
         await self.start()
 

@@ -97,6 +97,6 @@ class Ahead:
         their_size, _resource = shares.size_of(other)
         own_size, resource = shares.size_of(entry)
         if their_size == own_size:
-            return "an equal share whose turn comes first"
+            return "an equal share that has waited longer for a place"
         noun = "slots" if resource == SLOTS else resource
         return f"a smaller share (its own team uses {own_size:.0%} of the pool's {noun}, the other {their_size:.0%})"

@@ -98,7 +98,7 @@ class WarmUps:
         self._deferred[namespace][uid] = self._steps_of(items)
 
     async def _run_in_background(self, namespace: str) -> None:
-        """Run the deferred warm-ups of a namespace in turns, and activate each entry when its warm-up has ended."""
+        """Run the deferred warm-ups of a namespace in rotation, and activate each entry when its warm-up has ended."""
         steps_by_uid = self._deferred[namespace]
         while steps_by_uid:
             first_in_line = list(islice(steps_by_uid.items(), _SIDE_BY_SIDE))

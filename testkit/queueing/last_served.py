@@ -1,7 +1,7 @@
-"""A plain model of how equal shares take turns, by the rules of docs/reference/runs.md."""
+"""A plain model of how equal shares alternate, by the rules of docs/reference/runs.md."""
 
 
-class Turns(dict):
+class LastServed(dict):
     """For each team, when it was last served. A smaller number goes first."""
 
     def meet(self, team, waiting, placed):
