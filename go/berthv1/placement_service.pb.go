@@ -609,7 +609,8 @@ type ScoreResponse struct {
 	Rows []*ScoredCandidate `protobuf:"bytes,5,rep,name=rows,proto3" json:"rows,omitempty"`
 	// The requested names that are not in the pool.
 	UnknownCandidates []string `protobuf:"bytes,6,rep,name=unknown_candidates,json=unknownCandidates,proto3" json:"unknown_candidates,omitempty"`
-	// The verdict for the whole pool. If the item fits, but on none of `candidates`, the reason is NoNamedCandidateFits.
+	// The verdict for the whole pool. If the item fits, but on none of `candidates`, the code is FITS and the reason is
+	// NoNamedCandidateFits.
 	Verdict *Verdict `protobuf:"bytes,7,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	// Set if `chosen` and `rows` are withheld, because the caller lacks this right. `diagnosis` still has the counts.
 	MissingRight string `protobuf:"bytes,8,opt,name=missing_right,json=missingRight,proto3" json:"missing_right,omitempty"`

@@ -31,8 +31,7 @@ type PopRequest struct {
 	// How long to wait for the first item. Defaults to no wait; at most 60 s, and never past the call's deadline.
 	Wait *durationpb.Duration `protobuf:"bytes,2,opt,name=wait,proto3" json:"wait,omitempty"`
 	// How long the attempts may last. Defaults to 60 s; at most 300 s. If a lease ends before Done, the server releases
-	// the attempt's unbound reservations and requeues the item. A later Plan, Bind or Done of that attempt fails with
-	// ATTEMPT_OVER.
+	// the attempt's unbound reservations and requeues the item. A later call of that attempt fails with ATTEMPT_OVER.
 	Lease         *durationpb.Duration `protobuf:"bytes,3,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -647,7 +646,7 @@ type DriveCall_Done struct {
 }
 
 type DriveCall_Filter struct {
-	// Filters and Reserves with an `attempt_id` are decided in stream order, as such plans are.
+	// A call of Filter. Calls of Filter, Plan and Reserve that have an `attempt_id` are decided in stream order.
 	Filter *FilterRequest `protobuf:"bytes,5,opt,name=filter,proto3,oneof"`
 }
 

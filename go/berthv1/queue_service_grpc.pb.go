@@ -34,8 +34,7 @@ const (
 type QueueServiceClient interface {
 	// Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time.
 	Pop(ctx context.Context, in *PopRequest, opts ...grpc.CallOption) (*PopResponse, error)
-	// Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's Plan and
-	// Bind.
+	// Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's calls.
 	Done(ctx context.Context, in *DoneRequest, opts ...grpc.CallOption) (*DoneResponse, error)
 	// WatchQueueStats streams the number of items in each state: once at the start, then after each change.
 	WatchQueueStats(ctx context.Context, in *WatchQueueStatsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchQueueStatsResponse], error)
@@ -115,8 +114,7 @@ type QueueService_DriveClient = grpc.BidiStreamingClient[DriveRequest, DriveResp
 type QueueServiceServer interface {
 	// Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time.
 	Pop(context.Context, *PopRequest) (*PopResponse, error)
-	// Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's Plan and
-	// Bind.
+	// Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's calls.
 	Done(context.Context, *DoneRequest) (*DoneResponse, error)
 	// WatchQueueStats streams the number of items in each state: once at the start, then after each change.
 	WatchQueueStats(*WatchQueueStatsRequest, grpc.ServerStreamingServer[WatchQueueStatsResponse]) error

@@ -845,7 +845,8 @@ type Verdict struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The outcome, for programs to branch on.
 	Code VerdictCode `protobuf:"varint,1,opt,name=code,proto3,enum=berth.v1.VerdictCode" json:"code,omitempty"`
-	// The cause as one word, such as InsufficientResources or ExceededQuota. Empty if the code is FITS.
+	// The cause as one word, such as InsufficientResources or ExceededQuota. Empty if the code is FITS, except for
+	// Score's NoNamedCandidateFits.
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	// The cause as text. It names no candidate other than the item's own.
 	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`

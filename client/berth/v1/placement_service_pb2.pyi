@@ -397,7 +397,9 @@ class ScoreResponse(_message.Message):
 
     @_builtins.property
     def verdict(self) -> _resources_pb2.Verdict:
-        """The verdict for the whole pool. If the item fits, but on none of `candidates`, the reason is NoNamedCandidateFits."""
+        """The verdict for the whole pool. If the item fits, but on none of `candidates`, the code is FITS and the reason is
+        NoNamedCandidateFits.
+        """
 
     @_builtins.property
     def item(self) -> _resources_pb2.Item:

@@ -40,8 +40,7 @@ class PopRequest(_message.Message):
     @_builtins.property
     def lease(self) -> _duration_pb2.Duration:
         """How long the attempts may last. Defaults to 60 s; at most 300 s. If a lease ends before Done, the server releases
-        the attempt's unbound reservations and requeues the item. A later Plan, Bind or Done of that attempt fails with
-        ATTEMPT_OVER.
+        the attempt's unbound reservations and requeues the item. A later call of that attempt fails with ATTEMPT_OVER.
         """
 
     def __init__(
@@ -316,7 +315,7 @@ class DriveCall(_message.Message):
 
     @_builtins.property
     def filter(self) -> _placement_service_pb2.FilterRequest:
-        """Filters and Reserves with an `attempt_id` are decided in stream order, as such plans are."""
+        """A call of Filter. Calls of Filter, Plan and Reserve that have an `attempt_id` are decided in stream order."""
 
     @_builtins.property
     def score(self) -> _placement_service_pb2.ScoreRequest:

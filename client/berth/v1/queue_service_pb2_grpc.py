@@ -71,8 +71,7 @@ class QueueServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Done(self, request, context):
-        """Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's Plan and
-        Bind.
+        """Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's calls.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

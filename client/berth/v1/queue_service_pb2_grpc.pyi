@@ -21,9 +21,7 @@ class QueueServiceStub:
     Pop: _aio.UnaryUnaryMultiCallable[_queue_service_pb2.PopRequest, _queue_service_pb2.PopResponse]
     """Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time."""
     Done: _aio.UnaryUnaryMultiCallable[_queue_service_pb2.DoneRequest, _queue_service_pb2.DoneResponse]
-    """Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's Plan and
-    Bind.
-    """
+    """Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's calls."""
     WatchQueueStats: _aio.UnaryStreamMultiCallable[_queue_service_pb2.WatchQueueStatsRequest, _queue_service_pb2.WatchQueueStatsResponse]
     """WatchQueueStats streams the number of items in each state: once at the start, then after each change."""
     Drive: _aio.StreamStreamMultiCallable[_queue_service_pb2.DriveRequest, _queue_service_pb2.DriveResponse]
@@ -52,9 +50,7 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queue_service_pb2.DoneRequest,
         context: _aio.ServicerContext[_queue_service_pb2.DoneRequest, _abc.Awaitable[_queue_service_pb2.DoneResponse]],
     ) -> _abc.Awaitable[_queue_service_pb2.DoneResponse]:
-        """Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's Plan and
-        Bind.
-        """
+        """Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's calls."""
 
     @_abc_1.abstractmethod
     def WatchQueueStats(

@@ -450,7 +450,9 @@ class Verdict(_message.Message):
     code: Global___VerdictCode.ValueType
     """The outcome, for programs to branch on."""
     reason: _builtins.str
-    """The cause as one word, such as InsufficientResources or ExceededQuota. Empty if the code is FITS."""
+    """The cause as one word, such as InsufficientResources or ExceededQuota. Empty if the code is FITS, except for
+    Score's NoNamedCandidateFits.
+    """
     message: _builtins.str
     """The cause as text. It names no candidate other than the item's own."""
     @_builtins.property

@@ -201,7 +201,7 @@ class Metrics:
             buckets=CALL_BUCKETS,
         )
         self.waiting_reads = self._new_gauge(
-            "berth_waiting_reads", "Reads, such as Score, that wait for their turn. A large request counts as several."
+            "berth_waiting_reads", "Reads, such as Score, that wait to be computed. A large request counts as several."
         )
 
     def _add_scheduling(self, rejections: Iterable[tuple[str, str]]) -> None:
@@ -357,9 +357,13 @@ class Metrics:
         self.pool_used_slots = gauge(
             "berth_pool_used_slots", "Slots of a runtime's available Runtime Pods that are used or reserved."
         )
-        self.pool_waiting = gauge("berth_pool_waiting_runs", "Runs that wait for a Runtime Pod, by runtime.")
+        self.pool_waiting = gauge(
+            "berth_pool_waiting_runs",
+            "Runs that wait for any Runtime Pod, or for the Pod of their workspace or affinity, by runtime.",
+        )
         self.pool_lacking = gauge(
-            "berth_pool_lacking_pods", "How many more Runtime Pods would start all waiting Runs of a runtime."
+            "berth_pool_lacking_pods",
+            "How many more Runtime Pods would start all waiting Runs of a runtime that are not blocked.",
         )
         self.pool_estimated = gauge(
             "berth_pool_lacking_pods_estimated",
