@@ -103,6 +103,21 @@ async def test_runs_that_no_pod_would_help_are_counted_apart(objects, want_waiti
     assert backlog.oldest_wait == (60 if want_waiting else 0)
 
 
+@pytest.mark.parametrize("labelled", ["g", "a", "b", "ab"], ids=["the group", "the first", "the last", "each member"])
+@pytest.mark.usefixtures("is_estimated")
+async def test_a_gang_that_is_left_to_a_caller_lacks_no_pod(labelled):
+    gang = [pod_group("g"), member_run("a", requests={"runs": 4}), member_run("b", requests={"runs": 4})]
+    for metadata in (each["metadata"] for each in gang if each["metadata"]["name"] in labelled):
+        metadata["labels"] = {"berth.dev/placed-by": "x"}
+    harness = await started(*FULL, *gang, run("other"))
+    backlog = (await only_pool(harness)).backlog
+    assert (backlog.waiting, backlog.lacking_pods, backlog.blocked) == (1, 1, {"WaitingForCaller": 2})
+
+    alone = await started(*FULL, run("other"))
+    answer, want = [await each.inspector.explain(ExplainRequest(each.run("other"))) for each in (harness, alone)]
+    assert answer.remedies == want.remedies != ()
+
+
 BESIDE_BUSY = joins(term(app="busy"))
 
 

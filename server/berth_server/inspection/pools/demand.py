@@ -35,7 +35,8 @@ class PoolDemand:
         self._reader = reader
         self._pending = pending
         self._largest_requests: dict[str, int] = {}
-        self._is_group_ready: dict[str, bool] = {}
+        self._reason_of_group: dict[str, str] = {}
+        """Why a group is not tried, or ""."""
 
     async def sort(self, backlogs: Backlogs, pause: ShortSteps) -> None:
         """Decide for each Run whether it waits or is blocked."""
@@ -45,8 +46,8 @@ class PoolDemand:
         for run in self._pending:
             if pause.is_used_up():
                 await pause()
-            if run.group and run.group not in self._is_group_ready:
-                self._is_group_ready[run.group] = await backlogs.work_of(run) is not None
+            if run.group and run.group not in self._reason_of_group:
+                self._reason_of_group[run.group] = await _why_group_is_not_tried(backlogs, run)
             if reason := self._why_not_tried(run) or self.growth.why_no_help(run, profile):
                 self.blocked.append((run, reason))
                 continue
@@ -79,6 +80,13 @@ class PoolDemand:
     def _why_not_tried(self, run: Item) -> str:
         if run.fault is not None:
             return run.fault.reason
-        if PLACED_BY in run.labels and not run.group and why_left_to_caller(self._reader, [run]):
-            return WAITING_FOR_CALLER
-        return "GroupIncomplete" if run.group and not self._is_group_ready[run.group] else ""
+        if run.group:
+            return self._reason_of_group[run.group]
+        return WAITING_FOR_CALLER if PLACED_BY in run.labels and why_left_to_caller(self._reader, [run]) else ""
+
+
+async def _why_group_is_not_tried(backlogs: Backlogs, member: Item) -> str:
+    work = await backlogs.work_of(member)
+    if work is None:
+        return "GroupIncomplete"
+    return WAITING_FOR_CALLER if backlogs.is_left_to_caller(work) else ""

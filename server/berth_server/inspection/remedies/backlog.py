@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
-from berth_server.groups.model.assembly import ReadyTree
+from berth_server.groups.model.assembly import ReadyTree, groups_below
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import Leaf, Tree, pending_members
 from berth_server.inspection.remedies import search
@@ -18,7 +18,6 @@ from berth_server.inspection.remedies.pending_set import is_manifest
 from berth_server.kinds.pod.eligibility import is_rival
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.candidate import PoolKey
-from berth_server.objects.group import Group
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
@@ -70,15 +69,24 @@ class Backlogs:
         async for item in self._pause.each(items):
             root = self._trees.root_of_member(item)
             uid = item.uid if root is None else root.uid
-            if uid not in by_uid and self._competes(item, root):
+            if uid not in by_uid and self._competes(item):
                 by_uid[uid] = await self.work_of(item)
-        return [work for work in by_uid.values() if work is not None]
+        return await self._pause.filtered(
+            [work for work in by_uid.values() if work is not None], lambda work: not self.is_left_to_caller(work)
+        )
 
-    def _competes(self, item: Item, root: Group | None) -> bool:
+    def _competes(self, item: Item) -> bool:
         reader = self._reader
-        if item.uid in reader.state.reserved or why_left_to_caller(reader, [item, root] if root else [item]):
+        if item.uid in reader.state.reserved:
             return False
         return reader.member_ineligibility(item) is None or is_rival(item, reader.kind(item))
+
+    def is_left_to_caller(self, work: WaitingWork) -> bool:
+        """Whether no driver would try the work. For a tree, a label on any group or member is enough."""
+        state = self._reader.state
+        root = state.groups.get(work.entry.uid)
+        groups = groups_below(state, root) if root else ()
+        return why_left_to_caller(self._reader, [*groups, *work.members]) is not None
 
     async def work_of(self, item: Item) -> WaitingWork | None:
         """Return the item or its tree, or None if that tree cannot be evaluated."""
