@@ -15,10 +15,13 @@ The parts of `group_entries`:
 
 - `waiting_members`: the unassigned members of each PodGroup, with their retry delays.
 - `completeness`: whether a tree is worth an attempt yet.
+- `tree_signature`: which trees get the same verdict.
+
+What spares the queue an attempt:
+
 - `screening`: tells the queue which waiting items cannot fit, without an attempt.
 - `counting`: the same for trees, and for the items that may evict or need devices.
 - `reach`: which events, and which later items, can matter to an entry.
-- `tree_signature`: which trees get the same verdict.
 
 Also:
 

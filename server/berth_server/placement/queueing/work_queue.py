@@ -117,7 +117,7 @@ class WorkQueue:
         return self._queue.ready(self._reader.clock.monotonic())
 
     async def done(self, attempt_id: str) -> None:
-        """End an attempt, and requeue its entry according to the results of Plan and Bind."""
+        """End an attempt, and requeue its entry according to the results of its calls."""
         if self._attempts.defer_end(attempt_id):
             return  # a bind that still runs has retained the attempt, and ends it afterwards
         await self._requeuer.end(self._attempts.end(attempt_id))
