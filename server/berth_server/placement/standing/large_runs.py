@@ -188,11 +188,14 @@ class LargeRuns:
         while entry := self._first_entitled(pool, lowest_priority, later):
             if self._queue.awaits_plan(entry.uid):
                 break  # it may fit, and so may the entries before it
-            if not self._is_within_limits(self._ranked(entry)):
+            is_within_limits = self._is_within_limits(self._ranked(entry))
+            if not is_within_limits and (len(unserved) >= TRIES_A_CHECK or not self._rules.is_tied(entry)):
                 break
             self._forget(pool, entry.uid)
             sort = entry.priority, self._due.what_it_waits_for(entry)
-            if vain_tries[sort] >= TRIES_A_CHECK:
+            if not is_within_limits:
+                unserved.append(entry)  # a later Run that can use other Pods may be within them
+            elif vain_tries[sort] >= TRIES_A_CHECK:
                 self._set_aside(entry)
             elif self._may_be_large(entry, least_free):
                 if not await self._serve(entry, lowest_priority, pause):

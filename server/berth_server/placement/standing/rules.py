@@ -162,14 +162,21 @@ class StandingRules:
         if kept is None:
             kept = {"one more Pod": ((SLOTS, self._slots_of(entry)),)}
         rank = _Rank(is_soft=False, has_only_soft_plan=False, order=entry.order)
-        return not any(self._closes_pool(pool, kept, self._ahead_of(entry, rank, pool)) for pool in entry.all_pools)
+        return not any(
+            self._closes_pool(entry.uid, pool, kept, self._ahead_of(entry, rank, pool)) for pool in entry.all_pools
+        )
+
+    def is_tied(self, entry: QueueEntry) -> bool:
+        """Whether a Run can use only some of the Pods that take Runs, such as the Pod of its workspace."""
+        pool = self._reader.state.pools.get(entry.pool)
+        return pool is not None and len(self._reaches.of_entry(entry.uid)) < _count_open_pods(pool.columns())
 
     def beyond_limit(self, pools: Iterable[PoolKey]) -> Iterator[Standing]:
         """Yield the reservations that must end, so that the others are within the limits in each of these pools."""
         for pool in pools:
             staying: list[Standing] = []
             for standing in sorted(self._standings_in(pool), key=_rank_of):
-                closes_pool = not standing.is_soft and self._closes_pool(pool, standing.kept, staying)
+                closes_pool = not standing.is_soft and self._closes_pool(standing.uid, pool, standing.kept, staying)
                 if closes_pool or self._has_too_many(standing.uid, staying):
                     yield standing
                 else:
@@ -182,15 +189,20 @@ class StandingRules:
             return True
         return sum(self._reaches.is_rival(standing, uid) for standing in ahead) >= self.config.max_reservations
 
-    def _closes_pool(self, key: PoolKey, kept: Mapping[str, Requests], ahead: Sequence[Standing]) -> bool:
+    def _closes_pool(self, uid: str, key: PoolKey, kept: Mapping[str, Requests], ahead: Sequence[Standing]) -> bool:
         """Whether a resource would be gathered on over a quarter of the Runtime Pods. The first in line may do that."""
         pool = self._reader.state.pools.get(key)
         if pool is None or not key.is_of_runs:
             return False
         resources = self._gathered_resources(kept)
         gathering = [standing for standing in ahead if resources & self._gathered_resources(standing.kept)]
-        pods = {uid for standing in gathering for uid in standing.kept}
-        return bool(pods) and len(pods | kept.keys()) > _count_open_pods(pool.columns()) * _GATHERING_SHARE
+        if not gathering:
+            return False
+        # A Run that is tied to one busy Pod may wait for hours. So the first with more choice has a second quarter.
+        reach = self._reaches.of_entry(uid)
+        quarters = 2 if all(self._reaches.of_entry(standing.uid) < reach for standing in gathering) else 1
+        pods = set(kept).union(*(standing.kept for standing in gathering))
+        return len(pods) > quarters * _count_open_pods(pool.columns()) * _GATHERING_SHARE
 
     def _gathered_resources(self, kept: Mapping[str, Requests]) -> set[str]:
         """Return what idles until the recipient has enough. A Run that waits for one slot and one GPU idles nothing."""

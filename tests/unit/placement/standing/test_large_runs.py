@@ -3,7 +3,7 @@
 import pytest
 
 from berth_server.config.file import QueueConfig
-from testkit.builders import ago, run, runtime_pod
+from testkit.builders import ago, joins, run, runtime_pod, term, workspace
 from testkit.groups.group_objects import gang, pod_group, stage
 from testkit.harness import Harness
 from testkit.queueing.shares import priority_class, team_run
@@ -49,6 +49,39 @@ async def test_slots_are_gathered_on_a_quarter_of_the_pods(pod_count, waiting, w
     harness.put(run("short"))
     await harness.drive()
     assert harness.item("short").assigned
+
+
+@pytest.mark.parametrize("claim", [{"priority": "urgent", "age": 9}, {"age": 900}], ids=["urgent", "due"])
+@pytest.mark.parametrize(
+    "tie",
+    [
+        pytest.param({"workspace": "w", "requests": {"runs": 3}}, id="a workspace"),
+        pytest.param({"affinity": joins(term(on="p0")), "requests": {"runs": 3}}, id="an affinity"),
+        pytest.param({"requests": {"runs": 3, "gpu": 1}}, id="the only GPU"),
+    ],
+)
+@pytest.mark.parametrize(
+    ("pod_count", "tied", "want"),
+    [
+        pytest.param(6, "a", "ax", id="the first with more choice"),
+        pytest.param(6, "ab", "ax", id="behind two"),
+        pytest.param(3, "a", "a", id="never over half"),
+    ],
+)
+async def test_runs_that_are_tied_to_a_pod_do_not_use_up_the_quarter(pod_count, tied, want, tie, claim):
+    pods = [runtime_pod(f"p{at}", capacity={"runs": 4, "gpu": int(at == 0)}) for at in range(pod_count)]
+    running = [
+        run(f"long-{at}-{each}", on=pod, labels={"on": f"p{at}"}) for at, pod in enumerate(pods) for each in "123"
+    ]
+    waiting = [team_run(name, **claim, **(tie if name in tied else WHOLE)) for name in f"{tied}xy"]
+    tasks = [team_run(f"task-{number}", age=1) for number in range(9)]
+    harness = await stage(priority_class("urgent", 10), workspace(bound="p0"), *pods, *running, *waiting, *tasks)
+    for _ in range(4):
+        await harness.drive()
+        await harness.service.standing.check(QueueConfig())
+        await harness.advance(20)
+    assert {each.name for each in harness.service.state.kept_places.standings} == set(want)
+    assert harness.metric("berth_standing_reservation_changes_total", change="created") == len(want)
 
 
 @pytest.mark.parametrize("is_later", [False, True], ids=["from the start", "once two Pods are kept"])
