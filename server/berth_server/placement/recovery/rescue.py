@@ -13,7 +13,7 @@ from typing import Final
 
 from berth_server.framework.eligibility import Fate
 from berth_server.framework.kind import CANDIDATE_GONE, CANDIDATE_UNAVAILABLE
-from berth_server.objects.item import Item
+from berth_server.objects.item import SLOTS, Item
 from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.recovery.failing_pods import FailingPods
@@ -44,13 +44,17 @@ class Rescuer:
         self._reconciler = reconciler
         self._telemetry = telemetry
         self._lost_since: dict[Hashable, float] = {}
-        """When each assignment was first seen to be lost, in monotonic seconds."""
+        """When each `_wait_of` a lost item was first seen, in monotonic seconds."""
+        self._claims_before: dict[Hashable, int] = {}
+        """How many Runs the Pod had claimed when each assignment was first seen."""
 
     def check(self) -> None:
         """Unassign the items that have been lost for at least PATIENCE_SECONDS."""
         now = self._reader.clock.monotonic()
         lost_items = list(self._items_to_rescue())
-        self._lost_since = {key: self._lost_since.get(key, now) for key in map(self._assignment_of, lost_items)}
+        claims_now = {_assignment_of(item): self._claims_of_pod(item) for item in lost_items}
+        self._claims_before = {key: self._claims_before.get(key, count) for key, count in claims_now.items()}
+        self._lost_since = {key: self._lost_since.get(key, now) for key in map(self._wait_of, lost_items)}
         if not self._reader.replica.leader:
             return
         for item in filter(self._is_overdue, lost_items):
@@ -79,20 +83,32 @@ class Rescuer:
             if is_unclaimed and fate_of(self._reader, item) is None:
                 yield item
 
-    def _assignment_of(self, item: Item) -> Hashable:
+    def _wait_of(self, item: Item) -> Hashable:
         """A Pod gets a whole new minute when it becomes ready again, and a ready Pod with each Run that it claims.
 
         runtimed fetches the source of one Run before it claims the next, so a healthy Pod may need minutes for all.
         """
         is_claimable = fate_of(self._reader, item) is None
-        claim_count = 0
-        if self._failing_pods is not None and is_claimable:
-            claim_count = self._failing_pods.claim_counts[self._reader.state.occupancy.assigned_to(item) or ""]
-        return item.uid, item.attempt, item.assigned_uid or item.assigned_name, is_claimable, claim_count
+        claim_count = self._claims_ahead_of(item) if is_claimable else 0
+        return _assignment_of(item), is_claimable, claim_count
+
+    def _claims_ahead_of(self, item: Item) -> int:
+        """Count the claims while the item waits. No more Runs than the Pod's slots are ahead: further ones pass it."""
+        state = self._reader.state
+        pod = state.candidates.get(state.occupancy.assigned_to(item) or "")
+        claim_count = self._claims_of_pod(item) - self._claims_before.get(_assignment_of(item), 0)
+        if pod is None or pod.is_draining:  # it gets no further Runs
+            return claim_count
+        return min(claim_count, (pod.capacity or {}).get(SLOTS, 0))
+
+    def _claims_of_pod(self, item: Item) -> int:
+        if self._failing_pods is None:
+            return 0
+        return self._failing_pods.claim_counts[self._reader.state.occupancy.assigned_to(item) or ""]
 
     def _is_overdue(self, item: Item) -> bool:
         now = self._reader.clock.monotonic()
-        since = self._lost_since.get(self._assignment_of(item), now)
+        since = self._lost_since.get(self._wait_of(item), now)
         # The watches must also have been up to date at some time since the item was found. During an API server
         # outage, a candidate may seem missing only because it is new.
         return now >= since + PATIENCE_SECONDS and now - self._reader.view_age() >= since
@@ -116,6 +132,10 @@ class Rescuer:
         self._telemetry.log.warning(
             "unassigned an unclaimed item", item=item.title, run_uid=item.uid, namespace=item.namespace, reason=message
         )
+
+
+def _assignment_of(item: Item) -> Hashable:
+    return item.uid, item.attempt, item.assigned_uid or item.assigned_name
 
 
 def _are_all_pods_silent(reader: Reader) -> bool:

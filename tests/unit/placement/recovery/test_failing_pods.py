@@ -216,6 +216,20 @@ async def test_a_ready_pod_loses_a_run_that_it_does_not_claim(config, phase, wan
     assert harness.status("r")["assignedPod"] == ("well" if want else "sick")
 
 
+@pytest.mark.parametrize("claim", ["Running", "Succeeded"])
+@pytest.mark.parametrize(("slots", "want"), [(4, ["sick"]), (16, [])], ids=["passed over", "it may still be in line"])
+async def test_later_claims_do_not_keep_a_run_unclaimed_for_ever(slots, want, claim):
+    pod = runtime_pod("sick", capacity={"runs": slots})
+    harness = await Harness(pod, WELL, run("r", on=pod, phase="Scheduled"), config=ON).start()
+    for name in "abcdefghij":
+        harness.put(run(name, on=pod, phase="Scheduled"))
+        await check_for(harness, 20)
+        await harness.set_status("Run", name, phase=claim)
+        harness.pump()
+        await harness.delete("Run", name)
+    assert former_pods(harness.item("r")) == want
+
+
 async def check_for(harness, seconds):
     for _ in range(seconds // 5):
         harness.pump()
