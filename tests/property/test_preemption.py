@@ -23,7 +23,8 @@ def previewed_by_the_cli(folder, objects, kind, namespace, name):
     path = folder / "cluster.json"
     path.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}))
     subject = f"{'pod' if kind == 'Pod' else 'group'}/{name}"
-    done = berth("preempt", subject, "-n", namespace, "--dry-run", "-o", "json", "--cluster", str(path))
+    patient = "--timeout", "10m"  # at the low priority of `make test-computing`, a call may get almost no CPU time
+    done = berth("preempt", subject, "-n", namespace, "--dry-run", "-o", "json", "--cluster", str(path), *patient)
     assert done.exit_code == 0, done.output
     return json.loads(done.stdout)
 
