@@ -98,7 +98,7 @@ class Supply:
     def meets(self, need: TreeNeed) -> bool:
         """Whether the cluster may have the places."""
         domain_of_row = domain_of_rows(self.cycle(need.examples[0]).view, need.key)
-        places_by_domain = np.bincount(domain_of_row, self.places(need))
+        places_by_domain = np.bincount(domain_of_row, _places(need, self.free(need, domain_of_row)))
         return bool((places_by_domain // need.count).sum() >= need.domains)
 
     def places(self, need: TreeNeed) -> Int64s:

@@ -70,10 +70,9 @@ class Backlogs:
             root = self._trees.root_of_member(item)
             uid = item.uid if root is None else root.uid
             if uid not in by_uid and self._competes(item):
-                by_uid[uid] = await self.work_of(item)
-        return await self._pause.filtered(
-            [work for work in by_uid.values() if work is not None], lambda work: not self.is_left_to_caller(work)
-        )
+                work = await self.work_of(item)
+                by_uid[uid] = None if work is None or self.is_left_to_caller(work) else work
+        return [work for work in by_uid.values() if work is not None]
 
     def _competes(self, item: Item) -> bool:
         reader = self._reader

@@ -104,7 +104,7 @@ class MembersReach(EntryReach):
     @override
     def widening_hints(self) -> frozenset[QueueingHint]:
         hints = {QueueingHint(change, Scope.POOL) for change in FREEING - {ChangeKind.CAPACITY_RELEASED}}
-        if any(needs_devices(self._reader.new_cycle(member.example)) for member in self.members):
+        if any(uses_dra(self._reader.new_cycle(member.example)) for member in self.members):
             hints.add(QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE))
         return frozenset(hints)
 
@@ -149,7 +149,7 @@ class MembersReach(EntryReach):
         return Trees(self._reader).context("").is_independent(item)
 
 
-def needs_devices(cycle: Cycle) -> bool:
+def uses_dra(cycle: Cycle) -> bool:
     """Whether the cycle's item gets devices, by a claim or behind an extended resource."""
     item = cycle.item
     return not item.pool.is_of_runs and bool(needs_of(item).resource_claims or device_types_of_resources(cycle))

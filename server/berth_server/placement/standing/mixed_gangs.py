@@ -17,7 +17,7 @@ from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.updates import Update
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.queueing.reach import needs_devices
+from berth_server.placement.queueing.reach import uses_dra
 from berth_server.queue.entry import QueueEntry
 from berth_server.state.kept_places import Standing
 
@@ -80,8 +80,10 @@ class MixedGangs:
         supply = Supply(self._trees.context(""))
         cycle = supply.cycle(member)
         try:
+            is_anywhere = self._may_have_freed_devices and uses_dra(cycle)
+            if not is_anywhere and not self._freed:
+                return []
             places = supply.places(TreeNeed([member], amounts_of(cycle), count=1))
-            is_anywhere = self._may_have_freed_devices and needs_devices(cycle)
         except PluginError:
             return []
         columns = cycle.view.columns
