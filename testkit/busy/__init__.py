@@ -3,6 +3,8 @@
 - `world`: draws the pools, the Runs and what happens to them, and plays that on the service.
 - `model`: the rule of order in plain Python, which judges each placement. It imports nothing from Berth.
 - `gangs`: the same for a full cluster of GPU Nodes, with a backlog of gangs.
+- `setups`: that cluster with the settings of a set-up, and with failures.
+- `jobs`: the controllers and kubelets of both.
 
-`python -m testkit.busy 0-199` plays a range of seeds for Runs, and `0-49 gangs` for gangs.
+`python -m testkit.busy 0-199` plays a range of seeds for Runs. Add `gangs`, `all-pods` or `training` for the others.
 """

@@ -3,12 +3,14 @@
 import asyncio
 import sys
 from collections import Counter
+from functools import partial
 
-from testkit.busy import gangs, world
+from testkit.busy import gangs, setups, world
 
 
 def main(seeds: str, subject: str = "runs") -> int:
-    play = {"runs": world.play, "gangs": gangs.play}[subject]
+    of_setups = {name: partial(setups.play, setup=name) for name in setups.SETUPS}
+    play = {"runs": world.play, "gangs": gangs.play, **of_setups}[subject]
     first, _, last = seeds.partition("-")
     counts = Counter()
     for seed in range(int(first), int(last or first) + 1):

@@ -8,7 +8,7 @@
 | COST | A Pod that comes and goes on a CPU Node costs no gang an attempt, unless a preemption is under way. |
 | WAKE | The sweeps find nothing. |
 
-A Node with a place that is kept for another job counts as full.
+A Node with a place that is kept for another job counts as full. `setups` adds failures, and four more rules.
 """
 
 import json
@@ -16,7 +16,8 @@ from collections import Counter, defaultdict
 from itertools import count
 from random import Random
 
-from berth_server.config.file import QueueConfig
+from berth_server.config.file import Config, PreemptionConfig, QueueConfig
+from testkit.busy.jobs import Jobs
 from testkit.groups.group_objects import RACK
 from testkit.groups.progress import after_binds
 from testkit.groups.training import CONTROLLERS, GPUS_A_NODE, ZONE, TrainingJob, gpu_node, system_pods
@@ -25,9 +26,7 @@ from testkit.pods import node_json, pod_json
 from testkit.victims.preempting import Preempting
 
 NODES = {f"gpu{number:02}": {RACK: f"r{number // 4}", ZONE: f"z{number // 8}", "": ""} for number in range(16)}
-WAITING = 25
 TICK = 5
-TICKS = 20
 TICKS_TO_EVICT = 8
 """A gang that fails to preempt, because a victim is being bound, may back off for this long."""
 FORMS = ("pod", "gang", "rack", "leader", "launcher", "racks")
@@ -35,31 +34,22 @@ FORMS = ("pod", "gang", "rack", "leader", "launcher", "racks")
 
 async def play(seed) -> Counter:
     """Play one cluster, and count what has happened. The seed's last bits turn on claims, preemption and kept room."""
-    world = World(Random(seed), claims=bool(seed & 1), preempts=bool(seed & 2), reserve_after=30 if seed & 4 else 300)
-    await world.start()
-    restart_at = world.rng.randrange(TICKS)
-    try:
-        for tick in range(TICKS):
-            await world.tick()
-            if tick == restart_at:
-                world.harness = Preempting(after=world.harness, **world.settings)
-                await world.start()
-    finally:
-        world.harness.kill()
-    return world.counts
+    preemption = PreemptionConfig(enabled=bool(seed & 2), evictions_per_minute=10_000)
+    config = Config(preemption=preemption, queue=QueueConfig(reserve_after=30 if seed & 4 else 300))
+    return await World(Random(seed), config, claims=bool(seed & 1)).play()
 
 
 def fits(job, free):
     """Whether a job fits on these free GPUs. All sizes are powers of two, so the largest members can go first."""
-    for nodes in _domains(free, job.tree_key):
+    for nodes in domains(free, job.tree_key):
         left = dict(nodes)
-        if all(_take(members, left, job) for members in job.groups):
+        if all(take(members, left, job) for members in job.groups):
             return True
     return False
 
 
-def _take(members, left, job):
-    for nodes in _domains(left, job.key):
+def take(members, left, job):
+    for nodes in domains(left, job.key):
         for gpus in sorted(members, reverse=True):
             node = next((name for name in nodes if nodes[name] >= gpus), None)
             if node is None:
@@ -71,31 +61,55 @@ def _take(members, left, job):
     return False
 
 
-def _domains(free, key):
-    domains = defaultdict(dict)
+def domains(free, key):
+    by_domain = defaultdict(dict)
     for name, gpus in free.items():
-        domains[NODES[name][key]][name] = gpus
-    return domains.values()
+        by_domain[NODES[name][key]][name] = gpus
+    return by_domain.values()
 
 
 class World:
-    def __init__(self, rng, *, claims, preempts, reserve_after):
+    TICKS = 20
+    WAITING = 25
+    FIRST_AGE = 60
+    GPUS = (1, 2, 4, 8)
+    CHANCE_TO_END = 0.1
+
+    def __init__(self, rng, config, *, claims):
         self.rng = rng
         self.claims = claims
-        self.settings = {"enabled": preempts, "evictions_per_minute": 10_000}
-        self.config = QueueConfig(reserve_after=reserve_after)
+        self.config = config
         self.now = 0
         self.numbers = count()
         self.counts = Counter()
+        self.attempts = Counter()
+        """By the UID of a tree."""
         self.violations = []
-        self.jobs = {}
-        self.waiting = []
-        self.places = {}
-        """The Node of each member, by its running job."""
         self.ticks_evictable = Counter()
         nodes = [each for name, at in NODES.items() for each in gpu_node(name, at[RACK], at[ZONE], claims=claims)]
         others = [node_json("cpu0"), node_json("cpu1"), *system_pods(["cpu0", "cpu1", *NODES]), device_class()]
-        self.harness = Preempting(*nodes, *others, **self.settings)
+        self.jobs = Jobs(Preempting(*nodes, *others, config=config))
+
+    @property
+    def harness(self):
+        return self.jobs.harness
+
+    @property
+    def state(self):
+        return self.harness.service.state
+
+    async def play(self):
+        await self.start()
+        restart_at = self.rng.randrange(self.TICKS)
+        try:
+            for tick in range(self.TICKS):
+                await self.tick()
+                if tick == restart_at:
+                    self.jobs.harness = Preempting(after=self.harness, config=self.config)
+                    await self.start()
+        finally:
+            self.harness.kill()
+        return self.counts
 
     async def start(self):
         await self.harness.start()
@@ -104,29 +118,31 @@ class World:
         reserve_group = service.reserve_group
 
         def judged_reserve(item, candidate_uid, *more, **options):
-            if job := self.jobs.get(item.labels.get("job")):
-                self.judge(job, item.name, candidate_uid.removeprefix("node/"))
+            if pod := self.jobs.pods.get(item.name):
+                self.judge(pod, candidate_uid.removeprefix("node/"))
             reserve(item, candidate_uid, *more, **options)
 
         def counted_reserve_group(request):
             self.counts["attempts of gangs"] += 1
+            self.attempts[request.what.uid] += 1
             return reserve_group(request)
 
         service.state.reserve = judged_reserve
         service.reserve_group = counted_reserve_group
-        await service.standing.check(self.config)
+        service.run_due_timers()
+        await service.standing.take_over()
 
     async def tick(self):
         service = self.harness.service
-        while len(self.waiting) < WAITING:
-            self.submit(self.draw_job())
+        for _ in range(self.WAITING - len(self.waiting())):
+            self.jobs.submit(self.draw_job())
         await self.drive()
-        for job in list(self.places):
-            is_evicted = not job.gpus.keys().isdisjoint(self.harness.evicted)
-            if is_evicted or self.rng.random() < 0.1:
-                self.counts["evicted" if is_evicted else "ended"] += 1
-                await self.end(job)
-        await service.standing.check(self.config)
+        await self.upset()
+        for job in self.running():
+            if self.rng.random() < self.CHANCE_TO_END:
+                self.counts["ended"] += 1
+                await self.jobs.end(job, self.drive_now_and_then)
+        await service.standing.check(self.config.queue)
         await self.drive()
         await self.pass_a_pod()
         if self.now % 30 == 0:
@@ -137,39 +153,54 @@ class World:
         await self.drive()
         self.check_rest()
 
+    async def upset(self):
+        """An evicted job ends at once."""
+        for job in dict.fromkeys(pod.job for pod in self.jobs.pods.values() if pod.is_leaving):
+            if job in self.jobs.members:
+                self.counts["evicted"] += 1
+                await self.jobs.end(job, self.drive_now_and_then)
+
     async def drive(self):
         await after_binds(self.harness)
+        await self.jobs.react()
+        while self.harness.pump():
+            await after_binds(self.harness)
+            await self.jobs.react()
         assert not self.violations, self.violations[0]
+
+    async def drive_now_and_then(self):
+        if self.rng.random() < 0.3:
+            await self.drive()
 
     # --- what holds -------------------------------------------------------------------------------------------------
 
-    def judge(self, job, member, node):
-        if job in self.waiting:
-            self.waiting.remove(job)
+    def judge(self, pod, node):
+        job = pod.job
+        if not self.jobs.placed(job):
             self.counts.update(["started", f"started: {job.name.partition('-')[2]}"])
-            earlier = [each for each in self.waiting if (-each.priority, each.name) < (-job.priority, job.name)]
-            for other in earlier:
+            for other in (each for each in self.waiting() if self.order_of(each) < self.order_of(job)):
                 room = self.room_for(other)
                 if not self.is_preempting(other) and room.get(node, 0) > 0 and fits(other, room):
                     self.violations.append(f"ORDER at {self.now}: {job} passes over {other}")
-        self.places.setdefault(job, {})[member] = node
-        if sum(other.gpus[name] for other, name, on in self.members() if on == node) > GPUS_A_NODE:
-            self.violations.append(f"CAP at {self.now}: {member} on {node}")
+        pod.node = node
+        if self.free().get(node, 0) < 0:
+            self.violations.append(f"CAP at {self.now}: {pod.name} on {node}")
 
     def check_rest(self):
         twice = given_twice(json.loads(bytes(each)) for each in self.harness.api.sources(CLAIM, "ns"))
         assert not twice, f"CAP at {self.now}: {twice}"
-        self.counts["ticks with kept room"] += bool(self.harness.service.state.kept_places.standings)
-        for job in self.waiting:
-            is_resting = self.harness.service.queue.waits_for_event(job.uid)
-            could_start = not self.is_preempting(job) and fits(job, self.room_for(job, evicts=self.settings["enabled"]))
+        self.counts["ticks with kept room"] += bool(self.state.kept_places.standings)
+        for job in self.waiting():
+            is_resting = self.harness.service.queue.waits_for_event(self.uid_of(job))
+            room = self.room_for(job, evicts=self.config.preemption.enabled)
+            could_start = not self.is_preempting(job) and fits(job, room)
             self.ticks_evictable[job] = self.ticks_evictable[job] + 1 if could_start else 0
             assert self.ticks_evictable[job] <= TICKS_TO_EVICT, f"IDLE at {self.now}: {job} could start"
             assert not (is_resting and fits(job, self.room_for(job))), f"IDLE at {self.now}: {job} fits"
 
     async def pass_a_pod(self):
         attempts = self.counts["attempts of gangs"]
-        is_quiet = not any(map(self.is_preempting, self.waiting))
+        is_quiet = not any(map(self.is_preempting, self.jobs.members))
         self.counts["quiet passes"] += is_quiet
         for name in ("first", "second"):
             self.harness.put(pod_json(name, uid=f"{name}{self.now}", cpu="10m"))
@@ -180,37 +211,60 @@ class World:
         wasted = self.counts["attempts of gangs"] - attempts
         assert not (is_quiet and wasted), f"COST at {self.now}: {wasted} attempts"
 
-    def room_for(self, job, *, evicts=False):
-        free = dict.fromkeys(NODES, GPUS_A_NODE)
-        closed = {
-            uid.removeprefix("node/") for member, uid in self.kept() if member.removeprefix("ns/") not in job.gpus
-        }
-        for other, member, node in self.members():
-            if node in free and not (evicts and other.priority < job.priority):
-                free[node] -= other.gpus[member]
-                closed |= {node} if job.rule == other.rule == "port" else set()
-        return {node: gpus for node, gpus in free.items() if node not in closed}
+    def free(self, without=()):
+        free = {node: GPUS_A_NODE for node in NODES if node not in self.jobs.failed_nodes}
+        for pod in self.jobs.pods.values():
+            if pod.node in free and pod not in without:
+                free[pod.node] -= pod.gpus
+        return free
 
-    def members(self):
-        return [(job, member, node) for job, places in self.places.items() for member, node in places.items()]
+    def room_for(self, job, *, evicts=False, passed=()):
+        """Return the GPUs that a job could get. The standing reservations in `passed` do not count."""
+        own = {f"ns/{pod.name}" for pod in self.jobs.pending(job)}
+        closed = {uid.removeprefix("node/") for member, uid in self.kept(passed) if member not in own}
+        victims = {pod for pod in self.jobs.pods.values() if evicts and pod.job.priority < job.priority}
+        for pod in self.jobs.pods.values():
+            repels = job.rule == pod.job.rule == "port" or (job.rule == "apart" and pod.job is job)
+            if repels and pod not in victims:
+                closed.add(pod.node)
+        return {node: gpus for node, gpus in self.free(victims).items() if node not in closed}
 
-    def kept(self):
-        kept_places = self.harness.service.state.kept_places
+    def kept(self, passed):
+        kept_places = self.state.kept_places
         nominated = [
             (uid, name) for uid in kept_places.nominees() for *_, name in kept_places.candidates_kept_for({uid})
         ]
-        return [*nominated, *(pair for standing in kept_places.standings for pair in standing.assignments)]
+        standings = [standing for standing in kept_places.standings if standing not in passed]
+        return [*nominated, *(pair for standing in standings for pair in standing.assignments)]
 
     def is_preempting(self, job):
-        return any(self.harness.service.state.kept_places.is_nominee(f"ns/{member}") for member in job.gpus)
+        return any(self.state.kept_places.is_nominee(f"ns/{pod.name}") for pod in self.jobs.pending(job))
 
     # --- jobs -------------------------------------------------------------------------------------------------------
+
+    def waiting(self):
+        return [job for job in self.jobs.members if len(self.jobs.pending(job)) == len(job.gpus)]
+
+    def running(self):
+        return [job for job in self.jobs.members if len(self.jobs.placed(job)) == len(job.gpus)]
+
+    def order_of(self, job):
+        """The replacement of a lone Pod is new in the queue, but a group keeps its age."""
+        lone = self.lone_pod(job)
+        return -job.priority, lone.created if lone else -job.age
+
+    def uid_of(self, job):
+        lone = self.lone_pod(job)
+        return f"ns/{lone.name}" if lone else job.uid
+
+    def lone_pod(self, job):
+        return self.jobs.members.get(job, {}).get(f"{job.name}-0") if len(job.gpus) == 1 else None
 
     def draw_job(self):
         rng = self.rng
         number = next(self.numbers)
         form = rng.choice(FORMS)
-        gpus = rng.choice((1, 2, 4, 8))
+        gpus = rng.choice(self.GPUS)
         workers = [gpus] * rng.randint(2, 4 if "rack" in form else 8)
         shape = {
             "pod": {"groups": [[gpus]]},
@@ -226,22 +280,6 @@ class World:
             claims=self.claims,
             controller=rng.choice(CONTROLLERS),
             extra_memory=rng.choice((0, number)),
-            age=60 - number,  # a new leader knows the order only by the second
+            age=self.FIRST_AGE - number,  # a new leader knows the order only by the second
             **shape,
         )
-
-    def submit(self, job):
-        self.jobs[job.name] = job
-        self.waiting.append(job)
-        self.harness.api.load(job.objects())
-
-    async def end(self, job):
-        """The members end one by one, and each claim goes after its Pod."""
-        for thing in reversed(job.objects()):
-            name = thing["metadata"]["name"]
-            await self.harness.delete(thing["kind"], name)
-            if name in job.gpus and thing["kind"] == (CLAIM if self.claims and job.gpus[name] else "Pod"):
-                del self.places[job][name]
-            if self.rng.random() < 0.3:
-                await self.drive()
-        del self.places[job]

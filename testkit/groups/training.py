@@ -97,6 +97,10 @@ class TrainingJob:
     extra_memory: int = 0
     """In MiB. It makes equal jobs differ."""
     age: float = 60
+    mode: str = "all"
+    """The disruption mode."""
+    has_service: bool = False
+    """Whether a headless Service selects the members, which gives them default spreading."""
 
     @property
     def uid(self):
@@ -108,30 +112,41 @@ class TrainingJob:
     @cached_property
     def gpus(self):
         """The GPUs of each member, by its name."""
-        named = zip(self._group_names(), self.groups, strict=True)
+        named = zip(self.group_names, self.groups, strict=True)
         return {f"{group}-{index}": gpus for group, members in named for index, gpus in enumerate(members)}
 
-    def _group_names(self):
+    @property
+    def group_names(self):
         return [f"{self.name}-{number}" for number in range(len(self.groups))] if self.groups[1:] else [self.name]
 
     def objects(self):
-        common = {"priority": self.priority, "age": self.age, "workload": self.name, "disruptionMode": {"all": {}}}
+        common = {"priority": self.priority, "age": self.age, "workload": self.name, "disruptionMode": {self.mode: {}}}
         parent = self.name if self.groups[1:] else ""
         is_gang = len(self.gpus) > 1
-        made = [composite(parent, len(self.groups), key=self.tree_key, **common)] if parent else []
-        for group, members in zip(self._group_names(), self.groups, strict=True):
-            link = {"schedulingGroup": {"podGroupName": group}} if is_gang else {}
+        made = [self._service()] if self.has_service else []
+        made += [composite(parent, len(self.groups), key=self.tree_key, **common)] if parent else []
+        for group, members in zip(self.group_names, self.groups, strict=True):
             made += [pod_group(group, len(members), key=self.key, parent=parent, **common)] if is_gang else []
-            for index, gpus in enumerate(members):
-                *claims, pod = self._member(f"{group}-{index}", gpus, link)
-                made += [*claims, created_by(self.controller, group, index, pod)]
+            for index in range(len(members)):
+                made += self.member(f"{group}-{index}", f"{group}-{index}", self.age)
         return made
+
+    def member(self, role, name, age):
+        """Return the claim, if any, and the Pod of a member. `role` is a key of `gpus`."""
+        group, _, index = role.rpartition("-")
+        link = {"schedulingGroup": {"podGroupName": group}} if len(self.gpus) > 1 else {}
+        *claims, pod = self._member(name, self.gpus[role], link)
+        pod["metadata"]["creationTimestamp"] = ago(age)
+        return [*claims, created_by(self.controller, group, index, pod)]
+
+    def _service(self):
+        spec = {"clusterIP": "None", "selector": {"job": self.name}}
+        return {"apiVersion": "v1", "kind": "Service", "metadata": {"name": self.name, "namespace": "ns"}, "spec": spec}
 
     def _member(self, name, gpus, link):
         tolerations = [{"key": GPU, "operator": "Exists"}]
         spec = {"priority": self.priority, "tolerations": tolerations, **link, **self._rule()}
         pod = pod_json(name, cpu=str(1 + gpus), labels={"job": self.name}, **spec)
-        pod["metadata"]["creationTimestamp"] = ago(self.age)
         (main,) = pod["spec"]["containers"]
         main["resources"]["requests"]["memory"] = f"{1024 + self.extra_memory}Mi"
         if self.rule == "port":

@@ -68,10 +68,19 @@ class Events(NoEvents):
 
 
 class Preempting(Harness):
-    """`settings` are those of PreemptionConfig. With `after`, it is the next leader of that service's cluster."""
+    """`settings` are those of PreemptionConfig, unless a whole `config` is given.
+
+    With `after`, it is the next leader of that service's cluster.
+    """
 
     def __init__(
-        self, *things: Json, after: Harness | None = None, kinds: Kinds = KINDS, reservations=None, **settings: Any
+        self,
+        *things: Json,
+        after: Harness | None = None,
+        kinds: Kinds = KINDS,
+        reservations=None,
+        config=None,
+        **settings: Any,
     ) -> None:
         clock = FakeClock() if after is None else after.clock
         self.events = Events()
@@ -85,7 +94,9 @@ class Preempting(Harness):
             metrics=new_metrics(kinds, POD_PROFILE),
             clock=clock,
             store=GatedStore(GracefulStore(kinds, clock) if after is None else after.api),
-            preemption=PreemptionConfig(**{"enabled": True} | settings),
+            config=config,
+            queue=config and config.queue,
+            preemption=config.preemption if config else PreemptionConfig(**{"enabled": True} | settings),
             recorder=self.events,
             reservations=reservations,
         )

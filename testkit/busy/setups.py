@@ -1,0 +1,189 @@
+"""Extends the judge of `gangs` to a whole set-up, in which members and Nodes fail, and lost Pods are replaced.
+
+| name | what holds, besides the rules of `gangs` |
+|---|---|
+| STILL | No gang stands still for room that is kept at its priority, or for work that waits for that gang. |
+| FREED | A preemptor gets what it has freed, unless a higher priority takes it, or a Node or a member fails. |
+| BOUNDED | A preemptor evicts once for each such event, and needs few attempts while its victims stop. |
+| GATHERED | A waiting gang loses no more gathered GPUs than others really take. |
+"""
+
+from collections import Counter
+from dataclasses import replace
+from random import Random
+
+from testkit.busy.gangs import NODES, World, domains, take
+from testkit.chart.values import config_of
+from testkit.groups.training import GPUS_A_NODE
+from testkit.paths import ROOT
+
+SETUPS = {"all-pods": ["all-pods.yaml"], "training": ["all-pods.yaml", "training.yaml"]}
+TICKS_TO_REPLACE = 3
+"""A gang whose attempt has failed may back off for this long."""
+MOST_ATTEMPTS = 3
+"""Of a nominated gang in one tick."""
+
+
+async def play(seed, setup) -> Counter:
+    """Play one cluster, and count what has happened. Each fourth seed has GPUs by claim."""
+    config = config_of(*(ROOT / "examples/helm" / name for name in SETUPS[setup]))
+    return await SetUp(Random(seed), config, claims=seed % 4 == 3).play()
+
+
+class SetUp(World):
+    TICKS = 30
+    WAITING = 6
+    FIRST_AGE = 600
+    GPUS = (2, 4, 8, 8)
+    CHANCE_TO_END = 0.04
+
+    def __init__(self, rng, config, *, claims):
+        super().__init__(rng, config, claims=claims)
+        self.jobs.on_loss = self.note_loss
+        self.ticks_still = Counter()
+        self.freed = {}
+        """The Nodes that each preemptor has freed, until it starts or has an excuse."""
+        self.evictions_seen = 0
+        self.gathered = {}
+        """The GPUs that each waiting gang has gathered, by Node."""
+        self.taken = Counter()
+        """By job: how many of those others have rightly taken since."""
+
+    async def start(self):
+        self.evictions_seen = 0
+        self.gathered.clear()  # a new leader makes its own plans
+        await super().start()
+
+    def draw_job(self):
+        return replace(super().draw_job(), mode=self.rng.choice(("single", "all")), has_service=self.rng.random() < 0.5)
+
+    async def upset(self):
+        rng = self.rng
+        self.attempts.clear()
+        if rng.random() < 0.25:
+            self.jobs.submit(replace(self.draw_job(), priority=rng.choice((100, 1000))))
+        running = [pod for job in self.running() for pod in self.jobs.placed(job) if len(job.gpus) > 1]
+        if running and rng.random() < 0.3:
+            await self.jobs.lose(rng.choice(running))
+        if rng.random() < 0.04:
+            node = rng.choice(sorted(NODES.keys() - self.jobs.failed_nodes))
+            self.counts["failed Nodes"] += 1
+            self.freed = {job: nodes for job, nodes in self.freed.items() if node not in nodes}
+            await self.jobs.fail_node(node, seconds=90)
+        await self.drive()
+
+    def note_loss(self, pod, cause):
+        self.counts[f"Pods {cause}"] += 1
+        self.freed.pop(pod.job, None)
+
+    async def drive(self):
+        await super().drive()
+        self.check_preemptors()
+        self.check_gathered()
+
+    def judge(self, pod, node):
+        job = pod.job
+        is_replacement = any(each.has_started for each in self.jobs.placed(job))
+        self.counts["replacements"] += is_replacement
+        self.freed.pop(job, None)
+        self.excuse_lower_preemptors(job, node)
+        for other, gathered in self.gathered.items():
+            if is_replacement or job.priority > other.priority:
+                self.taken[other] += pod.gpus
+                self.counts["replacements on kept room"] += is_replacement and node in gathered
+        super().judge(pod, node)
+
+    # --- FREED and BOUNDED ------------------------------------------------------------------------------------------
+
+    def check_preemptors(self):
+        nominated = {job: self.nominated(job) for job in self.jobs.members}
+        for job, nodes in nominated.items():
+            for node in nodes:
+                self.excuse_lower_preemptors(job, node)
+        for job, nodes in self.freed.items():
+            assert nodes == nominated[job], f"FREED at {self.now}: {job} has freed {nodes}, and has {nominated[job]}"
+
+        events = self.harness.events.preempted[self.evictions_seen :]
+        self.evictions_seen += len(events)
+        preemptors = {note.split()[3] for _victim, note, _related in events}
+        for job, nodes in nominated.items():
+            if nodes and self.uid_of(job) in preemptors:
+                assert job not in self.freed, f"BOUNDED at {self.now}: {job} evicts again"
+                self.freed[job] = nodes
+                self.attempts[job.uid] = 0
+                self.counts["preemptions"] += 1
+        for job in self.freed:
+            assert self.attempts[job.uid] <= MOST_ATTEMPTS, f"BOUNDED at {self.now}: the attempts of {job}"
+
+    def excuse_lower_preemptors(self, job, node):
+        for other, nodes in list(self.freed.items()):
+            if other.priority < job.priority and node in nodes:
+                del self.freed[other]
+
+    def nominated(self, job):
+        return {self.state.items[f"ns/{pod.name}"].nominated for pod in self.jobs.pending(job)} - {""}
+
+    # --- GATHERED ---------------------------------------------------------------------------------------------------
+
+    def check_gathered(self):
+        free = self.free()
+        standings = {standing.uid: standing for standing in self.state.kept_places.standings}
+        waiting = self.waiting()
+        kept = {job: self.kept_by(standings[self.uid_of(job)]) for job in waiting if self.uid_of(job) in standings}
+        now = {job: {node: min(gpus, free.get(node, 0)) for node, gpus in kept[job].items()} for job in kept}
+        for job, before in self.gathered.items():
+            # A failed Node may cost the gang its rack. An earlier entry may keep the same room, or the only reservation.
+            is_outranked = any(self.order_of(other) < self.order_of(job) for other in {*kept, *self.gathered})
+            is_excused = is_outranked or before.keys() & self.jobs.failed_nodes
+            if job in waiting and len(job.gpus) > 1 and not is_excused and not self.is_preempting(job):
+                lost = sum(before.values()) - sum(now.get(job, {}).values())
+                assert lost <= self.taken[job], f"GATHERED at {self.now}: {job} had {before}, and has {now.get(job)}"
+        self.gathered = now
+        self.taken.clear()
+
+    def kept_by(self, standing):
+        kept = Counter()
+        for member, node in standing.assignments:
+            pod = self.jobs.pods.get(member.removeprefix("ns/"))
+            kept[node.removeprefix("node/")] += pod.gpus if pod else GPUS_A_NODE
+        return kept
+
+    # --- STILL ------------------------------------------------------------------------------------------------------
+
+    def check_rest(self):
+        super().check_rest()
+        for job, members in self.jobs.members.items():
+            has_replacements = len(members) == len(job.gpus) and self.jobs.placed(job) and self.jobs.pending(job)
+            is_still = has_replacements and not self.is_preempting(job) and self.could_go_on(job)
+            self.ticks_still[job] = self.ticks_still[job] + 1 if is_still else 0
+            assert self.ticks_still[job] <= TICKS_TO_REPLACE, f"STILL at {self.now}: {job}"
+
+    def could_go_on(self, job):
+        passed = [standing for standing in self.state.kept_places.standings if self.must_give_way(standing, job)]
+        room = self.room_for(job, passed=passed)
+        for nodes in domains(_beside(self.jobs.placed(job), room, job.tree_key), job.tree_key):
+            if all(self.take_for(job, group, nodes) for group in job.group_names):
+                return True
+        return False
+
+    def take_for(self, job, group, room):
+        pods = [pod for pod in self.jobs.members[job].values() if pod.role.rpartition("-")[0] == group]
+        lacking = [pod.gpus for pod in pods if not pod.node]
+        left = _beside([pod for pod in pods if pod.node], room, job.key)
+        has_room = not lacking or take(lacking, left, job)
+        room.update(left)
+        return has_room
+
+    def must_give_way(self, standing, job):
+        if not standing.members:
+            return standing.name == job.name  # the place of a lost member
+        needed = self.kept_by(standing)
+        for pod in self.jobs.placed(job):
+            needed[pod.node] += pod.gpus
+        return standing.priority <= job.priority or max(needed.values()) > GPUS_A_NODE
+
+
+def _beside(placed, room, key):
+    """Return the part of the room that is in the domain of the placed Pods."""
+    used = {NODES[pod.node][key] for pod in placed if key}
+    return {node: gpus for node, gpus in room.items() if used <= {NODES[node][key]}}
