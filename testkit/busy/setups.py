@@ -132,7 +132,7 @@ class SetUp(World):
         kept = {job: self.kept_by(standings[self.uid_of(job)]) for job in waiting if self.uid_of(job) in standings}
         now = {job: {node: min(gpus, free.get(node, 0)) for node, gpus in kept[job].items()} for job in kept}
         for job, before in self.gathered.items():
-            # A failed Node may cost the gang its rack. An earlier entry may keep the same room, or the only reservation.
+            # A failed Node may cost the gang its rack. An earlier entry may take its room, or the only reservation.
             is_outranked = any(self.order_of(other) < self.order_of(job) for other in {*kept, *self.gathered})
             is_excused = is_outranked or before.keys() & self.jobs.failed_nodes
             if job in waiting and len(job.gpus) > 1 and not is_excused and not self.is_preempting(job):
