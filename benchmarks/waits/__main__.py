@@ -59,9 +59,8 @@ def _cases(arguments: argparse.Namespace) -> dict[str, list[Work]]:
     if arguments.trace is None:
         seeds = range(1, arguments.seeds + 1)
         return {name: [CASES[name](Random(seed)) for seed in seeds] for name in arguments.only or CASES}
-    work, left_out = read_trace(arguments.trace, arguments.nodes)
-    if left_out:
-        print(f"Jobs left out as too large: {left_out}. NODES sets the size of the cluster.")
+    work, summary = read_trace(arguments.trace, arguments.nodes)
+    print(summary)
     return {"trace": [work]}
 
 
@@ -107,7 +106,7 @@ def _column_of(job: Job, work: Work) -> tuple[tuple[str, int, int], str]:
     size = (job.units == work.units) + (job.members > 1)
     title = ("small", "whole Pod" if work.is_of_runs else "whole Node", "gang")[size]
     if job.priority:
-        title = f"urgent {title}"
+        title = f"{title} @{job.priority}"
     if work.hosts[0] != work.hosts[-1]:
         title = f"{job.node_pool}: {title}"
     return (job.node_pool, job.priority, size), title

@@ -28,7 +28,8 @@ async def replay(work: Work, config: Config, check_seconds: float) -> Starts:
     if work.is_of_runs:
         pods = [runtime_pod(f"p{number:02}", capacity={"runs": work.units}) for number in range(len(work.hosts))]
         kinds = Kinds([run_kind(share_by="team" if config.share_by else "")])
-        harness = Harness(*pods, priority_class("urgent", 1), kinds=kinds, config=config, queue=config.queue)
+        classes = [priority_class(f"p{value}", value) for value in {job.priority for job in work.jobs}]
+        harness = Harness(*pods, *classes, kinds=kinds, config=config, queue=config.queue)
         await harness.start()
     else:
         harness = await stage(*_nodes(work), config=config, queue=config.queue)
@@ -149,6 +150,8 @@ def _pod(job: Job, name: str, index: int) -> Json:
 
 
 def _run(job: Job, name: str) -> Json:
-    labels = {"team": job.team} | ({PRIORITY_LABEL: "urgent"} if job.priority else {})
+    labels = {"team": job.team} if job.team else {}
+    if job.priority:
+        labels[PRIORITY_LABEL] = f"p{job.priority}"
     slots = 1 if job.mode == "session" else job.units
     return run(name, labels=labels, requests={"runs": slots}, mode={job.mode: {}})

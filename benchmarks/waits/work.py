@@ -13,7 +13,7 @@ from typing import Final
 HOUR: Final = 3600
 DAY: Final = 24 * HOUR
 GPUS_OF_NODE: Final = 8
-_SLOTS_OF_POD: Final = 4
+SLOTS_OF_POD: Final = 4
 _WORKING_DAY: Final = 8 * HOUR
 _TRAINING_SPAN: Final = 4 * DAY
 _WEIGHT_OF_GPUS: Final = {1: 45, 2: 10, 4: 15, 8: 20, 16: 7, 32: 3}
@@ -53,7 +53,7 @@ class Work:
     @property
     def units(self) -> int:
         """Of each host."""
-        return _SLOTS_OF_POD if self.is_of_runs else GPUS_OF_NODE
+        return SLOTS_OF_POD if self.is_of_runs else GPUS_OF_NODE
 
     @property
     def end(self) -> float:
@@ -108,10 +108,10 @@ def _runs(
     """Tasks of one slot have this `load`. Three Runs for each Pod need a whole Pod, and come `burst` at a time."""
     jobs = [Job(0, math.inf, mode="function") for _ in range(functions)]
     median = 150
-    arrivals = _arrivals(draw, _mean_of(median) / (load * pods * _SLOTS_OF_POD), _WORKING_DAY)
+    arrivals = _arrivals(draw, _mean_of(median) / (load * pods * SLOTS_OF_POD), _WORKING_DAY)
     jobs += [Job(submitted, _duration(draw, median), team=draw.choice("aab")) for submitted in arrivals]
     for _ in range(3 * pods // burst):
-        one = Job(draw.randrange(_WORKING_DAY), 0, _SLOTS_OF_POD, priority=priority, mode=mode)
+        one = Job(draw.randrange(_WORKING_DAY), 0, SLOTS_OF_POD, priority=priority, mode=mode)
         jobs += [replace(one, seconds=_duration(draw, 2 * median), team=f"ml{number}") for number in range(burst)]
     return Work(_in_order(*jobs), "a" * pods, is_of_runs=True)
 

@@ -11,6 +11,7 @@ import yaml
 from benchmarks.waits.__main__ import TRAINING_VALUES, main
 from benchmarks.waits.models import first_fit, keep_one
 from benchmarks.waits.replay import replay
+from benchmarks.waits.trace import read_trace
 from benchmarks.waits.work import CASES, HOUR, Job, Work
 from berth_server.config.loading import parse_config
 from testkit.groups.group_objects import stage
@@ -75,12 +76,52 @@ def test_a_trace_is_played_with_a_configuration(tmp_path, capsys, separator):
         assert f"{scheduler} 0.00 (0) 1.00 (1) 50.0% 0" in output
 
 
+TWO_JOBS = "a,0,60,1\nb,7200,180,16\n"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        pytest.param(HEADER + TWO_JOBS + "c,9000,5,0", id="a job without GPUs"),
+        pytest.param(HEADER + "a,2026-11-02T00:00:00Z,60,1\nb,2026-11-02T03:00:00+01:00,180,16", id="dates"),
+        pytest.param(HEADER + "a,2026-11-02,60,1\nb,2026-11-02 02:00:00.000,180,16", id="dates without a zone"),
+        pytest.param(HEADER + "a,20261102,60,1\nb,20268302,180,16", id="seconds that look like a date"),
+        pytest.param('Jobs by submission time; "May\n\n' + HEADER + TWO_JOBS, id="a title"),
+        pytest.param(("sep=,\n" + HEADER + TWO_JOBS).replace(",", ";"), id="sep="),
+        pytest.param('Job,"Submission Time", DURATION,numGpu\n' + TWO_JOBS, id="other spellings"),
+    ],
+)
+def test_the_forms_of_a_trace(tmp_path, text):
+    trace = tmp_path / "jobs.csv"
+    trace.write_text(text)
+    work, summary = read_trace(trace, 2)
+    assert [(job.submitted, job.seconds, job.members) for job in work.jobs] == [(0, 60, 1), (7200, 180, 2)]
+    assert summary.startswith("The trace spans 2.0 hours. Jobs: 2. Median duration: 2.0 minutes. Most GPUs: 16.")
+    assert ("no GPUs: 1." in summary) == text.endswith(",0")
+
+
+@pytest.mark.parametrize(("column", "size"), [("num_gpu", 8), ("slots", 4)])
+async def test_the_priorities_of_a_trace_order_its_jobs(tmp_path, column, size):
+    trace = tmp_path / "jobs.csv"
+    rows = [f"0,60,{size},{priority}" for priority in (-1, "", 5, 1000)]
+    trace.write_text("\n".join([f"submission_time,duration,{column},priority", *rows]))
+    work, _summary = read_trace(trace, 1)
+    starts = await replay(work, parse_config(""), check_seconds=30)
+    assert [starts[job] for job in work.jobs] == [180, 120, 60, 0]
+
+
 @pytest.mark.parametrize(
     ("text", "want"),
     [
         pytest.param("", "needs one column submission_time", id="empty"),
         pytest.param(HEADER, "has no jobs", id="only a header"),
         pytest.param(HEADER + "a,0,1,1\nb,0,1h,1", "line 3: duration is '1h'; give seconds", id="no number"),
+        pytest.param(HEADER + "a,0,1,0", "num_gpu is 0 in every line", id="no GPUs"),
+        pytest.param("Jobs\n" + HEADER + "a,01/02/2026,1,1", "line 3: .*or a date such as", id="an ambiguous date"),
+        pytest.param(HEADER + "a,2026-13-01,1,1", "line 2: submission_time is '2026-13-01'", id="no such date"),
+        pytest.param("priority," + HEADER + "high,a,0,1,1", "line 2: priority is 'high'", id="a class's name"),
+        pytest.param("Duration," + HEADER, "several columns duration", id="a column twice"),
+        pytest.param("submission_time,duration,slots\n0,1,5", "scale the slots", id="a Run above a Pod"),
         pytest.param(HEADER + "a,nan,1,1", "line 2: submission_time is 'nan'", id="nan"),
         pytest.param(HEADER + "a,0,-1,1", "line 2: duration is '-1'", id="negative"),
         pytest.param(HEADER + "a,0,1,0.5", "line 2: num_gpu is '0.5'; give a whole number", id="half a GPU"),
