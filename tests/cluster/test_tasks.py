@@ -58,8 +58,8 @@ async def test_the_workload_guide_ends_with_a_running_gang(chart, bare_cluster_o
         async with fake_kubelet(cluster) as kubelet:
             await kubelet.add_node("node-1", {"cpu": "16"})
             await terminal.follow(page)
-            await until_prints(terminal, "kubectl get podgroup train -o jsonpath={..conditions[*].status}", "True")
-    await terminal.output("python examples/gang_controller.py train")  # a second pass does no harm
+            await until_prints(terminal, "kubectl get podgroup demo -o jsonpath={..conditions[*].status}", "True")
+    await terminal.output("python examples/gang_controller.py demo")  # a second pass does no harm
 
 
 def commands_of(page):
