@@ -6,7 +6,11 @@ leaderElection:
   leaseName: kruntimes-scheduler.kruntimes.com
 
 kinds:
-  run: {mode: schedule, poolMetrics: 200}
+  run:
+    mode: schedule
+    poolMetrics: 200
+    # Runs without this label are one share. Even that shortens the mean wait in a rush: see docs/reference/waits.md.
+    shareBy: berth.dev/team
   pod: {mode: "off"}
 
 # A Runtime Pod may not write to a Run that Berth has taken back from it.

@@ -987,7 +987,9 @@ class RuntimeSummary(_message.Message):
 
     @_builtins.property
     def shares(self) -> _containers.RepeatedCompositeFieldContainer[Global___RuntimeShare]:
-        """Up to 100 teams, the largest use first. Empty without `kinds.run.shareBy`, or for a caller who may not list items."""
+        """Up to 100 teams, the largest use first. Empty if no Run of the pool has the label of `kinds.run.shareBy`, or for a
+        caller who may not list items.
+        """
 
     def __init__(
         self,

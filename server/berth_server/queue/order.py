@@ -194,6 +194,10 @@ class Shares:
         pool = self._pools.get(entry.pool)
         return pool is not None and entry.uid in self._due and pool.last_served > self._due[entry.uid].last_served
 
+    def has_teams(self, pool: PoolKey) -> bool:
+        """Whether a placed or queued Run of the pool has the label of `shareBy`."""
+        return pool in self._pools and any(self._pools[pool].shares)
+
     def has_competitor(self, entry: QueueEntry) -> bool:
         """Whether an entry of another share is queued for the same pool."""
         share = None if entry.share is None else self._find(entry)

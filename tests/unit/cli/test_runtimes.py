@@ -64,6 +64,26 @@ def test_the_answer(tmp_path, objects, command, want):
     assert "assumes no fair shares" not in output
 
 
+OWN_LABEL = "berth.dev/team"
+
+
+@pytest.mark.parametrize("command", ["why a", "why", "describe runtime/py"])
+@pytest.mark.parametrize(
+    ("other", "want_teams"),
+    [
+        pytest.param(run("b"), False, id="no label"),
+        pytest.param(run("b", runtime="go", labels={OWN_LABEL: "x"}), False, id="in another pool"),
+        pytest.param(run("b", on=POD, labels={OWN_LABEL: "x"}), True, id="on a placed Run"),
+    ],
+)
+def test_answers_mention_teams_only_if_the_pool_has_some(tmp_path, other, command, want_teams):
+    config = tmp_path / "config.yaml"
+    config.write_text(json.dumps({"kinds": {"run": {"shareBy": OWN_LABEL}}}))
+    cluster = Cluster(tmp_path, *FULL, run(labels={"team": "red"}), other)
+    output = cluster.ask(*command.split(), "--config", str(config)).output.lower()
+    assert ("team" in output or "share" in output) == want_teams
+
+
 @pytest.mark.parametrize(("others", "want"), [([], False), ([run("b")], True)], ids=["alone", "with a rival"])
 def test_a_remedy_without_the_configuration_states_its_order(tmp_path, others, want):
     assert ("assumes no fair shares" in Cluster(tmp_path, *FULL, run(), *others).ask("why", "a").output) == want

@@ -76,6 +76,10 @@ class QueueView:
         wait_for_caller = why_left_to_caller(self._reader, may_have_label, only_present=True)
         return wait_for_caller or self._queue.wait_of(entry_uid)
 
+    def has_teams(self, run: Item) -> bool:
+        """Whether any Run of this Run's pool has the label of `shareBy`."""
+        return self._queue.shares.has_teams(run.pool)
+
     def what_is_ahead_of(self, item: Item) -> str:
         """Return what goes before a Run, such as "a higher priority (1000)". Any replica knows that from the state."""
         entry = self._queue.entry(self.entry_uid_of(item))

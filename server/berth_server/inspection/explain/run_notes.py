@@ -38,15 +38,18 @@ class RunNotes:
             origin = f"the PriorityClass {item.priority_class.name}" if priority == item.priority else "its group"
             yield f"It has priority {priority}, from {origin}."
         if self._share_by and item.share == "" and is_waiting(item):
-            yield self._describe_missing_share(item)
+            yield from self._describe_missing_share(item)
         if behind := self._queue.what_is_ahead_of(item):
             yield f"It waits behind {behind}."
 
-    def _describe_missing_share(self, run: Item) -> str:
+    def _describe_missing_share(self, run: Item) -> Iterator[str]:
         note = f"It lacks the label {self._share_by} of kinds.run.shareBy, so it is in one share with all such Runs."
         keys = {key.lower().rpartition("/")[2]: key for key in run.labels if key != self._share_by}
         similar = get_close_matches(self._share_by.lower().rpartition("/")[2], keys, 1)
-        return f"{note} It has the label {keys[similar[0]]}: correct one of the two." if similar else note
+        # An operator may have misspelled the setting. Berth's own label comes with a set-up, even without teams.
+        may_be_misspelled = bool(similar) and not self._share_by.startswith("berth.dev/")
+        if may_be_misspelled or self._queue.has_teams(run):
+            yield f"{note} It has the label {keys[similar[0]]}: correct one of the two." if similar else note
 
     def on_claim(self, evaluation: Evaluation, now: int) -> Iterator[str]:
         """Say why an assigned Run has not started."""
