@@ -2,26 +2,29 @@
 
 import argparse
 import asyncio
-import json
 import sys
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from random import Random
 from statistics import fmean
 from typing import Final
 
-import yaml
-
 from benchmarks.waits.models import first_fit, keep_one
-from benchmarks.waits.replay import replay
+from benchmarks.waits.replay import kinds_of, replay
 from benchmarks.waits.trace import TraceError, read_trace
 from benchmarks.waits.work import CASES, HOUR, Job, Starts, Work
+from berth_server.app.components import profiles_of
 from berth_server.config.file import Config
-from berth_server.config.loading import ConfigError, load_config, parse_config
+from berth_server.config.loading import ConfigError, load_config
+from berth_server.framework.enabled_plugins import ProfileError
+from testkit.chart.values import config_of, has_values
 
-TRAINING_VALUES: Final = Path(__file__).parents[2] / "examples/helm/training.yaml"
+_VALUES: Final = Path(__file__).parents[2] / "examples/helm"
+TRAINING_VALUES: Final = _VALUES / "training.yaml"
 _Scheduler = Callable[[Work], Starts]
 
 
@@ -29,7 +32,7 @@ def main(argv: Sequence[str] | None = None) -> None:
     """Play the trace, or else the generated cases."""
     arguments = _parse_arguments(argv)
     try:
-        config = load_config(arguments.config) if arguments.config else None
+        config = _read_config(arguments.config) if arguments.config else None
         cases = _cases(arguments)
     except (ConfigError, TraceError) as error:
         sys.exit(f"error: {error}")
@@ -42,8 +45,10 @@ def _parse_arguments(argv: Sequence[str] | None) -> argparse.Namespace:
     source = parser.add_mutually_exclusive_group()
     source.add_argument("--only", action="append", choices=CASES, help="play only this generated case")
     source.add_argument("--trace", type=Path, help="a CSV file with job_id,submission_time,duration,num_gpu")
-    parser.add_argument("--nodes", type=_positive, help="how many Nodes of 8 GPUs the trace has")
-    parser.add_argument("--config", type=Path, help="a configuration file, to compare with the defaults")
+    parser.add_argument("--nodes", type=_positive, help="the trace's Nodes of 8 GPUs, or Runtime Pods of 4 slots")
+    parser.add_argument(
+        "--config", type=Path, help="a configuration file or chart values, to compare with the defaults"
+    )
     parser.add_argument("--seeds", type=_positive, default=1, help="how often each case is generated")
     parser.add_argument("--check-every", type=_positive, help="seconds between two checks of standing reservations")
     return parser.parse_args(argv)
@@ -53,6 +58,18 @@ def _positive(text: str) -> int:
     if not text.isdecimal() or not int(text):
         raise argparse.ArgumentTypeError(f"{text!r} is not a whole number of at least 1")
     return int(text)
+
+
+def _read_config(path: Path) -> Config:
+    """Raises ConfigError, also for what only the plugins check."""
+    config = config_of(path) if has_values(path) else load_config(path)
+    try:
+        profiles_of(config, list(kinds_of(config)))
+    except ProfileError as error:
+        raise ConfigError([f"{path}: {error}"]) from None
+    for warning in config.warnings:
+        print(f"warning: {warning}", file=sys.stderr)
+    return config
 
 
 def _cases(arguments: argparse.Namespace) -> dict[str, list[Work]]:
@@ -65,19 +82,32 @@ def _cases(arguments: argparse.Namespace) -> dict[str, list[Work]]:
 
 
 def _schedulers(work: Work, own_config: Config | None, check_seconds: int | None) -> dict[str, _Scheduler]:
-    configs = {"Berth's defaults": parse_config("")}
-    if own_config is not None:
-        configs["Berth with CONFIG"] = own_config
-    elif not work.is_of_runs:
-        configs["Berth for training"] = parse_config(json.dumps(yaml.safe_load(TRAINING_VALUES.read_text())["config"]))
     # A server checks every 5 s, which would make weeks of work take hours.
-    seconds = check_seconds or (30 if work.is_of_runs else 450)
-    on_berth = {name: partial(_play_on_berth, config, seconds) for name, config in configs.items()}
-    return {"first fit": first_fit, "one reservation": keep_one, **on_berth}
+    on_berth = partial(_play_on_berth, check_seconds or (30 if work.is_of_runs else 450))
+    schedulers: dict[str, _Scheduler] = {"first fit": first_fit, "one reservation": keep_one}
+    schedulers["Berth's defaults"] = partial(on_berth, Config())
+    if own_config is not None:
+        schedulers["Berth with CONFIG"] = partial(on_berth, own_config)
+    elif work.is_of_runs:
+        setup = partial(on_berth, config_of(_VALUES / "kruntimes.yaml"))
+        schedulers["set-up kruntimes"] = partial(_play_without_owners, setup)
+        if any(job.team for job in work.jobs):
+            schedulers["set-up with owners"] = setup
+    else:
+        training = config_of(TRAINING_VALUES)
+        schedulers["Berth with packing"] = partial(on_berth, Config(pods=training.pods))
+        schedulers["Berth for training"] = partial(on_berth, training)
+    return schedulers
 
 
-def _play_on_berth(config: Config, check_seconds: int, work: Work) -> Starts:
+def _play_on_berth(check_seconds: int, config: Config, work: Work) -> Starts:
     return asyncio.run(replay(work, config, check_seconds))
+
+
+def _play_without_owners(play: _Scheduler, work: Work) -> Starts:
+    originals = {replace(job, team=""): job for job in work.jobs}
+    starts = play(replace(work, jobs=list(originals)))
+    return {originals[job]: start for job, start in starts.items()}
 
 
 def _print_table(name: str, works: Sequence[Work], schedulers: Mapping[str, _Scheduler]) -> None:
@@ -87,7 +117,8 @@ def _print_table(name: str, works: Sequence[Work], schedulers: Mapping[str, _Sch
     unit = "seconds" if first.is_of_runs else "hours"
     print(f"\n{name}: {jobs} jobs on {len(first.hosts)} {hosts}. Mean (and longest) wait in {unit}:")
     columns = sorted({_column_of(job, work) for work in works for job in work.jobs})
-    print(" " * 18, *(f"{title:>18}" for _position, title in columns), "   use  unstarted")
+    titles = ["all", *(title for _position, title in columns)]
+    print(" " * 18, *(f"{title:>18}" for title in titles), "   use  unstarted")
 
     for scheduler, play in schedulers.items():
         results = [(work, play(work)) for work in works]
@@ -95,7 +126,9 @@ def _print_table(name: str, works: Sequence[Work], schedulers: Mapping[str, _Sch
         for work, starts in results:
             for job in work.jobs:
                 waits[_column_of(job, work)].append(starts.get(job, work.end) - job.submitted)
-        cells = [f"{_format_waits(waits[column], first):>18}" for column in columns]
+        by_column = [waits[column] for column in columns]
+        all_waits = list(chain.from_iterable(by_column))
+        cells = [f"{_format_waits(each, first):>18}" for each in (all_waits, *by_column)]
         use = fmean(share_in_use(work, starts) for work, starts in results)
         unstarted = jobs - sum(len(starts) for _work, starts in results)
         print(f"{scheduler:18}", *cells, f"{use:6.1%} {unstarted:10}", flush=True)
@@ -103,8 +136,9 @@ def _print_table(name: str, works: Sequence[Work], schedulers: Mapping[str, _Sch
 
 def _column_of(job: Job, work: Work) -> tuple[tuple[str, int, int], str]:
     """Return the position and the title of the job's column."""
-    size = (job.units == work.units) + (job.members > 1)
-    title = ("small", "whole Pod" if work.is_of_runs else "whole Node", "gang")[size]
+    units = job.members * job.units
+    size = (units >= work.units) + (units > work.units)
+    title = ("small", "whole Pod" if work.is_of_runs else "whole Node", "several Nodes")[size]
     if job.priority:
         title = f"{title} @{job.priority}"
     if work.hosts[0] != work.hosts[-1]:

@@ -52,14 +52,28 @@ def _placements(
         if max(free) <= 0:
             return
         usable = [host for host, node_pool in enumerate(work.hosts) if node_pool == job.node_pool]
-        fitting = sorted((host for host in usable if free[host] >= job.units), key=free.__getitem__, reverse=not keeps)
-        if len(fitting) >= job.members:
-            _take(free, fitting[: job.members], job.units)
-            yield job, fitting[: job.members]
+        if sum(max(free[host], 0) // job.units for host in usable) >= job.members:
+            yield job, _place_members(job, usable, free, packs=keeps)
         elif keeps and job.node_pool not in pools_with_reservation and now - job.submitted >= _RESERVE_AFTER:
             pools_with_reservation.add(job.node_pool)
             emptiest = sorted(usable, key=free.__getitem__, reverse=True)
-            _take(free, emptiest[: job.members], job.units)
+            _take(free, _fill(emptiest, job, work.units), job.units)
+
+
+def _place_members(job: Job, usable: list[int], free: list[int], *, packs: bool) -> list[int]:
+    """Take a host for each member. Unless they are packed, the gang's Service spreads them."""
+    hosts: list[int] = []
+    for _ in range(job.members):
+        fitting = [host for host in usable if free[host] >= job.units]
+        best = min(fitting, key=free.__getitem__ if packs else lambda host: (hosts.count(host), -free[host]))
+        free[best] -= job.units
+        hosts.append(best)
+    return hosts
+
+
+def _fill(hosts: list[int], job: Job, units_of_host: int) -> list[int]:
+    """Return the host of each member, if the members fill these hosts in order once they are empty."""
+    return [host for host in hosts for _ in range(units_of_host // job.units)][: job.members]
 
 
 def _take(free: list[int], hosts: list[int], units: int) -> None:

@@ -9,35 +9,40 @@ from typing import Final
 from benchmarks.waits.work import Job, Starts, Work
 from berth_server.config.file import Config
 from berth_server.framework.kinds import Kinds
+from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.run.kind import run_kind
 from berth_server.kinds.run.objects import PRIORITY_LABEL
 from berth_server.placement.context.updates import Update
 from testkit.builders import Json, ago, run, runtime_pod
-from testkit.groups.group_objects import pod_group, stage
-from testkit.harness import Harness
-from testkit.pods import node_json, pod_json
+from testkit.groups.group_objects import FOLLOWED, pod_group
+from testkit.harness import Harness, new_metrics
+from testkit.kinds import pod_kind
+from testkit.pods import POD_PROFILE, node_json, pod_json
 from testkit.queueing.shares import priority_class
 
 _GPU: Final = "nvidia.com/gpu"
 _NODE_POOL: Final = "example.com/pool"
+_JOB_NAME: Final = "batch.kubernetes.io/job-name"
 _LONGEST_BACKOFF: Final = 30
 
 
 async def replay(work: Work, config: Config, check_seconds: float) -> Starts:
     """Return when Berth starts each job. It checks its reservations every `check_seconds`, and evicts nothing."""
-    if work.is_of_runs:
-        pods = [runtime_pod(f"p{number:02}", capacity={"runs": work.units}) for number in range(len(work.hosts))]
-        kinds = Kinds([run_kind(share_by="team" if config.share_by else "")])
-        classes = [priority_class(f"p{value}", value) for value in {job.priority for job in work.jobs}]
-        harness = Harness(*pods, *classes, kinds=kinds, config=config, queue=config.queue)
-        await harness.start()
-    else:
-        harness = await stage(*_nodes(work), config=config, queue=config.queue)
+    kinds = kinds_of(config)
+    cluster = _runtime_pods_and_classes(work) if work.is_of_runs else _nodes(work)
+    metrics = new_metrics(kinds, POD_PROFILE)
+    harness = await Harness(*cluster, kinds=kinds, metrics=metrics, config=config, queue=config.queue).start()
     harness.service.queueing.work.has_driver = True
     try:
         return await _Replay(work, harness, config).play(check_seconds)
     finally:
         harness.kill()
+
+
+def kinds_of(config: Config) -> Kinds:
+    """Return both kinds, whatever their modes are, because a profile may name the plugins of either."""
+    ownership = Ownership(frozenset(config.pods.scheduler_names))
+    return Kinds([run_kind(share_by="team" if config.share_by else ""), pod_kind(ownership)], FOLLOWED)
 
 
 class _Replay:
@@ -95,9 +100,11 @@ class _Replay:
                 await self._harness.delete(self._kind, f"j{number}-{index}")
             if job.members > 1:
                 await self._harness.delete("PodGroup", f"j{number}")
+                await self._harness.delete("Service", f"j{number}")
         return len(self._ends) < running_before
 
     def _submit_jobs(self) -> None:
+        scheduler = self._config.pods.scheduler_names[0]
         while self._coming:
             number, job = self._coming[0]
             if job.submitted > self._now:
@@ -106,8 +113,9 @@ class _Replay:
             name = f"j{number}"
             if job.members > 1:
                 self._harness.put(pod_group(name, job.members, age=-self._now, workload=name, priority=job.priority))
+                self._harness.put(_service(name))
             for index in range(job.members):
-                member = _run(job, f"{name}-{index}") if self._work.is_of_runs else _pod(job, name, index)
+                member = _run(job, f"{name}-{index}") if self._work.is_of_runs else _pod(job, name, index, scheduler)
                 member["metadata"]["creationTimestamp"] = ago(-self._now)
                 self._harness.put(member)
                 self._waiting_members[f"{name}-{index}"] = number
@@ -127,6 +135,13 @@ class _Replay:
                 heapq.heappush(self._ends, (self._now + job.seconds, number))
 
 
+def _runtime_pods_and_classes(work: Work) -> Iterator[Json]:
+    for number in range(len(work.hosts)):
+        yield runtime_pod(f"p{number:02}", capacity={"runs": work.units})
+    for value in {job.priority for job in work.jobs}:
+        yield priority_class(f"p{value}", value)
+
+
 def _nodes(work: Work) -> Iterator[Json]:
     for number, node_pool in enumerate(work.hosts):
         # The label `dedicated` lets the configuration of the set-up "Dedicated Nodes" use every Node.
@@ -135,10 +150,17 @@ def _nodes(work: Work) -> Iterator[Json]:
         yield node
 
 
-def _pod(job: Job, name: str, index: int) -> Json:
+def _service(name: str) -> Json:
+    """Build the headless Service through which a gang's workers find each other."""
+    spec = {"clusterIP": "None", "selector": {_JOB_NAME: name}}
+    return {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "namespace": "ns"}, "spec": spec}
+
+
+def _pod(job: Job, name: str, index: int, scheduler: str) -> Json:
     """Build a Pod of an Indexed Job. Only its GPUs are scarce."""
-    labels = {"batch.kubernetes.io/job-name": name, "batch.kubernetes.io/job-completion-index": str(index)}
+    labels = {_JOB_NAME: name, "batch.kubernetes.io/job-completion-index": str(index)}
     pod = pod_json(f"{name}-{index}", labels=labels, priority=job.priority, nodeSelector={_NODE_POOL: job.node_pool})
+    pod["spec"]["schedulerName"] = scheduler
     owner = {"apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": name, "controller": True}
     pod["metadata"]["ownerReferences"] = [owner]
     [container] = pod["spec"]["containers"]

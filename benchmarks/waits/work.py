@@ -33,6 +33,7 @@ class Job:
     priority: int = 0
     node_pool: str = "a"
     team: str = "a"
+    """Empty for a Run without the label."""
     mode: str = "task"
     """Of a Run. A session has all units of its host."""
 
@@ -69,6 +70,13 @@ def training_job(submitted: float, seconds: float, gpus: int) -> Job:
 def _training(draw: Random, *, urgent_share: float = 0.0) -> Work:
     jobs = [replace(job, priority=int(draw.random() < urgent_share)) for job in _training_jobs(draw, 12, load=0.8)]
     return Work(jobs, "a" * 12)
+
+
+def _training_with_small_gangs(draw: Random) -> Work:
+    """A job of 2 or 4 GPUs has a Pod for each."""
+    work = _training(draw)
+    jobs = [replace(job, units=1, members=job.units) if job.units < GPUS_OF_NODE else job for job in work.jobs]
+    return replace(work, jobs=jobs)
 
 
 def _two_node_pools(draw: Random) -> Work:
@@ -136,7 +144,7 @@ def _in_order(*jobs: Job) -> list[Job]:
 
 
 CASES: Final[Mapping[str, Callable[[Random], Work]]] = {
-    "training": _training,
+    "training": _training_with_small_gangs,
     "priorities": partial(_training, urgent_share=0.2),
     "node-pools": _two_node_pools,
     "full": _full,

@@ -82,6 +82,8 @@ kinds:
     runtimePods: false
     # -- Allocate devices to ResourceClaims. No other scheduler may allocate from the same pools.
     allocateDevices: false
+    # -- Resources to pack, such as `[nvidia.com/gpu]`. A Pod that requests one prefers the Nodes where most of it is in use, and is not spread by default.
+    pack: []
 routing:
   # -- Give new Pods that name no scheduler to Berth, with an admission policy. Needs Kubernetes 1.36; see docs/tasks/route-all-pods.md.
   enabled: false

@@ -1,12 +1,21 @@
-"""Each file of "Choose a set-up" grants only the writes that the page promises, and the notes warn of shared Nodes."""
+"""Each file of "Choose a set-up" grants only the promised writes, has the right notes, and combines with additions."""
 
 import os
+from dataclasses import replace
 
 import pytest
 import yaml
 
-from testkit.chart.rendering import CHART
+from berth_server.config.file import RoutingConfig
+from berth_server.kinds.pod.eligibility import Ownership
+from testkit.chart.rendering import CHART, RefusedError
+from testkit.chart.server_settings import understood
 from testkit.chart.setups import FILES
+from testkit.chart.values import config_of
+from testkit.groups.group_objects import stage
+from testkit.groups.steering import GPU, SERVICE, WEB, added, arrive
+from testkit.paths import ROOT
+from testkit.pods import pod_json
 
 BIND, EVICT, ASSIGN = ("pods/binding", "create"), ("pods", "delete"), ("runs/status", "patch")
 SETUPS = {
@@ -31,6 +40,52 @@ def test_rights_and_warning(chart, name):
     notes = chart.run(["install", "berth", str(CHART), *flags]).split("\nNOTES:\n")[1]
     assert ("WARNING: on Nodes that they share" in notes) == bool(want_remedy)
     assert want_remedy in notes
+
+
+TRAINING = ROOT / "examples/helm/training.yaml"
+
+
+def test_the_values_for_training_are_the_only_addition():
+    assert {file.stem for file in TRAINING.parent.iterdir()} - FILES.keys() == {"training", "reader-sidecar"}
+
+
+@pytest.mark.parametrize("order", [list, reversed], ids=["set-up first", "set-up last"])
+@pytest.mark.parametrize("name", FILES)
+async def test_a_setup_combines_with_the_values_for_training(chart, tmp_path, name, order):
+    files = list(order([FILES[name], TRAINING]))
+    _settings, config = understood(chart.render(flags=[f"--values={file}" for file in files]), tmp_path)
+    assert (config.queue.max_reservations, config.warnings) == (1, ())
+    assert how_it_places(config_of(*files)) == how_it_places(config)
+
+    want_writes, _remedy = SETUPS[name]
+    assert (config.pods.mode == "schedule") == (BIND in want_writes)
+    if BIND in want_writes:
+        want_nodes = ["bbb", "bcd"] if name == "second-scheduler" else ["aaa", "abc"]
+        for scheduler in config.pods.scheduler_names:
+            assert [await nodes_of_replicas(config, scheduler, gpus) for gpus in "10"] == want_nodes
+
+
+def how_it_places(config):
+    """Return what `config_of` must read as Helm renders it. An imported plugin's path names its file."""
+    profiles = [(each.name, each.scheduler_names, [one.arguments for one in each.plugins]) for each in config.profiles]
+    preemption = replace(config.preemption, enabled=bool(config.preemption.enabled))
+    return profiles, replace(config.pods, routing=RoutingConfig()), preemption, config.queue, config.share_by
+
+
+async def nodes_of_replicas(config, scheduler, gpus):
+    """Place three Pods of a Service. All Nodes but `a` are dedicated to Berth."""
+    nodes = [added(name, offers={GPU: "8"}, labels={} if name == "a" else {"dedicated": "berth"}) for name in "abcd"]
+    pods = [pod_json(name, scheduler=scheduler, labels=WEB) for name in "xyz"]
+    for pod in pods:
+        pod["spec"]["containers"][0]["resources"]["requests"][GPU] = gpus
+    harness = await stage(*nodes, SERVICE, claims=Ownership(frozenset([scheduler])), config=config)
+    placed = await arrive(harness, *pods)
+    return "".join(sorted(placed.values()))
+
+
+def test_helm_refuses_to_pack_an_invalid_name(chart):
+    with pytest.raises(RefusedError, match='pack: "gpu" is not the full name'):
+        chart.render({"kinds": {"pod": {"pack": ["cpu", "nvidia.com/mig-1g.5gb", "gpu"]}}})
 
 
 @pytest.mark.parametrize(

@@ -1,12 +1,9 @@
 """The benchmark of waits, and the values for training that it measures."""
 
-import json
-from collections import Counter
 from dataclasses import replace
 from random import Random
 
 import pytest
-import yaml
 
 from benchmarks.waits.__main__ import TRAINING_VALUES, main
 from benchmarks.waits.models import first_fit, keep_one
@@ -14,12 +11,10 @@ from benchmarks.waits.replay import replay
 from benchmarks.waits.trace import read_trace
 from benchmarks.waits.work import CASES, HOUR, Job, Work
 from berth_server.config.loading import parse_config
-from testkit.groups.group_objects import stage
-from testkit.groups.steering import GPU, PREFERENCES, SERVICE, WEB, added, arrive
-from testkit.pods import pod_json
+from testkit.chart.values import config_of
 
 HEADER = "job_id,submission_time,duration,num_gpu\n"
-TRAINING = parse_config(json.dumps(yaml.safe_load(TRAINING_VALUES.read_text())["config"]))
+TRAINING = config_of(TRAINING_VALUES)
 
 
 @pytest.mark.costly
@@ -41,25 +36,68 @@ async def test_the_values_for_training_start_a_gang_among_long_jobs_as_soon_as_t
     assert (starts[gang], keep_one(work)[gang], first_fit(work)[gang]) == (6.9 * HOUR, 6.9 * HOUR, 14.9 * HOUR)
 
 
+def printed(folder, capsys, trace, config=None, hosts=2):
+    (folder / "jobs.csv").write_text(trace)
+    flags = [f"--trace={folder / 'jobs.csv'}", f"--nodes={hosts}"]
+    if config is not None:
+        (folder / "config.yaml").write_text(config)
+        flags.append(f"--config={folder / 'config.yaml'}")
+    main(flags)
+    return " ".join(capsys.readouterr().out.split())
+
+
+PACKING_SCHEDULER = """schedulerConfig: |
+  apiVersion: kubescheduler.config.k8s.io/v1
+  kind: KubeSchedulerConfiguration
+  profiles: [{pluginConfig: [{name: NodeResourcesFit, args: {scoringStrategy: {type: MostAllocated}}}]}]
+kinds: {pod: {schedulerNames: [default-scheduler]}}
+"""
+
+
+@pytest.mark.costly
 @pytest.mark.parametrize(
-    ("others", "fields", "requests", "want_counts"),
+    ("config", "row"),
     [
-        pytest.param([], {}, {GPU: "1"}, {"c": 3}, id="GPUs are packed"),
-        pytest.param([], {}, {}, {"c": 3}, id="so are Pods without them, and not by the Node's name"),
-        pytest.param([SERVICE], {}, {}, {"a": 1, "b": 1, "c": 1}, id="the replicas of a Service stay apart"),
-        pytest.param([SERVICE], {}, {GPU: "1"}, {"a": 1, "b": 1, "c": 1}, id="also with GPUs"),
-        pytest.param([], PREFERENCES["apart"], {}, {"a": 1, "b": 1, "c": 1}, id="a preference wins"),
+        pytest.param(None, "packing", id="the built-in row"),
+        pytest.param(TRAINING_VALUES.read_text(), "CONFIG", id="values"),
+        pytest.param("USER-SUPPLIED VALUES:\nkinds: {pod: {pack: [cpu]}}", "CONFIG", id="helm get values"),
+        pytest.param("kinds: {pod: {mode: auto, pack: [cpu]}}", "CONFIG", id="a mode of the chart"),
+        pytest.param("{queue: {}, kinds: {pod: {pack: [cpu]}}}", "CONFIG", id="a configuration"),
+        pytest.param(PACKING_SCHEDULER, "CONFIG", id="kube-scheduler's file"),
     ],
 )
-async def test_what_the_values_for_training_pack(others, fields, requests, want_counts):
-    zone = {"topology.kubernetes.io/zone": "z"}
-    nodes = [added(name, cpu="32", offers={GPU: "8"}, labels=zone) for name in "abc"]
-    pods = [pod_json(name, labels=WEB, **fields) for name in "xyz"]
-    for pod in pods:
-        pod["spec"]["containers"][0]["resources"]["requests"] |= requests
-    harness = await stage(*nodes, *others, pod_json("busy", on="c", cpu="24"), config=TRAINING)
-    placed = await arrive(harness, *pods)
-    assert Counter(placed[name] for name in "xyz") == want_counts
+def test_packing_leaves_a_whole_node(tmp_path, capsys, config, row):
+    output = printed(tmp_path, capsys, HEADER + "a,0,3600,1\nb,0,3600,1\nc,1,60,8", config)
+    assert "Berth's defaults 0.33 (1)" in output
+    assert f"Berth with {row} 0.00 (0)" in output
+
+
+WRONG_ARGUMENT = "profiles: [{name: default, plugins: {NodeResourcesFit: {arguments: {scoringStrategy: Most}}}}]"
+
+
+@pytest.mark.parametrize(
+    ("config", "want"),
+    [
+        pytest.param(WRONG_ARGUMENT, "scoringStrategy: must be one of", id="an argument"),
+        pytest.param(f"config: {{{WRONG_ARGUMENT}}}", "scoringStrategy: must be one of", id="the same in values"),
+        pytest.param("{replicaCount: 1, queue: {}}", "queue: is no value of the chart", id="both sorts"),
+        pytest.param("config: {queue: {giveUpAfter: x}}", "giveUpAfter: must be a duration", id="a value"),
+        pytest.param("[a]", "must be a map", id="a list"),
+    ],
+)
+def test_a_bad_configuration_gets_one_error(tmp_path, capsys, config, want):
+    with pytest.raises(SystemExit, match=f"config.yaml: .*{want}"):
+        printed(tmp_path, capsys, HEADER + "a,0,1,1", config)
+    assert not capsys.readouterr().out
+
+
+@pytest.mark.costly
+def test_runs_are_played_with_and_without_their_owners(tmp_path, capsys):
+    trace = "submission_time,duration,slots,owner\n0,60,4,a\n1,60,4,a\n2,60,1,b"
+    output = printed(tmp_path, capsys, trace, hosts=1)
+    assert "all small whole Pod" in output
+    assert "set-up kruntimes 59 (118) 118 (118)" in output
+    assert "set-up with owners 59 (119) 58 (58)" in output
 
 
 @pytest.mark.costly
@@ -73,7 +111,7 @@ def test_a_trace_is_played_with_a_configuration(tmp_path, capsys, separator):
     output = " ".join(capsys.readouterr().out.split())
     assert "left out as too large: 1" in output
     for scheduler in ("first fit", "one reservation", "Berth's defaults", "Berth with CONFIG"):
-        assert f"{scheduler} 0.00 (0) 1.00 (1) 50.0% 0" in output
+        assert f"{scheduler} 0.50 (1) 0.00 (0) 1.00 (1) 50.0% 0" in output
 
 
 TWO_JOBS = "a,0,60,1\nb,7200,180,16\n"

@@ -1,7 +1,9 @@
 {{- $encrypted := ne .Values.tls.mode "disabled" -}}
 {{- $kinds := dict "pod" (set (deepCopy .Values.kinds.pod) "mode" (include "berth.podMode" .)) -}}
-{{- if not $kinds.pod.allocateDevices -}}
-{{- $_ := unset $kinds.pod "allocateDevices" -}}
+{{- range $key := list "allocateDevices" "pack" -}}
+{{- if not (get $kinds.pod $key) -}}
+{{- $_ := unset $kinds.pod $key -}}
+{{- end -}}
 {{- end -}}
 {{- with include "berth.routing" . | fromJson -}}
 {{- $_ := set $kinds.pod "routing" . -}}

@@ -71,3 +71,8 @@
 {{- fail (printf "config.%s: the roles depend on it: set the value %s%s instead" $path (hasPrefix "lease" $path | ternary "leaderElection." "") $path) -}}
 {{- end -}}
 {{- end -}}
+{{- range .Values.kinds.pod.pack -}}
+{{- if not (regexMatch `^(cpu|memory|ephemeral-storage|hugepages-[0-9]+[A-Za-z]*|[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?(\.[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?)*/[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)$` .) -}}
+{{- fail (printf "kinds.pod.pack: %q is not the full name of a resource that Pods request, such as nvidia.com/gpu" .) -}}
+{{- end -}}
+{{- end -}}

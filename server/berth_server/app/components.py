@@ -7,7 +7,7 @@ Many defaults depend on the cluster. A cluster from files is only a simulation, 
 cluster, the configuration file must turn them on.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -29,6 +29,7 @@ from berth_server.groups.model.objects import follows
 from berth_server.inspection.advice import PodAdvice
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.pod.kind import pod_kind
+from berth_server.kinds.pod.plugins.packing import Packing
 from berth_server.kinds.pod.router import Router
 from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.followed import Followed
@@ -169,6 +170,9 @@ def profiles_of(config: Config, kinds: Sequence[Kind]) -> dict[str, dict[str, Pr
     plugins.
     """
     profiles = {profile.name: _build_for_each_kind(profile, kinds) for profile in config.profiles}
+    for profile in config.profiles:
+        if config.pods.pack and not profile.why_not_packing():
+            _pack(config.pods.pack, profiles[profile.name].values())
 
     # All profiles share one queue, so only the first may have a plugin that orders it.
     for later_profile in config.profiles[1:]:
@@ -177,6 +181,13 @@ def profiles_of(config: Config, kinds: Sequence[Kind]) -> dict[str, dict[str, Pr
                 first_name = config.profiles[0].name
                 raise ProfileError(f"{entry.path}: only the first profile orders the queue; move it to {first_name}")
     return profiles
+
+
+def _pack(resources: Sequence[str], profiles: Iterable[Profile]) -> None:
+    for profile in profiles:
+        for plugin in profile.plugins.values():
+            if isinstance(plugin, Packing):
+                plugin.pack(resources)
 
 
 def _orders_queue(plugin_name: str, profile_by_kind: dict[str, Profile]) -> bool:

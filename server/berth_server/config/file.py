@@ -81,6 +81,16 @@ class ProfileConfig(Frozen):
     resize_preemption: bool = True
     """Whether its running Pods may preempt too, when their resize is deferred."""
 
+    def why_not_packing(self) -> str:
+        """Return what the profile does that overrides `kinds.pod.pack`, or "" if that setting applies."""
+        for plugin in self.plugins:
+            if plugin.name == "NodeResourcesFit":
+                if not (plugin.enabled and plugin.score):
+                    return "turns the score of NodeResourcesFit off"
+                if "scoringStrategy" in plugin.arguments:
+                    return "sets its own scoringStrategy"
+        return ""
+
 
 class SchedulerImport(Frozen):
     """What Berth takes from a configuration file of kube-scheduler."""
@@ -104,6 +114,15 @@ _SchedulerNames = Annotated[
 _Namespaces = Annotated[
     tuple[Annotated[str, Meta(pattern=r"^[a-z0-9-]{1,63}$", description="the name of a namespace")], ...],
     Meta(description="a list of namespaces"),
+]
+_DNS_LABEL: Final = r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?"
+_EXTENDED_RESOURCE: Final = rf"{_DNS_LABEL}(\.{_DNS_LABEL})*/[A-Za-z0-9]([-A-Za-z0-9_.]{{0,61}}[A-Za-z0-9])?"
+_ResourceName = Annotated[
+    str,
+    Meta(
+        pattern=rf"^(cpu|memory|ephemeral-storage|hugepages-[0-9]+[A-Za-z]*|{_EXTENDED_RESOURCE})\Z",
+        description="the full name of a resource that Pods request, such as nvidia.com/gpu",
+    ),
 ]
 PARTIAL_TIMEOUT: Final = 300.0
 
@@ -151,6 +170,8 @@ class PodsConfig(Frozen):
     """Whether Berth allocates devices on a real cluster. Two schedulers that allocate from one pool can collide."""
     routing: RoutingConfig = msgspec.field(default_factory=RoutingConfig)
     """Which Pods an admission policy gives to Berth. This only describes the policy; the chart creates it."""
+    pack: tuple[_ResourceName, ...] = ()
+    """Resources to pack, such as `nvidia.com/gpu`. A Pod that requests one prefers the Nodes that use most of it."""
 
 
 class GroupsConfig(Frozen):

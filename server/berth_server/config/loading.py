@@ -107,7 +107,6 @@ def parse_config(text: str, imported: SchedulerImport | None = None) -> Config:
         pods=sections.kinds.pod,
         certificates=sections.certificate_users,
         groups=sections.groups,
-        warnings=tuple(warnings),
         run_mode=sections.kinds.run.mode,
         pause_failing_pods=sections.kinds.run.pause_failing_pods,
         share_by=sections.kinds.run.share_by,
@@ -116,9 +115,17 @@ def parse_config(text: str, imported: SchedulerImport | None = None) -> Config:
         reservations=sections.reservations,
         preemption=sections.preemption,
     )
-    if imported is None:
-        return config
-    return _merge_imported(config, imported, has_own_scheduler_names=_sets_scheduler_names(data))
+    if imported is not None:
+        config = _merge_imported(config, imported, has_own_scheduler_names=_sets_scheduler_names(data))
+    return replace(config, warnings=(*warnings, *_packing_warnings(config)))
+
+
+def _packing_warnings(config: Config) -> Iterator[str]:
+    if not config.pods.pack:
+        return
+    for profile in config.profiles:
+        if reason := profile.why_not_packing():
+            yield f"kinds.pod.pack: has no effect in the profile {profile.name}, which {reason}; remove that to pack"
 
 
 def _rename_deprecated(data: dict[Any, Any]) -> list[str]:

@@ -11,7 +11,7 @@ read may be missing from the dump, which gives a warning.
 """
 
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, Final
@@ -61,7 +61,7 @@ def restored_parts(
     """Build a service that answers reads as the dumped server did, with a stopped clock. Raises StartError.
 
     `config` is the path of Berth's configuration file, and `scheduler_config` that of kube-scheduler's. Both may be
-    empty. The profiles and the settings of preemption in `config` replace those of the dump.
+    empty. The profiles, the packing and the settings of preemption in `config` replace those of the dump.
     """
     user_config = None
     if config or scheduler_config:
@@ -71,7 +71,7 @@ def restored_parts(
         dump = read(file.data, RECORDS)
         header = dump.header
         if user_config is not None and not config:  # the user has passed only kube-scheduler's file
-            user_config = _with_dumped_profiles(user_config, header.config.profiles)
+            user_config = _with_dumped_profiles(user_config, header.config)
         parts = _build_empty_parts(header, user_config, StoppedClock(header.wall, header.monotonic), log)
         prepared_dump = _prepare_for_new_plugins(dump, parts.service.kinds) if user_config else dump
         load_dump(parts.service, prepared_dump)
@@ -154,8 +154,8 @@ def _plugins_in(config: Config) -> list[str]:
     return names
 
 
-def _with_dumped_profiles(user_config: Config, dumped_profiles: Sequence[ProfileConfig]) -> Config:
-    """Return a configuration from kube-scheduler's file with the dump's profiles added.
+def _with_dumped_profiles(user_config: Config, dumped_config: Config) -> Config:
+    """Return a configuration from kube-scheduler's file with the dump's profiles and packing added.
 
     If both have the same profile name or schedulerName, the profile from kube-scheduler's file gets it.
     """
@@ -163,12 +163,12 @@ def _with_dumped_profiles(user_config: Config, dumped_profiles: Sequence[Profile
     imported_names = {name for profile in imported_profiles for name in profile.scheduler_names}
 
     profiles_by_name = {}
-    for profile in dumped_profiles:
+    for profile in dumped_config.profiles:
         remaining_names = tuple(name for name in profile.scheduler_names if name not in imported_names)
         profiles_by_name[profile.name] = replace(profile, scheduler_names=remaining_names)
     for profile in imported_profiles:
         profiles_by_name[profile.name] = profile
-    return replace(user_config, profiles=tuple(profiles_by_name.values()))
+    return replace(user_config, profiles=tuple(profiles_by_name.values()), pods=dumped_config.pods)
 
 
 def _read_dump_file(source: str) -> Dump:
@@ -213,12 +213,14 @@ def _ignoring_unbound_workspaces(profile: ProfileConfig) -> ProfileConfig:
 
 
 def _with_user_settings(dumped_config: Config, user_config: Config | None) -> Config:
-    """Return the dump's configuration with the user's profiles and, if the user has set any, preemption settings."""
+    """Return the dump's configuration with the user's profiles and packing, and any settings of preemption."""
     if user_config is None:
         return dumped_config
+    pods = replace(dumped_config.pods, pack=user_config.pods.pack)
+    config = replace(dumped_config, profiles=user_config.profiles, pods=pods)
     if user_config.preemption == PreemptionConfig():
-        return replace(dumped_config, profiles=user_config.profiles)
-    return replace(dumped_config, profiles=user_config.profiles, preemption=user_config.preemption)
+        return config
+    return replace(config, preemption=user_config.preemption)
 
 
 def _build_empty_parts(header: Header, user_config: Config | None, clock: StoppedClock, log: Log) -> Parts:

@@ -17,14 +17,14 @@ from berth_server.rpc.server import RpcServer, build_server
 
 
 def read_config(path: str, warn: Callable[[str], None], scheduler_path: str = "") -> Config:
-    """Return the defaults with the profiles, preemption, shares and routing of the given files. Raises StartError."""
+    """Return the defaults with the files' profiles, packing, preemption, shares and routing. Raises StartError."""
     try:
         config = load_config(path, scheduler_path)
     except ConfigError as error:
         raise StartError(str(error)) from None
     for warning in config.warnings:
         warn(warning)
-    pods = config.pods if config.pods.routing.enabled else PodsConfig()
+    pods = config.pods if config.pods.routing.enabled else PodsConfig(pack=config.pods.pack)
     return Config(config.profiles, pods=pods, preemption=config.preemption, share_by=config.share_by)
 
 

@@ -264,7 +264,8 @@ async def with_routing(user_config: Config, connection: Connection) -> tuple[Con
 
     user_has_set_preemption = user_config.preemption != PreemptionConfig()
     preemption = user_config.preemption if user_has_set_preemption else installed.preemption
-    return replace(user_config, pods=installed.pods, preemption=preemption), ""
+    pods = replace(installed.pods, pack=user_config.pods.pack or installed.pods.pack)
+    return replace(user_config, pods=pods, preemption=preemption), ""
 
 
 async def _read_installed_config(connection: Connection) -> Config | None:

@@ -27,6 +27,7 @@ What they share:
 - `arguments`: the arguments that a profile can set.
 - `nodes`: masks of the Nodes that a Pod selects and tolerates.
 - `usage`: the capacity and usage arrays of the two resource plugins. `row_cache` caches what they derive.
+- `packing`: which Pods are packed.
 - `culprits`: names the label, port or term behind a rejection.
 """
 

@@ -35,9 +35,16 @@ from berth_server.kinds.pod.late_devices import expects_devices
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.plugins.arguments import ScoringStrategy, ShapePoint, parse_argument, score_table
+from berth_server.kinds.pod.plugins.arguments import (
+    ScoringStrategy,
+    ShapePoint,
+    WeightedResource,
+    parse_argument,
+    score_table,
+)
 from berth_server.kinds.pod.plugins.base import MORE_CAPACITY, Flat
 from berth_server.kinds.pod.plugins.nodes import Mask
+from berth_server.kinds.pod.plugins.packing import Packing
 from berth_server.kinds.pod.plugins.row_cache import cached_by_row
 from berth_server.kinds.pod.plugins.usage import (
     CPU_AND_MEMORY,
@@ -75,10 +82,11 @@ class _Prepared(Frozen):
     """The Pod's requests, in the forms that the filter and the score need."""
 
     check: "RequestCheck"
+    scorer: "UtilizationScorer"
     scored: "ScoredRequests"
 
 
-class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore, WordedScore):
+class NodeResourcesFit(Flat, Packing, Configurable, CapacityFilter, RowFilter, RowScore, WordedScore):
     """Filter: every request must fit. Score: the utilization that the Node would have with the Pod."""
 
     NAME: ClassVar[str] = "NodeResourcesFit"
@@ -103,10 +111,17 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore, 
         ignoredResourceGroups: object = None,  # noqa: N803
     ) -> None:
         self._scorer = UtilizationScorer(_parse_strategy(scoringStrategy))
+        self._packing_scorer = self._scorer
         self._ignored_names = _parse_names("ignoredResources", ignoredResources)
         self._ignored_groups = _parse_names("ignoredResourceGroups", ignoredResourceGroups)
         if any("/" in group for group in self._ignored_groups):
             raise ArgumentError("ignoredResourceGroups: a group is the part of a name before the slash, as example.com")
+
+    @override
+    def pack(self, resources: Iterable[str]) -> None:
+        super().pack(resources)
+        scored = tuple(WeightedResource(name) for name in sorted(self._packed))
+        self._packing_scorer = UtilizationScorer(ScoringStrategy(MOST_ALLOCATED, scored))
 
     @override
     def ignores(self, resource: str) -> bool:
@@ -122,7 +137,8 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore, 
         if self._ignored_names or self._ignored_groups:
             requests = tuple((name, amount) for name, amount in requests if not self.ignores(name))
         check = RequestCheck(requests, delegated_resources(item, view), view)
-        return _Prepared(check, self._scorer.prepare(item, view))
+        scorer = self._packing_scorer if self.is_packed(item) else self._scorer
+        return _Prepared(check, scorer, scorer.prepare(item, view))
 
     @override
     def class_key(self, item: Item) -> Hashable:
@@ -169,11 +185,11 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore, 
 
     @override
     def score(self, prepared: _Prepared, view: View, rows: Rows | slice) -> Int64s:
-        return self._scorer.score(prepared.scored, view, rows)
+        return prepared.scorer.score(prepared.scored, view, rows)
 
     @override
     def score_row(self, prepared: _Prepared, view: View, row: int) -> int:
-        return self._scorer.score_row(prepared.scored, view, row)
+        return prepared.scorer.score_row(prepared.scored, view, row)
 
     @override
     def normalize(self, raw_scores: Int64s) -> Int64s:
@@ -191,7 +207,7 @@ class NodeResourcesFit(Flat, Configurable, CapacityFilter, RowFilter, RowScore, 
 
     @override
     def measured(self, prepared: _Prepared, view: View, row: int) -> str:
-        return self._scorer.describe(prepared.scored, view, row)
+        return prepared.scorer.describe(prepared.scored, view, row)
 
 
 def _parse_strategy(value: object) -> ScoringStrategy:

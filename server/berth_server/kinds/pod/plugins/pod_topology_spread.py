@@ -27,6 +27,7 @@ from berth_server.kinds.pod.model.taints import IGNORES_PREEMPTING
 from berth_server.kinds.pod.plugins.base import NEIGHBOURS_CHANGED, SELECTORS_CHANGED, Flat
 from berth_server.kinds.pod.plugins.default_spread import SYSTEM_DEFAULTS, default_selector, with_required_defaults
 from berth_server.kinds.pod.plugins.nodes import Mask, nodes_selected_by, tolerated
+from berth_server.kinds.pod.plugins.packing import Packing
 from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
@@ -52,7 +53,7 @@ class _Spreading(Frozen):
     soft: "SoftSpreads"
 
 
-class PodTopologySpread(Flat, Configurable, Skippable, Score, WordedScore):
+class PodTopologySpread(Flat, Packing, Configurable, Skippable, Score, WordedScore):
     """Filter: rejects Nodes that would violate a constraint. Score: domains with fewer matching Pods are better."""
 
     NAME: ClassVar[str] = "PodTopologySpread"
@@ -83,6 +84,8 @@ class PodTopologySpread(Flat, Configurable, Skippable, Score, WordedScore):
         needs = needs_of(item)
         if needs.spreads or needs.preferred_spreads:
             return _prepare_own_constraints(needs, item, view)
+        if self._soft_defaults is SYSTEM_DEFAULTS and self.is_packed(item):
+            return None
         if self._hard_defaults or self._soft_defaults:
             return self._prepare_defaults(item, view)
         return None
