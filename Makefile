@@ -404,6 +404,8 @@ WITH_APISERVER := $(BIN)/python -m testkit.cluster.binaries > /dev/null &&
 soak.machine = $(BIN)/python -m testkit.machine $(HISTORIES)
 soak.busy = first=$$((RANDOM * 100)); $(BIN)/python -m testkit.busy $$first-$$((first + 99))
 soak.gangs = first=$$((RANDOM * 100)); $(BIN)/python -m testkit.busy $$first-$$((first + 49)) gangs
+soak.setups = first=$$((RANDOM * 100)); for setup in all-pods training; do \
+  $(BIN)/python -m testkit.busy $$first-$$((first + 24)) $$setup; done
 soak.random = $(NEW_SEED) $(BIN)/pytest -q -n auto -m "not (cluster or programs)" tests/unit tests/property
 soak.fuzz = $(BIN)/python -m testkit.soaks.fuzz $(INPUTS)
 soak.drivers = $(NEW_SEED) BERTH_KILLS=100 $(BIN)/pytest -q -n 0 tests/e2e/test_driving.py
@@ -415,7 +417,7 @@ soak.harm = $(WITH_APISERVER) $(BIN)/python -m testkit.soaks.lives 150 --rounds 
   --earlier "$${EARLIER:?set it to the berth-server of a release}"
 
 .PHONY: soak
-soak: venv ## Run a long test with a new seed: NAME=machine (the default), busy, gangs, random, fuzz, drivers, leader, day, churn, lives or harm
+soak: venv ## Run a long test with a new seed: NAME=machine (the default), busy, gangs, setups, random, fuzz, drivers, leader, day, churn, lives or harm
 	@$(call named,soak,machine)
 
 bench.parts = $(BIN)/python -m benchmarks $(ONLY:%=--only %)

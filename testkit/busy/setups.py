@@ -131,10 +131,13 @@ class SetUp(World):
         waiting = self.waiting()
         kept = {job: self.kept_by(standings[self.uid_of(job)]) for job in waiting if self.uid_of(job) in standings}
         now = {job: {node: min(gpus, free.get(node, 0)) for node, gpus in kept[job].items()} for job in kept}
+        # Such a Node may cost the gang its rack. The Pods of a LeaderWorkerSet never end.
+        lasting = {pod.node for pod in self.jobs.pods.values() if pod.job.controller == "LeaderWorkerSet"}
+        lost_for_good = self.jobs.failed_nodes | lasting
         for job, before in self.gathered.items():
-            # A failed Node may cost the gang its rack. An earlier entry may take its room, or the only reservation.
+            # An earlier entry may take its room, or the only reservation.
             is_outranked = any(self.order_of(other) < self.order_of(job) for other in {*kept, *self.gathered})
-            is_excused = is_outranked or before.keys() & self.jobs.failed_nodes
+            is_excused = is_outranked or before.keys() & lost_for_good
             if job in waiting and len(job.gpus) > 1 and not is_excused and not self.is_preempting(job):
                 lost = sum(before.values()) - sum(now.get(job, {}).values())
                 assert lost <= self.taken[job], f"GATHERED at {self.now}: {job} had {before}, and has {now.get(job)}"

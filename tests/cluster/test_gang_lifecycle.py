@@ -1,11 +1,16 @@
 """Gangs after their first start, on a real API server. The tests act as the kubelet."""
 
+import time
 from dataclasses import replace
 
 import pytest
+import yaml
 
 from berth_server.api.ports import ObjectRef
 from berth_server.config.file import QueueConfig
+from berth_server.kube.memory.edits import merge_patch
+from testkit.chart.server_settings import understood
+from testkit.chart.setups import FILES
 from testkit.cluster.api import admin, path_of
 from testkit.cluster.berth import serving, until
 from testkit.cluster.binaries import RELEASE
@@ -55,6 +60,47 @@ async def test_a_job_completes_despite_a_failure_a_restart_and_garbage_collectio
             async with serving(cluster.kubeconfig(), config=WITH_POD_GROUPS):
                 await end_next(1, "Succeeded")
                 await eventually(api, f"{jobs}/j", lambda job: job["status"].get("succeeded") == 3)
+
+
+async def test_a_replacement_gets_its_node_while_another_gang_waits_for_the_rack(bare_cluster_of, chart, tmp_path):
+    """The settings are those of All Pods with the values for training."""
+    files = FILES["all-pods"], FILES["all-pods"].with_name("training.yaml")
+    values = merge_patch(*(yaml.safe_load(file.read_text()) for file in files))
+    own = {"groups": {"podGroup": "v1beta1"}, "config": {"queue": {"reserveAfter": "1s"}}}
+    _settings, config = understood(chart.render(merge_patch(values, own)), tmp_path)
+    cluster = bare_cluster_of(RELEASE, flags=workload_flags())
+    async with admin(cluster) as api:
+        namespace = await api.new_namespace()
+        pods = path_of("Pod", namespace)
+
+        async def submit(name):
+            await create_group(api, namespace, name, 2, "rack")
+            spec = {"completions": 2, "parallelism": 2, "template": {"spec": pod_spec(name)}}
+            job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name}, "spec": spec}
+            await api.send("POST", f"/apis/batch/v1/namespaces/{namespace}/jobs", job)
+
+        for node in "ab":
+            await create_node(api, node, "1")
+            await api.patch("Node", "", node, {"metadata": {"labels": {"rack": "r"}}}, status=False)
+        with controlling(cluster, "job"):
+            async with serving(cluster.kubeconfig(), config=config) as berth:
+                kept_places = berth.service.state.kept_places
+                await submit("runs")
+                survivor, lost = bound(await eventually(api, pods, lambda found: len(bound(found)) == 2))
+                await api.patch("Pod", namespace, survivor, {"status": {"phase": "Running"}})
+                await submit("waits")
+                await until(lambda: kept_places.standings, "the rack is kept")
+                [before] = kept_places.standings
+
+                await api.patch("Pod", namespace, lost, {"status": {"phase": "Failed"}})
+                await eventually(api, pods, lambda found: len(found["items"]) == 5)
+                created = time.monotonic()
+                [replacement] = bound(await eventually(api, pods, bound))
+                print(f"bound {time.monotonic() - created:.2f} s after its creation")
+                assert replacement.startswith("runs-")
+                assert [(each.created_at, each.kept) for each in kept_places.standings] == [
+                    (before.created_at, before.kept)
+                ]
 
 
 async def test_two_restarting_gangs_do_not_each_get_a_part(bare_cluster_of):

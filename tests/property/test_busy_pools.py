@@ -6,7 +6,7 @@ import pytest
 
 from berth_server.driver.four_calls import FourCallDriver
 from berth_server.driver.loop import Driver
-from testkit.busy import gangs
+from testkit.busy import gangs, setups
 from testkit.busy.world import SHAPES, play
 
 NEVER_FIT = ("typo", "orphan")
@@ -38,3 +38,13 @@ async def test_a_full_cluster_of_gangs_keeps_its_order_at_little_cost(seed, feat
     counts = await gangs.play(8 * seed + features)
     assert counts["started"] >= 15
     assert counts["quiet passes"] >= 5
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("part", range(2))
+async def test_running_gangs_preemptors_and_kept_room_get_along_in_each_set_up(seed, part):
+    counts = Counter()
+    for number, setup in enumerate(setups.SETUPS):
+        counts += await setups.play(4 * seed + 2 * part + number, setup)
+    assert counts["started"] >= 20
+    assert [event for event in ("preemptions", "replacements", "ticks with kept room") if not counts[event]] == []

@@ -18,6 +18,7 @@ item's record changes.
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
+from itertools import chain
 from math import inf
 from operator import attrgetter
 from typing import Final
@@ -58,6 +59,7 @@ class KeptPlaceTable:
         "_groups",
         "_items",
         "_nominees",
+        "_passed_by",
         "_records",
         "_standing_of_member",
         "_standings_by_pool",
@@ -78,6 +80,8 @@ class KeptPlaceTable:
         """The standing reservations that block other items, that is, all but the soft ones."""
         self._standings_by_pool: dict[PoolKey, list[Standing]] = {}
         self._standing_of_member: dict[str, Standing] = {}
+        self._passed_by: dict[str, set[str]] = {}
+        """By the UID of a replacement: the UIDs of the reservations that give way to it."""
         self.waiting_gangs: dict[str, WaitingGang] = {}
         """By the UID of the root group. There may be thousands."""
         self._gang_of_member: dict[str, WaitingGang] = {}
@@ -116,7 +120,10 @@ class KeptPlaceTable:
         self.all_standings = tuple(sorted(standings, key=attrgetter("order")))
         self.standings = tuple(standing for standing in self.all_standings if not standing.is_soft)
         self._standings_by_pool = {}
+        self._passed_by = {}
         for standing in self.standings:
+            for member in chain.from_iterable(standing.gives_way_to.values()):
+                self._passed_by.setdefault(member, set()).add(standing.uid)
             for pool in standing.pools:
                 self._standings_by_pool.setdefault(pool, []).append(standing)
         self._standing_of_member = {member: each for each in reversed(self.all_standings) for member in each.members}
@@ -187,6 +194,10 @@ class KeptPlaceTable:
         standing = self.standing_of(member)
         return standing is not None and not standing.is_soft
 
+    def is_replacement(self, member: str) -> bool:
+        """Whether any standing reservation gives way to the item with this UID."""
+        return member in self._passed_by
+
     def standings_against(self, item: Item) -> tuple[Standing, ...]:
         """Return the standing reservations whose capacity the item may not use.
 
@@ -198,7 +209,8 @@ class KeptPlaceTable:
         run_seconds = item.max_run_time or inf
         priority = self._groups.priority_of(item)
         own = self.standing_of(item.uid) if self.is_recipient(item.uid) else None
-        ahead = (standing for standing in self.standings_in(item.pool) if _is_ahead(standing, item, own))
+        passed = self._passed_by.get(item.uid, ())
+        ahead = (each for each in self.standings_in(item.pool) if _is_ahead(each, item, own) and each.uid not in passed)
         return tuple(standing for standing in ahead if standing.blocks(priority) and run_seconds > standing.window)
 
     def wanted_by_others(self, item: Item, pool: Pool, profile: str, find_new_rows: FindNewRows) -> Wanted | None:
@@ -302,6 +314,7 @@ def _effect_on_others(item: Item) -> object:
 # --- the index of the nominees ------------------------------------------------------------------------------------
 
 _NO_NOMINEES: Final[Nominees] = (), None
+_MAX_CACHED_PRIORITIES: Final = 8
 
 
 class _NomineeSums(Mutable):
@@ -315,8 +328,8 @@ class _NomineeSums(Mutable):
     kept: Int64s
     """The sum of the nominees' requests. The array is replaced and never changed, because views share it."""
 
-    def is_valid_for(self, columns: Columns, priority: int, groups_version: int) -> bool:
-        return self.columns is columns and self.priority == priority and self.groups_version == groups_version
+    def is_valid_for(self, columns: Columns, groups_version: int) -> bool:
+        return self.columns is columns and self.groups_version == groups_version
 
 
 class NomineeIndex:
@@ -326,8 +339,7 @@ class NomineeIndex:
     `nominatedNodeName` that another process has written. The index goes by the candidate's name, so the candidate need
     not be known.
 
-    A nominee counts against items of equal and lower priority. The sums for the priority that was last asked for are
-    cached, because the queue hands out the items of one priority after each other.
+    A nominee counts against items of equal and lower priority. The sums for the last few priorities are cached.
     """
 
     __slots__ = ("_by_candidate", "_cached_sums", "_groups", "candidate_of")
@@ -338,7 +350,7 @@ class NomineeIndex:
         """The UID of a nominee -> the name of its candidate. Other classes only read it."""
         self._by_candidate: dict[Named, dict[str, Item]] = {}
         """The name of a candidate -> the UID of each of its nominees -> that item."""
-        self._cached_sums: _NomineeSums | None = None
+        self._cached_sums: dict[int, _NomineeSums] = {}
 
     def get(self, uid: str) -> Item | None:
         """Return the nominee with this UID as it was added, or None."""
@@ -384,11 +396,14 @@ class NomineeIndex:
     def _sums_for(self, columns: Columns, priority: int) -> _NomineeSums:
         """Return the nominees of at least this priority with their sums, from the cache if possible."""
         groups_version = self._groups.version
-        if self._cached_sums is None or not self._cached_sums.is_valid_for(columns, priority, groups_version):
+        sums = self._cached_sums.get(priority)
+        if sums is None or not sums.is_valid_for(columns, groups_version):
+            if sums is not None or len(self._cached_sums) == _MAX_CACHED_PRIORITIES:
+                self._cached_sums.clear()
             by_uid = self._find_nominees(columns, priority)
-            kept = sum_requests(columns, by_uid.values())
-            self._cached_sums = _NomineeSums(columns, priority, groups_version, by_uid, kept)
-        return self._cached_sums
+            sums = _NomineeSums(columns, priority, groups_version, by_uid, sum_requests(columns, by_uid.values()))
+            self._cached_sums[priority] = sums
+        return sums
 
     def _find_nominees(self, columns: Columns, priority: int) -> dict[str, KeptRow]:
         """Return the nominees in this pool that have at least this priority, by UID."""
@@ -413,18 +428,15 @@ class NomineeIndex:
 
     def _update_cached_sums(self, uid: str, candidate: Named) -> None:
         """Update the cache after an item has become a nominee of the candidate, or has ceased to be one."""
-        sums = self._cached_sums
-        if sums is None:
-            return
-        row = _row_of(sums.columns, candidate)
-        if row is None:
-            return
-
-        sums.by_uid.pop(uid, None)
         nominee = self.get(uid)
-        if nominee is not None and self._groups.priority_of(nominee) >= sums.priority:
-            sums.by_uid[uid] = (row, nominee)
-        sums.kept = self._recount_candidates(sums, [candidate], counted=sums.by_uid)
+        for sums in self._cached_sums.values():
+            row = _row_of(sums.columns, candidate)
+            if row is None:
+                continue
+            sums.by_uid.pop(uid, None)
+            if nominee is not None and self._groups.priority_of(nominee) >= sums.priority:
+                sums.by_uid[uid] = (row, nominee)
+            sums.kept = self._recount_candidates(sums, [candidate], counted=sums.by_uid)
 
     def _recount_candidates(
         self, sums: _NomineeSums, candidates: Collection[Named], counted: Mapping[str, KeptRow]

@@ -28,6 +28,7 @@ from dataclasses import replace
 from enum import Enum
 from typing import Final
 
+import msgspec
 import numpy as np
 
 from berth_server.objects.candidate import PoolKey
@@ -110,6 +111,13 @@ class Standing(Frozen):
     """
     is_early: bool = False
     """True if the recipient is a Run that is not due yet, and so keeps the capacity only from lower priorities."""
+    gives_way_to: Mapping[str, frozenset[str]] = msgspec.field(default_factory=dict)
+    """By the UID of a gang that is below its minimum: the UIDs of the *replacements*, which may use the capacity."""
+
+    @property
+    def is_vacated(self) -> bool:
+        """Whether this keeps the places of a running gang's lost members, whose replacements have yet to come."""
+        return not self.members
 
     def blocks(self, priority: int) -> bool:
         """Whether the hard form counts against items of this priority."""

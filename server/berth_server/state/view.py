@@ -66,6 +66,7 @@ class View:
         standings: The standing reservations that block the item.
         is_forecast: Whether `used` is predicted, and so lacks items that the view otherwise shows.
         is_recipient: Whether a standing reservation blocks other items for this one.
+        is_replacement: Whether a standing reservation gives way to this item, whose gang is below its minimum.
         steers: Whether the item may have to use some candidates last. See `framework.steering`.
     """
 
@@ -81,6 +82,7 @@ class View:
         "generation",
         "is_forecast",
         "is_recipient",
+        "is_replacement",
         "nominated",
         "nominees",
         "pool",
@@ -128,6 +130,7 @@ class View:
         # An item that has its capacity already keeps it, so that a new standing reservation cannot fail a bind.
         self.standings = kept_places.standings_against(item) if has_hard_standings and not is_placed else ()
         self.is_recipient = has_hard_standings and kept_places.is_recipient(item.uid)
+        self.is_replacement = has_hard_standings and kept_places.is_replacement(item.uid)
         self.steers = is_capacity_wanted and not is_placed
 
     def _leave_out_item(self, presences: Mapping[str, Presence]) -> None:
@@ -143,10 +146,12 @@ class View:
     def shared(self) -> bool:
         """Whether other items can share results computed on this view.
 
-        They can if `used` is the pool's own, unmodified array, no nomination counts against the item, and the item owns
-        no blocking standing reservation.
+        They can if `used` is the pool's own, unmodified array, no nomination counts against the item, and no standing
+        reservation makes an exception for the item.
         """
-        return self.used is self.columns.used and self.nominated is None and not self.is_recipient
+        return (
+            self.used is self.columns.used and self.nominated is None and not (self.is_recipient or self.is_replacement)
+        )
 
     # --- capacity and kept places ---------------------------------------------------------------------------------
 

@@ -127,9 +127,9 @@ class PlacementContext:
         has_kept_place = item.nominated or self._state.kept_places.is_nominee(item.uid)
         return bool(has_kept_place or candidates_that_refused(item, self._refusals))
 
-    def is_recipient(self, item: Item) -> bool:
-        """Whether the member may use the capacity of a standing reservation. One that has joined since may not."""
-        return self._state.kept_places.is_recipient(item.uid)
+    def rights_to_kept_room(self, item: Item) -> tuple[bool, bool]:
+        """Whether the member is a recipient, and whether a replacement. One that has joined since is neither."""
+        return self._state.kept_places.is_recipient(item.uid), self._state.kept_places.is_replacement(item.uid)
 
     def count_refused(self, placed: Iterable[Placed]) -> int:
         """Count the members that are placed on a candidate that has earlier refused them, or a similar item."""

@@ -24,8 +24,8 @@ class MemberLikeness:
         examples = {(item.pool, item.scheduler): item for item in members}.values()
         for kind in {example.kind for example in examples}:
             of_kind = [item for item in members if item.kind == kind]
-            against_kept_room = [(item.max_run_time, item.passes_kept_capacity) for item in of_kind]
-            columns: list[Iterable[Hashable]] = [against_kept_room, map(context.is_recipient, of_kind)]
+            against_kept_room = [(item.max_run_time, item.passes_kept_capacity, item.nominated) for item in of_kind]
+            columns: list[Iterable[Hashable]] = [against_kept_room, map(context.rights_to_kept_room, of_kind)]
             for example in (each for each in examples if each.kind == kind):
                 view = context.trial.view(example)
                 plugins = context.profile_of(example).distinguishing
@@ -46,7 +46,7 @@ def classify_by_spec(members: Sequence[Item], traits: Sequence[Hashable] = ()) -
     by_key: dict[Hashable, list[list[Item]]] = {}
     for position, item in enumerate(members):
         # Specs are slow to compare, so a cheap key sorts the members first. Missing an equal class only costs time.
-        key = item.pool, item.requests, item.nominated, traits[position] if traits else None
+        key = item.pool, item.requests, traits[position] if traits else None
         _add_to_class(item, by_key.setdefault(key, []))
     return [members_of_class for classes in by_key.values() for members_of_class in classes]
 

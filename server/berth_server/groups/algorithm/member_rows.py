@@ -71,10 +71,11 @@ def access_of(cycle: Cycle) -> Hashable:
     """Return what decides on an item's free capacity and on its fixed filters, apart from its run time."""
     item = cycle.item
     view = cycle.view
+    rights = view.is_recipient, view.is_replacement
     return (
         _fixed_inputs(cycle),
         view.rank_among_kept_places(item),
-        view.is_recipient and (item.namespace, item.group or item.uid),
+        any(rights) and (rights, item.namespace, item.group or item.uid),
         item.passes_kept_capacity,
         item.pool.is_of_runs and bool(item.effects),
         tuple(device_types_of_resources(cycle)),

@@ -200,6 +200,7 @@ class Shapes:
         cycle = context.cycle(first)
         self._profile = cycle.profile
         self._context = context
+        self._rights = context.rights_to_kept_room(first)
         self._by_requests: dict[Hashable, list[int]] = {}
         """The indexes in `distinct`, by the requests of the shape, so that a member is compared with few shapes."""
         self.view = cycle.view.detach()
@@ -214,7 +215,7 @@ class Shapes:
         """Classify the next member. Return False if the members must be tried one by one. Raises PluginError."""
         if item.pool != self.view.pool.key or self._context.profile_of(item) is not self._profile:
             return False
-        if self._context.has_own_preferences(item):
+        if self._context.has_own_preferences(item) or self._context.rights_to_kept_room(item) != self._rights:
             return False  # with a nomination, for example, it is unlike the members that look the same
         index = self._find_or_add_shape(item)
         if index is None:

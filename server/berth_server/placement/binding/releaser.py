@@ -39,6 +39,8 @@ class ClaimReleaser(PostFilter):
         for item in _waiting_items(request):
             if not self._reader.profile_of(item, request.profile).may_release(item):
                 continue
+            if self._reader.state.kept_places.is_preempting(item.uid):
+                continue  # it had nothing to free when it began to preempt
             try:
                 freed_claim = self._free_one_claim(item, request.profile) or freed_claim
             except PluginError:

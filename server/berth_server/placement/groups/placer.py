@@ -97,6 +97,7 @@ class GroupPlacer:
         self._reader = context.reader
         self._reservations = context.reservations
         self._attempts = context.attempts
+        self._queue = context.queue
         self._tracer = context.telemetry.tracer
         self._durations = context.telemetry.metrics.cycle_duration
         self._warm_ups = cycle.warm_ups
@@ -197,7 +198,9 @@ class GroupPlacer:
         # 4. Filter and Score the members, on a trial. Unless the caller wants each domain explained, the evaluation may
         # skip the domains that cannot win.
         rejections = Rejections(reader.kinds, self._planner.explain if request.explained else None)
-        outcome = await evaluate(context, ready.tree, rejections, skip=not request.explained)
+        # A preemptor has its placement. Its nominations make each member a class, so a search would take seconds.
+        is_resting = self._awaits_victims(attempt)
+        outcome = await evaluate(context, ready.tree, rejections, search=not is_resting, skip=not request.explained)
         decision = GroupDecision(request, ready, outcome, generation, began)
         if refusal := await self._refuse_if_not_judged(decision, members, rejections, pause, attempt):
             return refusal
@@ -210,6 +213,9 @@ class GroupPlacer:
 
         # 6. Reserve all placed members, or none.
         return await self._reserver.reserve(decision, plan, pause, attempt)
+
+    def _awaits_victims(self, attempt: Attempt | None) -> bool:
+        return attempt is not None and self._queue.awaits_victims(attempt.uid)
 
     def _refuse_unready(self, tree: IncompleteTree | InvalidTree) -> GroupCycleResult:
         plan = self._planner.not_evaluated(tree)

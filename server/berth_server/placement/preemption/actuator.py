@@ -12,7 +12,7 @@ A preemption waits for its victims, and also for the items that are leaving anyw
 plan. Three more things can happen:
 
 - Two preemptions count on the same victims. If the lower priority calls its evictions off, both must plan again. The
-  lower one may then have to pause its preemptions for a while, so that the higher one plans first.
+  lower one then waits until the higher one has planned.
 - The plan's candidates have nominees of a lower priority. Those are displaced once the writes are done.
 - The preemptor does not use the freed capacity within KEEP_SECONDS. The preemption then ends.
 """
@@ -52,10 +52,7 @@ RETRY_SECONDS: Final = (0.2, 1.0, 3.0)
 KEEP_SECONDS: Final = 60.0
 """How long capacity is kept after the last victim has gone, if the preemptor does not use it."""
 GIVE_WAY_SECONDS: Final = 15.0
-"""How long an entry may not preempt after a higher priority has taken over its victims.
-
-It is longer than the backoff of that higher priority, which must plan first.
-"""
+"""How long an entry waits at most for the plan of a higher priority. It is longer than that priority's backoff."""
 DID_NOT_FIT: Final = "the freed capacity did not make it fit"
 
 
@@ -91,8 +88,9 @@ class Actuator:
         - After the writes, while it awaits items: none.
         - After the last awaited item has gone: when it stops keeping the capacity.
         """
-        self.entries_giving_way = context.timers.deadlines(self.wake)
-        """The entries that must not preempt for the moment, because a higher priority has taken over their victims."""
+        self.entries_giving_way: dict[str, set[str]] = {}
+        """For each entry whose victims were taken over: the entries of higher priority that must plan first."""
+        self._give_way_timers = context.timers.deadlines(self._stop_giving_way)
 
         pause_seconds = self._limits.config.repeat_pause
         self.reviewer = PlaceReviewer(
@@ -256,8 +254,8 @@ class Actuator:
 
     def _call_off_whole_preemption(self, ongoing: Ongoing, result: TryResult) -> None:
         """End a preemption that has evicted nobody, and let its preemptor plan again."""
-        if result.objection and self._is_ahead_of_higher_priority(ongoing):
-            self.entries_giving_way.set(ongoing.uid, self._reader.clock.monotonic() + GIVE_WAY_SECONDS)
+        if result.objection:
+            self._give_way_to_higher_priorities(ongoing)
         self._conclude_evictions(ongoing)
         if self.table.is_current(ongoing):
             why = self._record_call_off(ongoing, result)
@@ -285,22 +283,24 @@ class Actuator:
         has_retries_left = ongoing.failures < len(RETRY_SECONDS)
         return has_retries_left and not ongoing.has_refused_eviction and self.table.is_current(ongoing)
 
-    def _is_ahead_of_higher_priority(self, ongoing: Ongoing) -> bool:
-        """Whether a higher priority counts on this preemption's victims, but is behind it in the queue.
+    def _give_way_to_higher_priorities(self, ongoing: Ongoing) -> None:
+        """Those that count on the same victims are called off too. If this one planned first, all would repeat."""
+        awaiting = self.table.find_awaiting(ongoing.plan.items)
+        if higher := {other.uid for other in awaiting if other.plan.priority > ongoing.plan.priority}:
+            self.entries_giving_way[ongoing.uid] = higher
+            self._give_way_timers.set(ongoing.uid, self._reader.clock.monotonic() + GIVE_WAY_SECONDS)
 
-        That can happen because a partly bound gang goes before all other entries. Both preemptions are now called off,
-        and in that order they would repeat their plans for ever.
-        """
-        own_entry = self._queue.entry(ongoing.uid)
-        if own_entry is None:
-            return False
-        for other in self.table.find_awaiting(ongoing.plan.items):
-            if other.plan.priority <= ongoing.plan.priority:
-                continue
-            other_entry = self._queue.entry(other.uid)
-            if other_entry is not None and own_entry.order < other_entry.order:
-                return True
-        return False
+    def note_planned(self, uid: str) -> None:
+        """Note that an entry has planned, or needs no plan. The entries that gave way to it may then go on."""
+        for lower_uid, higher in list(self.entries_giving_way.items()):
+            higher.discard(uid)
+            if not higher:
+                self._give_way_timers.cancel(lower_uid)
+                self._stop_giving_way(lower_uid)
+
+    def _stop_giving_way(self, uid: str) -> None:
+        del self.entries_giving_way[uid]
+        self.wake(uid, skip_backoff=True)
 
     def _conclude_evictions(self, ongoing: Ongoing) -> None:
         """End a preemption's writes: complete or call off each eviction. Spared victims do not count for the rate."""

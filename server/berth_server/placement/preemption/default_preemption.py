@@ -150,6 +150,7 @@ class DefaultPreemption(PostFilter):
             wait = await self._drain_check.find_wait(request)
             if wait is None:
                 wait = await self._replace_preemption(request)
+                self.actuator.note_planned(subject_of(request.preemptor).uid)
 
         if wait is None:
             return PostFilterResult()

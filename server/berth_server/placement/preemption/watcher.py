@@ -55,6 +55,7 @@ class PreemptionWatcher:
     def _forget_preemptor(self, uid: str, item: Item | None) -> None:
         """Forget the history of an item that is not waiting. `item` is None if it was deleted."""
         self._bind_check.forget(uid)
+        self._actuator.note_planned(uid)
         # A running item that wants to grow is still a preemptor, so its limits stay.
         if item is None or item.resizing_from is None:
             self._limits.forget(uid)
@@ -82,6 +83,7 @@ class PreemptionWatcher:
 
     def _forget_deleted_group(self, uid: str) -> None:
         self._limits.forget(uid)
+        self._actuator.note_planned(uid)
         if ongoing := self._actuator.ongoing.get(uid):
             self._actuator.end(ongoing, "its group was deleted", "cancelled")
 

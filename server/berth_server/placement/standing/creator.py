@@ -127,7 +127,8 @@ class StandingCreator:
         """
         if found_plan is None and not is_soft:
             return False
-        gathered = await gather_places(self._reader, recipient, planner.pause)
+        promised = self._rules.contested.promised_to_others(recipient)
+        gathered = await gather_places(self._reader, recipient, promised, planner.pause)
         if found_plan is None and not gathered:
             return False
 
@@ -139,7 +140,8 @@ class StandingCreator:
         outlook = await planner.outlook_of(plan)
         # The cluster may have changed during the pauses above.
         is_current = plan.has_all_candidates(self._reader.state) and self._recipients.still_waits(recipient)
-        if is_current and self._rules.is_within_limit(recipient.entry, is_soft=is_soft):
+        is_open = self._rules.contested.allows(recipient, plan, is_soft=is_soft)
+        if is_current and is_open and self._rules.is_within_limit(recipient.entry, is_soft=is_soft):
             self._records.begin(recipient, plan, gathered, outlook, is_soft=is_soft)
         return True
 

@@ -10,23 +10,26 @@ from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
 from berth_server.objects.item import Item, Requests
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.rejections import blocking_refusals
+from berth_server.placement.standing.planner import OpenCandidates
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.state.trial import Trial
 
 
-async def gather_places(reader: Reader, recipient: Recipient, pause: Pause) -> Sequence[Placed]:
-    """Return a placement of as many members of a gang as fit right now.
+async def gather_places(
+    reader: Reader, recipient: Recipient, promised: frozenset[str], pause: Pause
+) -> Sequence[Placed]:
+    """Return a placement of as many members of a gang as fit right now, off the candidates `promised` to others.
 
     For example, a gang needs four whole Nodes, and an autoscaler has added the first. The gang gathers that Node, so
     that other items use it last. To find such places, the gang is evaluated as if a single further member were enough.
     """
     if not recipient.is_gang:
         return ()
-    # With the empty name of a profile, here and below, each member gets its own profile.
+    # With the empty name of a profile, each member gets its own profile.
     if await blocking_refusals(reader, recipient.tree, profile="", pause=pause):
         return ()  # no Node could start this gang, for example because its launcher's claim is missing
 
-    context = PlacementContext(reader.state, reader.engines_of(""), reader.kinds, Trial(reader.state), pause)
+    context = OpenCandidates(reader, Trial(reader.state), pause, promised)
     tree = _with_lowest_minimums(recipient.tree, _relative_sizes(recipient.members))
     outcome = await _place_greedily(context, tree)
 

@@ -1,9 +1,8 @@
 """Keeps the existing standing reservations up to date, and ends those that no longer help their recipient.
 
 Each check updates a reservation's expected start, or gives the reservation up after `giveUpAfter` without progress.
-Every REVIEW_SECONDS the check also reviews the plan. If anything that concerns the reservation has changed, it plans
-again, and moves the reservation if other candidates are better. For example, the kept Node still runs a long Job, while
-another Node has become almost empty.
+Every REVIEW_SECONDS the check also plans again, and moves the reservation if other candidates are better. For example,
+the kept Node still runs a long Job, while another Node has become almost empty.
 
 Any `await` here may pause, and the reservation may end meanwhile because its recipient is placed.
 
@@ -18,7 +17,6 @@ from dataclasses import replace
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.outcome import Placed
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.standing.concerns import Concerns
 from berth_server.placement.standing.exchange import has_unplanned_place, with_free_places
 from berth_server.placement.standing.forecast import OutdatedError
 from berth_server.placement.standing.gathering import gather_places
@@ -45,14 +43,13 @@ class StandingMaintainer:
         self._recipients = recipients
         self._rules = rules
         self._records = records
-        self._concerns = Concerns(context)
-        self._has_autoscaler: bool | None = None
+        self.has_autoscaler: bool | None = None
         """As of the last check."""
 
     async def maintain_all(self, planner: StandingPlanner) -> list[int]:
         """Update or end each reservation. Return the priorities of the hard ones that were given up."""
         standings = self._state.kept_places.all_standings
-        # A reservation whose progress is not tracked comes from a dump, and is left as it is.
+        # A reservation whose progress is not tracked comes from a dump or from `contested`, and is left as it is.
         recipient_uids = [standing.uid for standing in standings if self._records.progress_of(standing.uid) is not None]
 
         given_up_priorities = []
@@ -61,7 +58,7 @@ class StandingMaintainer:
             if given_up is not None and not given_up.is_soft:
                 self._report_given_up(given_up)
                 given_up_priorities.append(given_up.priority)
-        self._has_autoscaler = planner.has_autoscaler
+        self.has_autoscaler = planner.has_autoscaler
         return given_up_priorities
 
     def _report_given_up(self, standing: Standing) -> None:
@@ -128,7 +125,8 @@ class StandingMaintainer:
         has_lost_candidate = any(uid not in self._state.candidates for uid in standing.kept)
         entry = self._queue.entry(standing.uid)
         has_new_priority = entry is not None and entry.priority != standing.priority  # a Run's label can change
-        if now < progress.review_at and not has_lost_candidate and not has_new_priority:
+        may_rest = now < progress.review_at or self._queue.awaits_victims(standing.uid)
+        if may_rest and not has_lost_candidate and not has_new_priority:
             return True
         progress.review_at = now + REVIEW_SECONDS
         return await self._review(standing.uid, progress, planner)
@@ -141,18 +139,15 @@ class StandingMaintainer:
 
         # A hard reservation may not move to an autoscaler's Nodes, or to candidates that were kept too long in vain.
         excluded_candidates = await self._rules.closed_candidates(recipient, planner, is_soft=progress.is_soft)
-        if not self._concerns.has_changed(recipient, excluded_candidates):
-            return True
-        await self._concerns.watch(recipient, excluded_candidates, planner.pause)
         old_plan = progress.plan
         alternative = await planner.soonest_plan(recipient, excluded_candidates, is_soft=progress.is_soft)
-        current_plan = await planner.revalidate(old_plan, recipient, is_soft=progress.is_soft)
+        promised = self._rules.contested.promised_to_others(recipient)
+        current_plan = await self._revalidate(recipient, progress, promised, planner)
         is_alternative_better = await self._should_move(recipient, current_plan, alternative, planner)
         plan = alternative if is_alternative_better else current_plan
-        gathered = await gather_places(self._reader, recipient, planner.pause)
+        gathered = await gather_places(self._reader, recipient, promised, planner.pause)
         if plan is not None and not progress.is_soft and has_unplanned_place(plan, gathered):
             plan = await with_free_places(self._reader, planner, recipient, plan, excluded_candidates)
-        self._concerns.note_planned(recipient)
 
         old = self._standing_unless_replaced(uid, progress)
         if old is None or progress.plan is not old_plan:
@@ -161,17 +156,28 @@ class StandingMaintainer:
         needs_plan = not progress.is_soft or not gathered
         if plan is None and needs_plan:
             return False
+        if not self._rules.contested.allows(recipient, plan, is_soft=progress.is_soft):
+            return True
 
         self._records.reset_backoff_for_new_node(old, gathered)
         # The record is stored at once, so that the state never differs from the plan.
         progress.plan = plan or StandingPlan()
         new = build_standing(recipient, progress.plan, gathered, created_at=old.created_at, is_soft=progress.is_soft)
+        new = replace(new, gives_way_to=old.gives_way_to)
         if plan is not current_plan:
             self._records.store(new)
             self._note_move(new, progress)
         else:
             self._records.store(replace(new, expected_start=old.expected_start, window=old.window))
         return True
+
+    async def _revalidate(
+        self, recipient: Recipient, progress: StandingProgress, promised: frozenset[str], planner: StandingPlanner
+    ) -> StandingPlan | None:
+        plan = progress.plan
+        if not promised.isdisjoint(plan.kept) and plan.has_all_candidates(self._state):
+            return plan  # whoever goes first there will end too, and the rest must stay gathered
+        return await planner.revalidate(plan, recipient, is_soft=progress.is_soft)
 
     async def _find_recipient(self, uid: str, planner: StandingPlanner, *, is_soft: bool) -> Recipient | None:
         """Return the recipient as it is now, or None if it has left the queue or no longer qualifies."""
@@ -205,7 +211,7 @@ class StandingMaintainer:
         if progress is None or progress.is_soft or not has_unplanned_place(progress.plan, gathered):
             return
         old_plan = progress.plan
-        planner = StandingPlanner(self._reader, pause, has_autoscaler=self._has_autoscaler)
+        planner = StandingPlanner(self._reader, pause, has_autoscaler=self.has_autoscaler)
         closed = await self._rules.closed_candidates(recipient, planner, is_soft=False)
         try:
             plan = await with_free_places(self._reader, planner, recipient, old_plan, closed)
@@ -215,7 +221,8 @@ class StandingMaintainer:
         old = self._standing_unless_replaced(uid, progress)
         if old is None or plan is old_plan or progress.plan is not old_plan:
             return
-        if not self._rules.leaves_pool_open(self._rules.ranked_entry(recipient.entry, is_soft=False), plan.kept):
+        entry = self._rules.ranked_entry(recipient.entry, is_soft=False)
+        if not self._rules.leaves_pool_open(entry, plan.kept) or not self._rules.contested.allows(recipient, plan):
             return
         progress.plan = plan
         self._records.store_with_outlook(replace(old, kept=plan.kept, assignments=uid_pairs(plan.members)), outlook)

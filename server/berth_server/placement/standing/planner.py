@@ -19,7 +19,6 @@ compared by their `Outlook`: how near their start is.
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from math import inf
 from typing import Final, NamedTuple
 
@@ -35,7 +34,6 @@ from berth_server.groups.algorithm.likeness import classify_by_spec
 from berth_server.groups.algorithm.needs import TreeNeed
 from berth_server.groups.algorithm.recheck import place_again, placed_leaves
 from berth_server.groups.model.outcome import EVERYWHERE, Placed, Region
-from berth_server.groups.model.tree import Composite, Tree
 from berth_server.kinds.pod.model.neighbours import is_autoscaled, is_of_karpenter, runs_autoscaler
 from berth_server.kinds.pod.preemption import may_block
 from berth_server.objects.candidate import PoolKey
@@ -215,7 +213,7 @@ class StandingPlanner:
     async def _fits_in_the_end(self, plan: StandingPlan, forecast: Forecast, blockers: Blockers) -> bool:
         """Whether the members, placed in order, pass the filters once all running items end. Raises PluginError."""
         trial = await forecast.at(_AFTER_ALL_ENDS, blockers, self.pause)
-        context = _OpenCandidates(self._reader, trial, self.pause)
+        context = OpenCandidates(self._reader, trial, self.pause)
         for region, member in plan.placed:
             await context.pause()
             if not place_again(context, region, member, any_claims=True):
@@ -278,7 +276,7 @@ class _PlanSearch(Frozen):
     async def _times_worth_a_try(self) -> list[float]:
         """Return the times of the forecast that a count does not rule out, ascending."""
         times = [_BEFORE_ANY_END, *self.forecast.times()]
-        context = _OpenCandidates(self.reader, Trial(self.reader.state), self.pause)
+        context = OpenCandidates(self.reader, Trial(self.reader.state), self.pause)
         await context.warm_up(self.recipient.members)
         low = 0
         high = len(times)
@@ -294,13 +292,13 @@ class _PlanSearch(Frozen):
 
     async def _meets_at(self, time: float, needs: Sequence[TreeNeed]) -> bool:
         trial = await self.forecast.at(time, self.blockers, self.pause)
-        supply = Supply(_OpenCandidates(self.reader, trial, self.pause, self.closed))
+        supply = Supply(OpenCandidates(self.reader, trial, self.pause, self.closed))
         return all(supply.regions_that_meet(need, [EVERYWHERE]) for need in needs[:_NEEDS_COUNTED])
 
     async def _placements_at(self, time: float) -> _Placements:
         """Return where the members go at this time of the forecast, or nothing if the recipient does not fit."""
         trial = await self.forecast.at(time, self.blockers, self.pause)
-        context = _OpenCandidates(self.reader, trial, self.pause, self.closed)
+        context = OpenCandidates(self.reader, trial, self.pause, self.closed)
         # Only the question whether the recipient ever fits is worth a search beyond the greedy pass.
         is_worth_a_search = time == _AFTER_ALL_ENDS
         outcome = await evaluate(context, self.recipient.tree, search=is_worth_a_search, skip=True, steer=False)
@@ -309,7 +307,7 @@ class _PlanSearch(Frozen):
         return [(leaf.region, member) for leaf in placed_leaves(outcome) for member in leaf.placed]
 
 
-class _OpenCandidates(PlacementContext):
+class OpenCandidates(PlacementContext):
     """Places nothing on the candidates whose UIDs are in `closed`."""
 
     def __init__(self, reader: Reader, trial: Trial, pause: Pause, closed: frozenset[str] = frozenset()) -> None:
@@ -428,16 +426,3 @@ def _seconds_until_freed(
 
 def _is_anything_lacking(lack: Mapping[str, int]) -> bool:
     return max(lack.values(), default=0) > 0
-
-
-async def places_on_kept_capacity(reader: Reader, tree: Tree, closed: frozenset[str], pause: Pause) -> Sequence[Placed]:
-    """Return where a tree would go right now, outside `closed`, if no standing reservation counted against it."""
-    context = _OpenCandidates(reader, Trial(reader.state), pause, closed)
-    outcome = await evaluate(context, _passing_kept_capacity(tree), search=True, skip=True, steer=False)
-    return outcome.placed
-
-
-def _passing_kept_capacity(tree: Tree) -> Tree:
-    if isinstance(tree, Composite):
-        return replace(tree, children=tuple(map(_passing_kept_capacity, tree.children)))
-    return replace(tree, pending=tuple(replace(item, had_its_turn=True) for item in tree.pending))

@@ -109,6 +109,14 @@ class Recipients:
         return why_left_to_caller(self._reader, [*groups, *recipient.members]) is None
 
 
+def needed_members(tree: Tree) -> list[Item]:
+    """Return the fewest pending members with which the tree reaches its minimum."""
+    if isinstance(tree, Leaf):
+        return list(tree.pending[: _fewest_needed(tree)])
+    nearest_first = sorted(tree.children, key=_fewest_needed)
+    return [member for child in nearest_first[: tree.minimum] for member in needed_members(child)]
+
+
 def _needs_several(tree: Tree) -> bool:
     """Whether the tree, or any group in it, needs more than one further member to reach its minimum."""
     if _fewest_needed(tree) > 1:
@@ -117,7 +125,7 @@ def _needs_several(tree: Tree) -> bool:
 
 
 def _fewest_needed(tree: Tree) -> int:
-    """Return the fewest pending members with which the tree reaches its minimum."""
+    """Count the members that the tree lacks for its minimum."""
     if isinstance(tree, Leaf):
         return max(tree.needed, 0)
     # A composite's minimum counts children, so take the children that need the fewest members.

@@ -10,7 +10,7 @@ Earlier failures count against an entry, separately for each form:
 Two limits apply: `maxReservations` among an entry's rivals (see `reach`), and for Runs a quarter of their pool.
 """
 
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -20,6 +20,7 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import SLOTS, Requests
 from berth_server.placement.context.parts import ContextParts
+from berth_server.placement.standing.contested import ContestedPlaces
 from berth_server.placement.standing.planner import StandingPlanner
 from berth_server.placement.standing.progress import REVIEW_SECONDS, Patience
 from berth_server.placement.standing.reach import Reaches
@@ -41,7 +42,8 @@ _GATHERING_SHARE: Final = 1 / 4
 class StandingRules:
     """Applies the queue's configuration, and the memory of earlier failures, to each entry that wants a reservation."""
 
-    def __init__(self, context: ContextParts) -> None:
+    def __init__(self, context: ContextParts, contested: ContestedPlaces) -> None:
+        self.contested = contested
         self.config = context.given.queue
         """Each check replaces this with the current configuration."""
         self.patience = Patience()
@@ -52,7 +54,7 @@ class StandingRules:
         self._clock = context.reader.clock
         self._kept_places = context.state.kept_places
         self._queue = context.queue
-        self._reaches = Reaches(context.reader)
+        self.reaches = Reaches(context.reader)
         self._reaches_since = self._clock.monotonic()
         self._passed_over_until: dict[tuple[str, bool], float] = {}
         """Until when an entry that got no reservation is passed over, by (UID, is_soft). In monotonic seconds."""
@@ -68,7 +70,7 @@ class StandingRules:
 
     def is_worth_a_try(self, entry: QueueEntry, *, is_soft: bool) -> bool:
         """Whether an entry lacks this form of reservation, and may qualify for it. This check is cheap."""
-        if (entry.uid, is_soft) in self._passed_over_until:
+        if (entry.uid, is_soft) in self._passed_over_until or self._queue.awaits_victims(entry.uid):
             return False
         existing = self._kept_places.standing(entry.uid)
         if is_soft:
@@ -116,6 +118,7 @@ class StandingRules:
         A reservation's order cannot follow the shares. So a due entry counts from when it became the oldest of its
         share, and any other entry with a share comes after all due ones, as in the queue.
         """
+        entry = self.contested.as_new_if_growing(entry) if entry.is_group else entry
         arrival = self._given_up_at.get((entry.uid, is_soft), self.oldest_since.get(entry.uid))
         ranked = entry if arrival is None else replace(entry, arrival=arrival)
         return ranked.last_of_level() if entry.share is not None and not self.has_waited_enough(entry) else ranked
@@ -129,7 +132,7 @@ class StandingRules:
         kept_in_vain = self.patience.closed(recipient.entry.priority, self.config.give_up_after)
         entry = recipient.entry
         if not entry.pool.is_of_runs:
-            return kept_in_vain | await planner.autoscaled_nodes()
+            return kept_in_vain | await planner.autoscaled_nodes() | self.contested.promised_to_others(recipient)
         if not recipient.is_early:
             return kept_in_vain | recipient.closed
         # Early reservations of one priority do not block each other, so the filters would put all on the same Pod.
@@ -144,18 +147,18 @@ class StandingRules:
         return not any(self._has_too_many(entry.uid, self._ahead_of(entry, rank, pool)) for pool in entry.all_pools)
 
     async def within_limit(
-        self, entries: Iterable[QueueEntry], pause: Pause, *, is_soft: bool
-    ) -> AsyncIterator[QueueEntry]:
+        self, entries: Iterable[QueueEntry], pause: Pause, *, is_soft: bool, has_gathered: bool = False
+    ) -> AsyncGenerator[QueueEntry]:
         """Of entries in queue order, yield those that are within the limit when they are reached."""
         full: set[tuple[tuple[PoolKey, ...], frozenset[str]]] = set()
         for entry in entries:
             await pause()
-            if full and (entry.all_pools, self._reaches.of_entry(entry.uid)) in full:
+            if full and (entry.all_pools, self.reaches.of_entry(entry.uid)) in full:
                 continue
-            if self.is_within_limit(entry, is_soft=is_soft):
+            if self.is_within_limit(entry, is_soft=is_soft, has_gathered=has_gathered):
                 yield entry
             else:
-                full.add((entry.all_pools, self._reaches.of_entry(entry.uid)))
+                full.add((entry.all_pools, self.reaches.of_entry(entry.uid)))
 
     def leaves_pool_open(self, entry: QueueEntry, kept: Mapping[str, Requests] | None = None) -> bool:
         """Whether a hard reservation of `kept` would leave most Runtime Pods open. By default it keeps one more Pod."""
@@ -169,7 +172,7 @@ class StandingRules:
     def is_tied(self, entry: QueueEntry) -> bool:
         """Whether a Run can use only some of the Pods that take Runs, such as the Pod of its workspace."""
         pool = self._reader.state.pools.get(entry.pool)
-        return pool is not None and len(self._reaches.of_entry(entry.uid)) < _count_open_pods(pool.columns())
+        return pool is not None and len(self.reaches.of_entry(entry.uid)) < _count_open_pods(pool.columns())
 
     def beyond_limit(self, pools: Iterable[PoolKey]) -> Iterator[Standing]:
         """Yield the reservations that must end, so that the others are within the limits in each of these pools."""
@@ -187,7 +190,9 @@ class StandingRules:
             return False
         if len(ahead) >= MAX_IN_A_POOL:
             return True
-        return sum(self._reaches.is_rival(standing, uid) for standing in ahead) >= self.config.max_reservations
+        if not self.contested.is_broken(uid):  # one replacement must not cost a waiting gang all that it has gathered
+            ahead = [standing for standing in ahead if not self.contested.is_broken(standing.uid)]
+        return sum(self.reaches.is_rival(standing, uid) for standing in ahead) >= self.config.max_reservations
 
     def _closes_pool(self, uid: str, key: PoolKey, kept: Mapping[str, Requests], ahead: Sequence[Standing]) -> bool:
         """Whether a resource would be gathered on over a quarter of the Runtime Pods. The first in line may do that."""
@@ -199,8 +204,8 @@ class StandingRules:
         if not gathering:
             return False
         # A Run that is tied to one busy Pod may wait for hours. So the first with more choice has a second quarter.
-        reach = self._reaches.of_entry(uid)
-        quarters = 2 if all(self._reaches.of_entry(standing.uid) < reach for standing in gathering) else 1
+        reach = self.reaches.of_entry(uid)
+        quarters = 2 if all(self.reaches.of_entry(standing.uid) < reach for standing in gathering) else 1
         pods = set(kept).union(*(standing.kept for standing in gathering))
         return len(pods) > quarters * _count_open_pods(pool.columns()) * _GATHERING_SHARE
 
@@ -228,7 +233,7 @@ class StandingRules:
         return [each for each in self._standings_in(pool) if each.uid != entry.uid and _rank_of(each) < rank]
 
     def _standings_in(self, pool: PoolKey) -> list[Standing]:
-        return [standing for standing in self._kept_places.all_standings if pool in standing.pools]
+        return [each for each in self._kept_places.all_standings if pool in each.pools and not each.is_vacated]
 
     # --- earlier failures -------------------------------------------------------------------------------------------
 
@@ -258,7 +263,7 @@ class StandingRules:
         """Forget the failures whose time is over, and the given-up reservations of entries that have left the queue."""
         now = self._clock.monotonic()
         if now >= self._reaches_since + REVIEW_SECONDS:
-            self._reaches = Reaches(self._reader)
+            self.reaches = Reaches(self._reader)
             self._reaches_since = now
         has_candidate_opened = self.patience.expire(now, self.config.give_up_after)
         if has_candidate_opened:

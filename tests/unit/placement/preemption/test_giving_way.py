@@ -53,3 +53,37 @@ async def test_of_two_equals_the_one_that_evicted_keeps_its_place_or_else_the_ea
     h.put(pod_json("top", on="n1", priority=100))
     await h.run_for(3)
     assert [name for name in names if h.nominated(name)] == [want]
+
+
+@pytest.mark.parametrize("is_gang", [False, True], ids=["Pods", "gangs"])
+@pytest.mark.parametrize("writes_between", range(4))
+async def test_two_preemptors_that_come_together_both_evict_soon(writes_between, is_gang):
+    victims = [pod_json(f"on-{node}", on=node) for node in ("n0", "n1")]
+    h = await Preempting(node_json("n0", cpu="1"), node_json("n1", cpu="1"), *victims).start()
+    h.store.held = True
+    attempts = 0
+    for step in range(60):
+        for name, priority, at in (("low", 10, 0), ("high", 20, 1 + writes_between)):
+            gang = [pod_group(name, 1, priority=priority), member_pod(name, name, priority=priority)]
+            h.api.load([] if step != at else gang if is_gang else [pod_json(name, priority=priority)])
+        h.pump()
+        await h.advance(0.1)
+        attempts += await h.driver.step(wait=0)
+        await h.rest()
+        for write in h.store.writes[:1] if step else ():
+            await h.store.answer(write)
+    assert (h.evicted, {h.nominated("low"), h.nominated("high")}) == (["on-n0", "on-n1"], {"n0", "n1"})
+    assert attempts <= 8
+
+
+async def test_a_gang_rests_while_its_victims_stop_and_are_replaced():
+    names = [f"n{number}" for number in range(6)]
+    things = [each for name in names for each in (node_json(name, cpu="1"), pod_json(f"on-{name}", on=name))]
+    members = [member_pod(f"for-{name}", priority=10) for name in names]
+    h = await Preempting(*things, pod_group(minimum=6, priority=10), *members).start()
+    await h.drive()
+    for name in names:
+        h.put(pod_json(f"after-{name}"))
+        await h.terminate(f"on-{name}")
+    assert all(node_of(h, f"for-{name}") for name in names)
+    assert h.metric("berth_scheduling_cycle_duration_seconds_count", phase="decide_group") == 2

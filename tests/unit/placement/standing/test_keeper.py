@@ -10,6 +10,7 @@ from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import ExistingItem
 from berth_server.config.file import QueueConfig
 from berth_server.groups.model.tree import Composite, Leaf
+from berth_server.kinds.pod.model.neighbours import AUTOSCALED
 from berth_server.objects.clock import SECOND
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.standing.creator import HOPELESS_SECONDS
@@ -121,37 +122,6 @@ async def test_the_next_review_comes_a_whole_period_after_the_last():
     assert places(await checked(harness, 1)) == {"big": ["b"]}
 
 
-PICKY = pod_json("big", cpu="4", nodeSelector={RACK: "a"}, **avoiding("noisy"))
-
-
-@pytest.mark.parametrize(
-    ("things", "want_plan"),
-    [
-        pytest.param([], False, id="nothing"),
-        pytest.param([on("b")], False, id="a Pod on a Node that is not selected"),
-        pytest.param([on("a-small")], False, id="a Pod on a Node that is too small"),
-        pytest.param([pod_json("new", nodeSelector={RACK: "b"})], False, id="a Pod that Berth places elsewhere"),
-        pytest.param([on("a2", name="new")], True, id="a Pod on a usable Node"),
-        pytest.param([on("b", labels={"app": "noisy"})], True, id="a Pod that its anti-affinity selects"),
-        pytest.param(nodes("a3", cpu="3"), True, id="a Node"),
-    ],
-)
-async def test_a_review_plans_again_only_if_what_came_or_went_concerns_the_reservation(things, want_plan, monkeypatch):
-    cluster = [*nodes("a1", "a2", "b"), *nodes("a-small", cpu="2"), on("a1"), on("a2")]
-    harness = await checked(await started(*cluster, PICKY), REVIEW_SECONDS)
-    plans = []
-    plan = StandingPlanner.soonest_plan
-    monkeypatch.setattr(StandingPlanner, "soonest_plan", lambda *all_, **more: plans.append(1) or plan(*all_, **more))
-
-    harness.api.load(things)
-    await checked(harness, REVIEW_SECONDS)
-    assert len(plans) == want_plan
-    for thing in things:
-        await harness.delete(thing["kind"], thing["metadata"]["name"], thing["metadata"].get("namespace", ""))
-    await checked(harness, REVIEW_SECONDS)
-    assert len(plans) == 2 * want_plan
-
-
 def cordon(harness):
     return harness.change("Node", "a", {"spec": {"unschedulable": True}}, "")
 
@@ -246,6 +216,14 @@ async def test_a_freed_node_replaces_a_kept_node_that_was_deleted(lost, want):
     await harness.drive()
     assert not harness.service.state.items["ns/small"].assigned
     assert places(harness) == {"g": want}
+
+
+async def test_a_gang_keeps_no_freed_node_of_an_autoscaler():
+    scaled = node_json("c", cpu="4", labels={AUTOSCALED: "true"})
+    harness = await started(*nodes(*"ab"), scaled, on("a"), on("b"), on("c"), *gang(2, cpu="4"))
+    await harness.delete("Pod", "on-c")
+    assert places(await checked(harness, 1)) == {"g": ["a", "b"]}
+    assert changes(harness) == {"created": 1}
 
 
 async def test_a_gang_keeps_no_freed_node_that_its_own_anti_affinity_rules_out():

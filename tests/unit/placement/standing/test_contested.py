@@ -1,0 +1,242 @@
+"""Who gets a Node that a caller, a preemptor, a running gang and a waiting gang want."""
+
+import pytest
+
+from berth_server.api.requests import ExistingItem, PlanRequest
+from berth_server.config.file import Config, PreemptionConfig, QueueConfig
+from testkit.builders import ago
+from testkit.groups.group_objects import member_pod, pod_group
+from testkit.groups.training import HOST, REQUIRED
+from testkit.pods import node_json, node_of, pod_json
+from testkit.victims.preempting import Preempting
+
+QUEUE = QueueConfig(reserve_after=40.0, max_reservations=1, give_up_after=86_400.0)
+CONFIG = Config(queue=QUEUE, preemption=PreemptionConfig(enabled=True))
+LOWER, EQUAL, HIGHER, TOP = 5, 10, 15, 100
+RACK_A = {"nodeSelector": {"rack": "a"}}
+
+
+def at_each_priority(*wants):
+    """Those of the first party in the test's name. The second has EQUAL."""
+    cases = zip((LOWER, EQUAL, HIGHER), wants, strict=True)
+    return pytest.mark.parametrize(("priority", "want"), list(cases), ids=["lower", "equal", "higher"])
+
+
+async def cluster(nodes, *things, cpu="1"):
+    """The first letter of a Node is its rack."""
+    made = [node_json(name, cpu=cpu, labels={"rack": name[0]}) for name in nodes.split()]
+    return await after(await Preempting(*made, *things, config=CONFIG).start())
+
+
+async def after(h, *things, seconds=0):
+    for thing in things:
+        thing["metadata"]["creationTimestamp"] = ago(1000 - h.clock.monotonic())
+        h.put(thing)
+    for step in [0] + [5] * (seconds // 5):
+        h.pump()
+        await h.advance(step)
+        await h.drive()
+        await h.service.standing.check(QUEUE)
+        await h.drive()
+    return h
+
+
+def busy(node, priority=TOP, **more):
+    return pod_json(f"on-{node}", on=node, priority=priority, **more)
+
+
+def running(nodes, priority=EQUAL, lacks=0, **more):
+    members = [member_pod(f"g-{node}", on=node, priority=priority, **more) for node in nodes.split()]
+    return [pod_group(minimum=len(members) + lacks, priority=priority, age=6000), *members]
+
+
+def replacement(name="new", priority=EQUAL, **more):
+    return member_pod(name, priority=priority, **more)
+
+
+def waiting(size, priority=EQUAL, **more):
+    members = [member_pod(f"w{n}", "w", priority=priority, **more) for n in range(size)]
+    return [pod_group("w", size, priority=priority, age=600), *members]
+
+
+def kept(h):
+    return " ".join(sorted(uid[5:] for uid in h.service.state.kept_places.standing("PodGroup/ns/w").kept))
+
+
+async def hold(h, priority, **more):
+    """Have a caller reserve a place, and return whether it has one."""
+    await after(h, pod_json("held", priority=priority, labels={"berth.dev/placed-by": "me"}, **more))
+    await h.service.plan(PlanRequest(ExistingItem("Pod", "ns", "held", "ns/held"), "me"))
+    return "ns/held" in h.service.state.reserved
+
+
+# --- each pair --------------------------------------------------------------------------------------------------------
+
+
+@at_each_priority("", "a1", "a1")
+async def test_a_replacement_and_kept_room(priority, want):
+    h = await cluster("a1 a2 b1", busy("a2"), *running("b1", priority, lacks=1), *waiting(2, **RACK_A))
+    await after(h, replacement(priority=priority), seconds=60)
+    assert (node_of(h, "new"), kept(h)) == (want, "a1 a2")
+
+
+PORT = {"containers": [{"name": "main", "ports": [{"containerPort": 22, "hostPort": 22}]}]}
+APART = {
+    "cpu": "0",
+    "labels": {"job": "any"},
+    "affinity": {
+        "podAntiAffinity": {REQUIRED: [{"labelSelector": {"matchLabels": {"job": "any"}}, "topologyKey": HOST}]}
+    },
+}
+
+
+@pytest.mark.parametrize("fails_over", [False, True], ids=["one leader", "a new leader"])
+@pytest.mark.parametrize("need", [{}, PORT, APART], ids=["capacity", "a host port", "anti-affinity"])
+@at_each_priority("a1", "a1", "a1")
+async def test_a_replacement_and_room_that_is_kept_until_its_gang_ends(priority, want, need, fails_over):
+    h = await cluster("a1 a2 a3", busy("a3", **need), *running("a1 a2", priority, **need), *waiting(3, **need))
+    await h.delete("Pod", "g-a1")
+    await after(h, seconds=10)
+    h.put(replacement(priority=priority, **need))
+    if fails_over:
+        h = await Preempting(after=h, config=CONFIG).start()
+        h.service.run_due_timers()
+        await h.service.standing.take_over()
+    await h.run_for(1)
+    assert (node_of(h, "new"), kept(h)) == (want, "a1 a2 a3")
+
+
+@pytest.mark.parametrize("when", ["before", "meanwhile", "at a failover"])
+@at_each_priority("a3", "a3", "a3")
+async def test_a_nomination_and_kept_room(priority, want, when):
+    """The gang cannot evict enough. Its reservation is made at the time `when`."""
+    soon = {"activeDeadlineSeconds": 600, "status": {"startTime": ago(0)}}
+    h = await cluster("a1 a2 a3", busy("a1", **soon), busy("a2", **soon), busy("a3", 0))
+    urgent = [pod_json("urgent", priority=priority)]
+    for things in (urgent, waiting(2)) if when == "meanwhile" else (waiting(2), urgent):
+        h.api.load(things)
+        await after(h, seconds=15)
+    await h.delete("Pod", "on-a3")
+    if when == "at a failover":
+        h = await Preempting(after=h, config=CONFIG).start()
+        h.service.run_due_timers()
+        await h.service.standing.take_over()
+    await after(h, seconds=10)
+    assert (node_of(h, "urgent"), kept(h), h.evicted) == (want, "a1 a2", ["on-a3"])
+
+
+@at_each_priority([], [], ["on-a2"])
+async def test_a_new_preemptor_and_kept_room(priority, want):
+    h = await cluster("a1 a2 a3", busy("a2", 0), busy("a3"), *waiting(3))
+    await after(h, pod_json("urgent", priority=priority, nodeSelector={HOST: "a2"}), pod_json("small"), seconds=35)
+    assert (h.evicted, kept(h), node_of(h, "small")) == (want, "a1 a2 a3", "")
+
+
+@at_each_priority("urgent", "urgent", "new")
+async def test_a_replacement_and_a_nomination(priority, want):
+    urgent = pod_json("urgent", priority=EQUAL, **RACK_A)
+    h = await cluster("a1 b1", busy("a1", 0), *running("b1", priority, lacks=1), urgent)
+    await after(h, replacement(priority=priority))
+    await h.terminate("on-a1")
+    assert node_of(await after(h, seconds=5), want) == "a1"
+
+
+@pytest.mark.parametrize("is_member", [False, True], ids=["a preemptor", "a replacement"])
+@at_each_priority("", "", "a1")
+async def test_a_newcomer_and_a_callers_reservation(priority, want, is_member):
+    h = await cluster("a1 b1", *running("b1", priority, lacks=1))
+    assert await hold(h, EQUAL)
+    await after(h, (replacement if is_member else pod_json)("new", priority=priority), seconds=5)
+    assert node_of(h, "new") == want
+
+
+@at_each_priority(False, False, True)
+async def test_a_caller_and_kept_room(priority, want):
+    h = await cluster("a1 a2", busy("a2"), *waiting(2))
+    assert (await hold(h, priority), kept(h)) == (want, "a1 a2")
+
+
+@at_each_priority("a1 a2", "a1 a2", "a1 a2")
+async def test_a_callers_reservation_and_room_that_is_kept_later(priority, want):
+    h = await cluster("a1 a2", busy("a2"))
+    assert await hold(h, priority)
+    h.api.load(waiting(2))
+    assert (kept(await after(h)), list(h.service.state.reserved)) == (want, ["ns/held"])
+
+
+# --- what the waiting gang loses --------------------------------------------------------------------------------------
+
+
+async def gathering(*more, lacks=0):
+    """The waiting gang has gathered two Nodes of three, and small Pods want any place."""
+    h = await cluster("a1 a2 a3 b1 b2", busy("a3"), *running("b1 b2", lacks=lacks), *waiting(3, **RACK_A), *more)
+    return await after(h, *(pod_json(f"small{n}", priority=EQUAL) for n in range(3)))
+
+
+async def starts_with_its_last_node(h):
+    await h.delete("Pod", "on-a3")
+    return bool(node_of(await after(h, seconds=10), "w0"))
+
+
+async def test_only_the_members_that_the_minimum_lacks_get_kept_room():
+    h = await after(await gathering(lacks=1), *map(replacement, "xyz"), seconds=60)
+    assert [name for name in (*"xyz", "small0") if node_of(h, name)] == ["x"]
+
+
+async def test_a_replacement_may_evict_on_kept_room():
+    h = await cluster("a1 a2", busy("a1", 0), *running("a2", lacks=1), *waiting(2))
+    await after(h, replacement(), seconds=30)
+    await h.terminate("on-a1")
+    assert (node_of(h, "new"), kept(h)) == ("a1", "a1 a2")
+
+
+async def test_a_gang_that_was_half_bound_passes_any_priority():
+    h = await cluster("a1 a2 b1", busy("a2"), *running("b1", LOWER, lacks=1, phase="Pending"), *waiting(2, **RACK_A))
+    assert node_of(await after(h, replacement(priority=LOWER)), "new") == "a1"
+
+
+@pytest.mark.parametrize("is_deleted", [False, True], ids=["failed", "deleted"])
+async def test_a_gang_that_fails_over_and_over_gets_its_own_place_back(is_deleted):
+    h = await gathering()
+    for old, new in (("g-b1", "x"), ("x", "y"), ("y", "z")):
+        await (h.delete("Pod", old) if is_deleted else h.set_status("Pod", old, phase="Failed"))
+        await after(await after(h, seconds=10), replacement(new))
+        assert node_of(h, new) == "b1"
+    assert await starts_with_its_last_node(h)
+
+
+@pytest.mark.parametrize(
+    ("happen", "seconds"),
+    [
+        pytest.param(lambda h: h.rest(), 40, id="no replacement comes"),
+        pytest.param(lambda h: h.delete("Pod", "g-b2"), 0, id="the gang ends"),
+        pytest.param(lambda h: h.delete("PodGroup", "g"), 5, id="its group is deleted"),
+        pytest.param(lambda h: set_minimum(h, 1), 5, id="it shrinks"),
+    ],
+)
+async def test_a_vacated_place_is_not_kept_for_long(happen, seconds):
+    h = await gathering()
+    await h.delete("Pod", "g-b1")
+    assert not node_of(await after(h), "small0")
+    await happen(h)
+    await after(h, seconds=seconds)
+    assert "b1" in {node_of(h, f"small{n}") for n in range(3)}
+
+
+def set_minimum(h, count):
+    return h.change("PodGroup", "g", {"spec": {"schedulingPolicy": {"gang": {"minCount": count}}}})
+
+
+@pytest.mark.parametrize("minimum", [2, 3], ids=["above its minimum", "with its minimum"])
+async def test_a_gang_that_grows_gets_no_kept_room(minimum):
+    h = await gathering()
+    await set_minimum(h, minimum)
+    await after(h, replacement(), seconds=120)
+    assert await starts_with_its_last_node(h)
+
+
+async def test_a_replacement_that_waits_long_does_not_take_the_only_reservation():
+    h = await gathering(node_json("b3", cpu="2"), busy("b3", cpu="2"), lacks=1)
+    await after(h, replacement(cpu="2"), seconds=120)
+    assert [each.name for each in h.service.state.kept_places.standings if each.name in "gw"] == ["g", "w"]
+    assert await starts_with_its_last_node(h)
