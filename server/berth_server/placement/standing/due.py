@@ -7,14 +7,19 @@ priority of a share has its own oldest Run. Two sorts of Run do not count as the
 - A Run that has been due for a further `reserveAfter` while others were placed, and the Runs that wait for the same.
   For example, they need a GPU that a session holds for hours.
 
+A Run that only resembles such a *stuck* Run may fit elsewhere. The oldest of these is timed too, and holds up nobody.
+
 The Run that goes next anyway need not pass anybody, so it may have a reservation as soon as its age is
 `reserveAfter`. Otherwise a team's sessions would start only one in each `reserveAfter`, however small its share.
 """
 
 from collections import defaultdict
 from collections.abc import Hashable, Iterable
+from dataclasses import replace
 from math import inf
+from operator import lt
 
+from berth_server.framework.contracts import PluginError
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND
 from berth_server.objects.steps import ShortSteps
@@ -88,13 +93,32 @@ class DueRuns:
             self._queue.set_due(entry.uid, now, is_due=True)
 
     async def _time_oldest(self, entries: list[QueueEntry], pause: ShortSteps) -> None:
-        stuck: set[Hashable] = set()
+        stuck: dict[Hashable, list[QueueEntry]] = defaultdict(list)
+        has_timed_similar = False
         async for entry in pause.each(sorted(entries, key=lambda entry: entry.order)):
+            similar = stuck[self.what_it_waits_for(entry)]
             if self._is_stuck(entry):
-                stuck.add(self.what_it_waits_for(entry))
-            elif not (stuck and self.what_it_waits_for(entry) in stuck) and self.could_fit(entry):
+                similar.append(entry)
+            elif similar and (has_timed_similar or any(self._needs_as_much(entry, other) for other in similar)):
+                continue
+            elif self.could_fit(entry):
                 self._timed.setdefault(entry.uid, (entry, self._clock.monotonic()))
-                return
+                if not similar:
+                    return
+                has_timed_similar = True
+
+    def _needs_as_much(self, entry: QueueEntry, stuck: QueueEntry) -> bool:
+        """Whether the entry has the constraints of a similar Run, and no smaller request. Groups are not compared."""
+        run = self._state.items.get(entry.uid)
+        other = self._state.items.get(stuck.uid)
+        if run is None or other is None or any(map(lt, run.requests, other.requests)):
+            return False
+        # The UID and the run time only decide which kept room is open to a Run.
+        in_its_place = replace(run, uid=other.uid, requests=other.requests, max_run_time=other.max_run_time)
+        try:
+            return self._reader.signature(in_its_place) == self._reader.signature(other)
+        except PluginError:
+            return False
 
     def _is_stuck(self, entry: QueueEntry) -> bool:
         if entry.uid not in self._timed or not self._queue.shares.is_passed(entry):

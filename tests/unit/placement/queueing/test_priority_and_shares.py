@@ -18,7 +18,7 @@ from berth_server.objects.item import PLACED_BY
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.absence import mark_absence
 from berth_server.state.kept_places import KeptPlace
-from testkit.builders import cycle_of, reasons_in, runtime_pod, workspace
+from testkit.builders import cycle_of, joins, reasons_in, runtime_pod, term, workspace
 from testkit.cli import berth
 from testkit.groups.group_objects import FOLLOWED, pod_group, room
 from testkit.harness import Harness
@@ -118,6 +118,34 @@ async def test_a_run_whose_gpu_is_never_freed_does_not_starve_its_share():
     await checked_for(harness, 600)
     shares = harness.service.queue.shares
     assert [shares.is_due(f"ns/{name}") for name in ("stuck0", "stuck1", "plain")] == [True, False, True]
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(
+    "stuck",
+    [
+        pytest.param({"requests": {"gpu": 2}}, id="another resource"),
+        pytest.param({"requests": {"runs": 6, "memory": "9Gi"}}, id="a few more slots"),
+        pytest.param({"requests": {"runs": 4, "memory": "14Gi"}}, id="a little more memory"),
+        pytest.param({"requests": {"runs": 4, "memory": "8Gi"}, "affinity": joins(term(team="x"))}, id="an affinity"),
+    ],
+)
+async def test_tasks_do_not_pass_a_large_run_for_ever_behind_stuck_ones(stuck):
+    """Twelve earlier Runs of the share can only use a Pod that a function fills."""
+    held = runtime_pod("held", capacity={"runs": 8, "gpu": 2, "memory": "64Gi"})
+    pod = runtime_pod("p1", capacity={"runs": 4, "memory": "12Gi"})
+    endless = team_run("endless", "x", on=held, mode=FUNCTION, requests={"runs": 8})
+    earlier = [team_run(f"stuck-{number}", age=900, **stuck) for number in range(12)]
+    tasks = [team_run(f"task-{number}", on=pod) for number in range(4)]
+    large = team_run("large", age=800, requests={"runs": 4, "memory": "9Gi"})
+    harness = await driven(held, pod, endless, *earlier, *tasks, large, queue=STANDING)
+    for number in range(30):
+        harness.put(team_run(f"task-{number + 4}", age=-100 * number))
+        await checked_for(harness, 100)
+        await harness.delete("Run", f"task-{number}")
+        await harness.drive()
+    assert "large" in scheduled(harness)
+    assert not harness.service.queue.shares.is_due("ns/stuck-1")
 
 
 @pytest.mark.parametrize(
