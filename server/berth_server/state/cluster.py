@@ -92,7 +92,7 @@ class ClusterState:
         """Item UID -> candidate name, for reservations that move to a recreated candidate with the same name."""
         self.assumed: Assumed[str] = Assumed()
         """The volumes and devices that are held, by item UID or by the name of a batch of writes."""
-        self.kept_places = KeptPlaceTable(self.groups, self.items)
+        self.kept_places = KeptPlaceTable(self.groups, self.items, self.reserved)
         self.occupancy = Occupancy(self.candidate_uids.get, self._on_occupancy_change)
         """Which items are on which candidates, and the ledger of what they use."""
         self.overcommits = Overcommits()
@@ -318,6 +318,7 @@ class ClusterState:
         self.occupancy.place(item, self.reserved_on(item.uid))
         self.on_share_served(item.pool, item.share)
         self._emit_kept_place_ended(self.kept_places.remove_nominee(item.uid))
+        self._on_standing_change(self.kept_places.standing(item.uid), None)  # it rests while the item is reserved
 
     def unreserve(self, item_uid: str) -> None:
         """End an item's reservation, because it was dropped or because the watch showed the assignment."""
@@ -326,6 +327,7 @@ class ClusterState:
         self._store_assumptions(item_uid, ())
         self._record_reservation_change(item_uid)
         del self.reserved[item_uid]
+        self._on_standing_change(None, self.kept_places.standing(item_uid))
         self._reserved_names.pop(item_uid, None)
         item = self.items.get(item_uid)
         if item is not None:

@@ -61,6 +61,7 @@ class KeptPlaceTable:
         "_nominees",
         "_passed_by",
         "_records",
+        "_reserved",
         "_standing_of_member",
         "_standings_by_pool",
         "_wanted",
@@ -69,9 +70,10 @@ class KeptPlaceTable:
         "waiting_gangs",
     )
 
-    def __init__(self, groups: Groups, items: Mapping[str, Item]) -> None:
+    def __init__(self, groups: Groups, items: Mapping[str, Item], reserved: Container[str]) -> None:
         self._groups = groups
         self._items = items
+        self._reserved = reserved
         self._records: dict[tuple[str, str], Related] = {}
         """All records, by (kind of the record, the recipient's UID)."""
         self.all_standings: tuple[Standing, ...] = ()
@@ -182,8 +184,11 @@ class KeptPlaceTable:
         return None if record is None else record.value
 
     def standings_in(self, pool: PoolKey) -> Sequence[Standing]:
-        """Return the standing reservations that block items of a pool, in queue order."""
-        return self._standings_by_pool.get(pool, ())
+        """Return the standing reservations that block items of a pool, in queue order.
+
+        That of a reserved item rests. Otherwise the item would count twice until the watch shows its bind.
+        """
+        return [standing for standing in self._standings_by_pool.get(pool, ()) if standing.uid not in self._reserved]
 
     def standing_of(self, member: str) -> Standing | None:
         """Return the standing reservation, soft or not, that has the item with this UID among its members."""

@@ -233,7 +233,8 @@ class StandingRules:
         return [each for each in self._standings_in(pool) if each.uid != entry.uid and _rank_of(each) < rank]
 
     def _standings_in(self, pool: PoolKey) -> list[Standing]:
-        return [each for each in self._kept_places.all_standings if pool in each.pools and not each.is_vacated]
+        in_pool = (each for each in self._kept_places.all_standings if pool in each.pools)
+        return [each for each in in_pool if not each.is_vacated and each.uid not in self._reader.state.reserved]
 
     # --- earlier failures -------------------------------------------------------------------------------------------
 

@@ -2,6 +2,8 @@
 
 import pytest
 
+from berth_server.api.requests import ReleaseRequest
+from berth_server.api.results import Fits
 from berth_server.config.file import QueueConfig
 from testkit.builders import ago, joins, run, runtime_pod, term, workspace
 from testkit.groups.group_objects import gang, pod_group, stage
@@ -146,3 +148,22 @@ async def test_a_large_run_does_not_wait_behind_a_session_that_has_just_begun(sh
     held = runtime_pod("held", capacity={"runs": 4})
     session = team_run("session", on=held, age=1, mode={"session": {}})
     assert await tasks_that_pass(held, session, team_run("large", **claim, **shape)) == 0
+
+
+@pytest.mark.parametrize(
+    ("slots", "is_released", "want_fits"),
+    [pytest.param(1, False, True, id="reserved"), pytest.param(2, True, False, id="released again")],
+)
+async def test_a_recipient_counts_once(slots, is_released, want_fits):
+    pod = runtime_pod(capacity={"runs": 4})
+    harness = await stage(pod, *runs("xy", on=pod), team_run("large", age=900, requests={"runs": 3}))
+    await harness.drive()
+    await harness.service.standing.check(QueueConfig())
+    for name in "xy":
+        await harness.delete("Run", name)
+    harness.put(run("later", requests={"runs": slots}))
+    harness.pump()
+    held = await harness.reserve("large")
+    if is_released:
+        await harness.service.release(ReleaseRequest(held.id, held.owner))
+    assert isinstance(await harness.plan("later", dry_run=True), Fits) == want_fits
