@@ -227,7 +227,7 @@ class Planner:
         return row
 
     def take_row(self, cycle: Cycle, row: int, diagnosis: results.Diagnosis | None, request: PlanRequest) -> _Result:
-        """Run the second half of the cycle. `diagnosis` is None if a driver has chosen the row."""
+        """Run the second half of the cycle. `diagnosis` is None if a driver has chosen another row than Berth."""
         # 5. The attempt of a driver may have to leave the place to someone else.
         if request.attempt_id and (yielded := self._yield_place(cycle, row, diagnosis, request)):
             return yielded

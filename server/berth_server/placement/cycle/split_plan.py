@@ -144,7 +144,10 @@ class SplitPlanner:
             return self._result_of_conflict(attempt, conflict)
 
         self._attempts.mark_snapshot(attempt)
-        return self._planner.take_row(cycle, row, None, plan)
+        # If Plan would choose the same row now, record the decision as Plan does. A replay can then try other scores.
+        evaluation = self._planner.new_evaluation(cycle, plan)
+        diagnosis = evaluation.summary() if evaluation.row == row else None
+        return self._planner.take_row(cycle, row, diagnosis, plan)
 
     def _result_of_conflict(self, attempt: Attempt, error: PlacementError) -> CycleResult[Any]:
         if attempt.seen_generation == self._reader.state.generation:

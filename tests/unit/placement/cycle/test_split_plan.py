@@ -10,6 +10,7 @@ from berth_server.driver.loop import OWNER
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.item import PLACED_BY
 from testkit.builders import run, runtime_pod
+from testkit.calls.replays import check_replay
 from testkit.harness import Harness
 from testkit.queueing.shares import priority_class, team_run
 from testkit.victims.builders import full, high
@@ -209,3 +210,15 @@ async def test_a_conflict_keeps_the_position_without_filter_too():
     await refusal(reserve(harness, key))
     await harness.service.done(key.attempt_id)
     assert harness.service.queue_counts()["active"] == 1
+
+
+@pytest.mark.parametrize(
+    ("pod", "want"),
+    [pytest.param("p1", "identical", id="Berth's choice"), pytest.param("p2", "feasible", id="its own")],
+)
+async def test_a_replay_scores_again_unless_the_driver_has_chosen_otherwise(pod, want, tmp_path):
+    harness = await Harness(P1, P2, run()).start()
+    (key,) = await pop(harness)
+    await filter_(harness, key)
+    await reserve(harness, key, pod=pod)
+    assert await check_replay(harness, tmp_path) == {want: 1}
