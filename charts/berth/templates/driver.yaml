@@ -56,7 +56,7 @@ spec:
     metadata:
       labels: {{- merge (dict) $selector (.Values.podLabels | default dict) (include "berth.labels" . | fromYaml) | toYaml | nindent 8 }}
       annotations:
-        # A driver reads the CA once, and these values can replace it.
+        # These values can replace the CA. A driver reads it again when it connects, but a kubelet updates files late.
         checksum/tls: {{ toJson .Values.tls | sha256sum }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
