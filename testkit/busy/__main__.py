@@ -6,11 +6,17 @@ from collections import Counter
 from functools import partial
 
 from testkit.busy import gangs, setups, world
+from testkit.queueing.racing import RacingDrivers
 
 
 def main(seeds: str, subject: str = "runs") -> int:
     of_setups = {name: partial(setups.play, setup=name) for name in setups.SETUPS}
-    play = {"runs": world.play, "gangs": gangs.play, **of_setups}[subject]
+    play = {
+        "runs": world.play,
+        "two-drivers": partial(world.play, driver=RacingDrivers),
+        "gangs": gangs.play,
+        **of_setups,
+    }[subject]
     first, _, last = seeds.partition("-")
     counts = Counter()
     for seed in range(int(first), int(last or first) + 1):

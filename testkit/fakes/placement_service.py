@@ -215,7 +215,9 @@ class FakeService:
     def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
         return self.reservations.get(reservation_id)
 
-    async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
+    async def pop(
+        self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS, driver: str = ""
+    ) -> Sequence[results.PoppedItem]:
         await self._meet((max_items, wait, lease))
         return self.popped
 

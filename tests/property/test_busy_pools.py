@@ -1,6 +1,7 @@
 """Busy pools keep their order, leave no slot idle and starve nobody. `testkit/busy/model.py` has the rules."""
 
 from collections import Counter
+from itertools import product
 
 import pytest
 
@@ -8,6 +9,7 @@ from berth_server.driver.four_calls import FourCallDriver
 from berth_server.driver.loop import Driver
 from testkit.busy import gangs, setups
 from testkit.busy.world import SHAPES, play
+from testkit.queueing.racing import RacingDrivers
 
 NEVER_FIT = ("typo", "orphan")
 WANT_EVENTS = (
@@ -21,8 +23,7 @@ WANT_EVENTS = (
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("part", range(4))
-@pytest.mark.parametrize("driver", [Driver, FourCallDriver], ids=["plan", "four-calls"])
+@pytest.mark.parametrize(("driver", "part"), [*product((Driver, FourCallDriver), range(4)), (RacingDrivers, 0)])
 async def test_each_place_goes_to_the_first_run_that_fits(seed, part, driver):
     counts = Counter()
     for number in range(5):

@@ -65,6 +65,7 @@ class QueueServiceServicer(object):
 
     def Pop(self, request, context):
         """Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time.
+        Pop also waits while another connection decides the items that it has popped.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

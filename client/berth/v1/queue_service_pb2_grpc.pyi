@@ -19,7 +19,9 @@ class QueueServiceStub:
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Pop: _aio.UnaryUnaryMultiCallable[_queue_service_pb2.PopRequest, _queue_service_pb2.PopResponse]
-    """Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time."""
+    """Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time.
+    Pop also waits while another connection decides the items that it has popped.
+    """
     Done: _aio.UnaryUnaryMultiCallable[_queue_service_pb2.DoneRequest, _queue_service_pb2.DoneResponse]
     """Done ends an attempt. It carries no result, because the server has recorded the results of the attempt's calls."""
     WatchQueueStats: _aio.UnaryStreamMultiCallable[_queue_service_pb2.WatchQueueStatsRequest, _queue_service_pb2.WatchQueueStatsResponse]
@@ -42,7 +44,9 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queue_service_pb2.PopRequest,
         context: _aio.ServicerContext[_queue_service_pb2.PopRequest, _abc.Awaitable[_queue_service_pb2.PopResponse]],
     ) -> _abc.Awaitable[_queue_service_pb2.PopResponse]:
-        """Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time."""
+        """Pop takes the next items from the queue, waiting if it is empty. An item is in at most one attempt at a time.
+        Pop also waits while another connection decides the items that it has popped.
+        """
 
     @_abc_1.abstractmethod
     def Done(

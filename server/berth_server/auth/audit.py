@@ -182,9 +182,11 @@ class AuditedService(Service):
         return self._service.reservation(reservation_id)
 
     @override
-    async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
+    async def pop(
+        self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS, driver: str = ""
+    ) -> Sequence[results.PoppedItem]:
         call = _AuditedCall(self._log, "pop", audited_caller(), fields={})
-        attempts = await call.run(self._service.pop(max_items=max_items, wait=wait, lease=lease))
+        attempts = await call.run(self._service.pop(max_items=max_items, wait=wait, lease=lease, driver=driver))
         for attempt in attempts:
             call.log("Popped", **_item_fields(attempt.item), attempt_id=attempt.attempt_id)
         return attempts

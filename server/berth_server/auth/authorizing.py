@@ -38,8 +38,8 @@ class AuthorizingService(Service):
     async def filter(self, request: requests.FilterRequest) -> results.FilterResult:
         """A caller who may not list candidates gets only counts."""
         await self._check(rights.READ, request.item.namespace)
+        await self._check_attempt(request.attempt_id)
         if request.attempt_id:
-            await self._authorizer.check(rights.QUEUE)
             await self._check(rights.RESERVE, request.item.namespace)  # as for Plan, because the call may evict
         answer = await self._service.filter(request)
         if await self._may_list_candidates(answer.pool):
@@ -60,6 +60,7 @@ class AuthorizingService(Service):
     @override
     async def plan(self, request: requests.PlanRequest) -> results.PlanResult:
         await self._check(_right_to_plan(request), request.item.namespace)
+        await self._check_attempt(request.attempt_id)
         return await self._redact_plan(await self._service.plan(request))
 
     @override
@@ -69,6 +70,7 @@ class AuthorizingService(Service):
         """If any request is denied, the whole batch is denied."""
         plans = [request for request in batch if isinstance(request, requests.PlanRequest)]
         needed_rights = [_right_to_plan(plan).within(plan.item.namespace) for plan in plans]
+        needed_rights += [rights.QUEUE for plan in plans if plan.attempt_id]
         for right in dict.fromkeys(needed_rights):
             await self._authorizer.check(right)
 
@@ -93,6 +95,7 @@ class AuthorizingService(Service):
     async def reserve_group(self, request: requests.ReserveGroupRequest) -> group_results.ReserveGroupResult:
         """The result is redacted as in `plan_group`."""
         await self._check(rights.RESERVE, request.what.namespace)
+        await self._check_attempt(request.attempt_id)
         answer = await self._service.reserve_group(request)
         if await self._may_list_candidates_of_all(answer.plan.pools):
             return answer
@@ -101,6 +104,7 @@ class AuthorizingService(Service):
     @override
     async def bind_group(self, request: requests.BindGroupRequest) -> group_results.BindGroupResult:
         await self._check(rights.BIND, request.what.namespace)
+        await self._check_attempt(request.attempt_id)
         return await self._service.bind_group(request)
 
     @override
@@ -115,8 +119,7 @@ class AuthorizingService(Service):
     @override
     async def reserve(self, request: requests.ReserveRequest) -> results.ReserveResult:
         await self._check(rights.RESERVE, request.item.namespace)
-        if request.attempt_id:
-            await self._authorizer.check(rights.QUEUE)
+        await self._check_attempt(request.attempt_id)
         return await self._service.reserve(request)
 
     @override
@@ -159,6 +162,7 @@ class AuthorizingService(Service):
 
     @override
     async def bind(self, request: requests.BindRequest) -> results.BindResult:
+        await self._check_attempt(request.attempt_id)
         namespace = self._namespace_to_bind_in(request)
         if namespace is not None:
             await self._check(rights.BIND, namespace)
@@ -178,10 +182,12 @@ class AuthorizingService(Service):
         return self._service.reservation(reservation_id)
 
     @override
-    async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
+    async def pop(
+        self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS, driver: str = ""
+    ) -> Sequence[results.PoppedItem]:
         """There is one queue, so the right is cluster-wide."""
         await self._authorizer.check(rights.QUEUE)
-        return await self._service.pop(max_items=max_items, wait=wait, lease=lease)
+        return await self._service.pop(max_items=max_items, wait=wait, lease=lease, driver=driver)
 
     @override
     async def done(self, attempt_id: str) -> None:
@@ -195,6 +201,11 @@ class AuthorizingService(Service):
 
     async def _check(self, right: Right, namespace: str) -> None:
         await self._authorizer.check(right.within(namespace))
+
+    async def _check_attempt(self, attempt_id: str) -> None:
+        """Require a driver's right, because a call of an attempt changes the queue, has no quota, and may evict."""
+        if attempt_id:
+            await self._authorizer.check(rights.QUEUE)
 
     async def _check_renewal(self, namespace: str) -> None:
         await self._authorizer.check(rights.RESERVE.within(namespace), is_renewal=True)

@@ -7,13 +7,14 @@
                    v
                  queue --> Pop --> Plan (Filter, Score and Reserve in one call) --> Bind --> Done
 
-An *item* is a Run or a Pod, and a *candidate* is a Runtime Pod or a Node. Filter and Score only read. Reserve counts
-the item on a candidate at once, so the next decision need not wait for the API server. Bind writes the assignment, and
-the reservation ends when the watch shows that write.
+An *item* is a Run or a Pod, and a *candidate* is a Runtime Pod or a Node. Filter and Score rate the candidates.
+Reserve counts the item on a candidate at once, so the next decision need not wait for the API server. Bind writes the
+assignment, and the reservation ends when the watch shows that write.
 
 A *driver* takes items from the queue, and its requests have an `attempt_id`. With it, Filter and Reserve each do
-their part of Plan, so a driver needs only the four calls. Any other client, such as a controller, is a *caller*. Both
-use the methods below, which `api.ports.Service` documents.
+their part of Plan, so a driver needs only the four calls: if nothing fits, Filter records why, and may evict. Any other
+client, such as a controller, is a *caller*, whose Filter only reads. Both use the methods below, which
+`api.ports.Service` documents.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -126,10 +127,12 @@ class PlacementService(Service):
     # --- a driver's loop: Pop, Plan, Bind, Done ---------------------------------------------------------------------
 
     @override
-    async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> Sequence[results.PoppedItem]:
+    async def pop(
+        self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS, driver: str = ""
+    ) -> Sequence[results.PoppedItem]:
         """Take the next entries from the queue, and begin an attempt for each."""
         with self._as_leader():
-            return await self.queueing.work.pop(max_items=max_items, wait=wait, lease=lease)
+            return await self.queueing.work.pop(max_items=max_items, wait=wait, lease=lease, driver=driver)
 
     def pop_bystanders(self, max_items: int) -> Sequence[results.PoppedItem]:
         """Take the items that may be planned beside the attempts in flight. Implements `PopsBystanders`."""

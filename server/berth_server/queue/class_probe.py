@@ -37,12 +37,10 @@ from berth_server.objects.heap import LazyHeap
 from berth_server.queue.entry import EntryState
 from berth_server.queue.events import Place, QueueingHint
 from berth_server.queue.offers import Offers
-from berth_server.queue.record import EntryRecord
+from berth_server.queue.record import SILENCE_SECONDS, EntryRecord
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NOBODY, EntryClass, Signature
 
-PROBE_SECONDS: Final = 1.0
-"""How long a class waits for the decision on its in-flight member before it tries the next one."""
 _RECOUNT_SECONDS: Final = 300.0
 """A preemptor can gain victims without any event, as when the deletion of a PodGroup lowers its members' priority."""
 
@@ -262,8 +260,8 @@ class ClassProbe:
         entry_class = self._waiting_class(record)
         is_probing = entry_class is not None and entry_class.probing_uid == record.entry.uid
         if is_probing or self._offers.has_offer(record.entry.pool, record.entry.uid):
-            self._probe_deadlines.push(record.entry.uid, now + PROBE_SECONDS)
-            self._schedule_wakeup(now + PROBE_SECONDS)
+            self._probe_deadlines.push(record.entry.uid, now + SILENCE_SECONDS)
+            self._schedule_wakeup(now + SILENCE_SECONDS)
 
     def has_successor(self, record: EntryRecord) -> bool:
         """Whether another entry of the same class is activated as soon as this one is reserved."""

@@ -40,7 +40,8 @@ class Outranking:
         if is_search_unfinished and precedence.allowance.covers_equal_levels(now):
             return True
 
-        earlier = [other.entry for other in self._woken_before(record) if self._is_worth_waiting_for(other, record)]
+        woken = self._woken_before(record, now)
+        earlier = [other.entry for other in woken if self._is_worth_waiting_for(other, record)]
         # A driver pops ahead as if each Run were placed. If some were not, another share may be the smallest by now.
         earlier += [other.entry for other in popped_later if self._is_earlier(other, record)]
         if any(precedence.can_afford(entry, record.entry, now) for entry in earlier):
@@ -53,7 +54,7 @@ class Outranking:
     def _offered_beside(self, record: EntryRecord) -> list[EntryRecord]:
         return [self._queues.records[uid] for pool in record.entry.all_pools for uid in self._offers.offered_in(pool)]
 
-    def _woken_before(self, record: EntryRecord) -> Iterator[EntryRecord]:
+    def _woken_before(self, record: EntryRecord, now: float) -> Iterator[EntryRecord]:
         """Yield earlier entries of the same pools that are woken, and would be planned after this one."""
         first = self._queues.precedence.first_woken_in_pools_of(record.entry)
         if first is not None and self._is_planned_too_late(self._queues.records[first.uid], record):
@@ -63,12 +64,14 @@ class Outranking:
         # ended since, and the driver's Done is still on its way.
         for attempt, coming_wait in self._queues.waits_before_done.items():
             other = self._queues.in_flight[attempt]
+            if other.done_expected_by <= now:
+                continue
             shares_a_pool = not set(record.entry.all_pools).isdisjoint(other.entry.all_pools)
             if shares_a_pool and self._is_earlier(other, record) and self._would_be_woken_at_done(other, coming_wait):
                 yield other
 
     def _is_planned_too_late(self, other: EntryRecord, record: EntryRecord) -> bool:
-        # Attempts are numbered as they are popped. An entry that was popped first is planned first anyway.
+        # Attempts are numbered as they are popped. What was popped first is planned first, also with several drivers.
         is_planned_first = other.state is EntryState.IN_FLIGHT and other.attempt <= record.attempt
         return not is_planned_first and self._is_earlier(other, record)
 

@@ -39,7 +39,7 @@ from berth_server.queue.order import Shares
 from berth_server.queue.outranking import Outranking
 from berth_server.queue.precedence import POSTPONED_WORK, REJECTED_WORK
 from berth_server.queue.reads import CHANGES_WHEN_AN_ITEM_ENDS, QueueReads
-from berth_server.queue.record import EntryRecord
+from berth_server.queue.record import SILENCE_SECONDS, EntryRecord
 from berth_server.queue.screen import Screen
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NO_HINTS, HintTable, Signature
@@ -377,7 +377,7 @@ class PendingQueue(QueueReads):
         if record is not None:
             record.work += work
 
-    def placed_nothing(self, attempt: int, wait: Wait) -> None:
+    def placed_nothing(self, attempt: int, wait: Wait, now: float) -> None:
         """Record that the attempt has placed nothing, and the wait that its `done` will bring.
 
         With that wait, `is_outranked` can tell that an event has woken this entry even before its `done` arrives.
@@ -385,6 +385,7 @@ class PendingQueue(QueueReads):
         if attempt in self._queues.in_flight:
             self._queues.note_planned(attempt)
             self._queues.waits_before_done[attempt] = wait
+            self._queues.in_flight[attempt].done_expected_by = now + SILENCE_SECONDS
 
     def is_outranked(self, attempt: int, now: float) -> bool:
         """Whether the attempt must be postponed, because an earlier, woken entry would be planned after it."""

@@ -13,6 +13,7 @@ The wait with which an attempt ends decides where `begin_wait` sends the entry:
 
 from dataclasses import replace
 from math import inf
+from typing import Final
 
 from berth_server.objects.frozen import Mutable
 from berth_server.queue.backoff import PREEMPTOR_BACKOFF, Jitter, backoff, limit_of
@@ -20,6 +21,9 @@ from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.screen import EntryReach
 from berth_server.queue.unschedulable import ClassId, Signature
 from berth_server.queue.wait import FAILED, IMMEDIATE, NOT_TRIED, REJECTED, Wait, WaitReason
+
+SILENCE_SECONDS: Final = 1.0
+"""How long an attempt's class, later entries and other drivers wait for a driver that may be frozen."""
 
 
 class EntryRecord(Mutable, eq=False):
@@ -44,6 +48,8 @@ class EntryRecord(Mutable, eq=False):
     is_bystander: bool = False
     """Whether the attempt has passed earlier entries, which it cannot affect."""
     has_reserved: bool = False
+    done_expected_by: float = inf
+    """If the attempt has placed nothing: until when later entries may be postponed while its Done is missing."""
     has_lapsed_order: bool = False
     """Whether the attempt was counted for passing a higher level. Both its Filter and its Reserve check the order."""
     was_activated_in_flight: bool = False

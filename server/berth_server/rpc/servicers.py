@@ -180,7 +180,8 @@ class QueueServicer(QueueServiceServicer):
         clock = self._deadlines.clock
         arguments = queue.pop_arguments(request)
         wait = arguments.wait_within(self._deadlines.until(context) - clock.monotonic())
-        popped = await self._service.pop(max_items=arguments.max_items, wait=wait, lease=arguments.lease)
+        driver = origin_of(context).connection
+        popped = await self._service.pop(max_items=arguments.max_items, wait=wait, lease=arguments.lease, driver=driver)
         return queue.pop_response(popped, clock)
 
     @override

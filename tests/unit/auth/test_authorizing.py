@@ -23,6 +23,7 @@ from testkit.rpc.rig import ANY_PORT, Rig, socket_in
 MANIFEST = {"manifest": {"kind": "Run", "metadata": {"namespace": "a"}}}
 CANDIDATE = {"name": "py-1", "uid": "uid-1"}
 BIND, DELETE = Right("create", "bindings", "a"), Right("delete", "reservations", "a")
+QUEUE = Right("update", "queue")
 
 CALLS: tuple[tuple[str, str, dict[str, Any], Right | None], ...] = (
     ("Filter", "", {"item": ITEM}, READ),
@@ -325,12 +326,19 @@ async def test_a_drain_takes_the_right_to_list_items() -> None:
 @pytest.mark.parametrize(
     ("rpc", "fields", "rights"),
     [
-        pytest.param("Filter", {}, {READ, RESERVE, Right("update", "queue")}, id="Filter"),
-        pytest.param("Reserve", {"candidate": CANDIDATE}, {RESERVE, Right("update", "queue")}, id="Reserve"),
+        pytest.param("Filter", {"item": ITEM}, {READ, RESERVE, QUEUE}, id="Filter"),
+        pytest.param("Plan", {"item": ITEM}, {RESERVE, QUEUE}, id="Plan"),
+        pytest.param("PlanBatch", {"item": ITEM}, {RESERVE, QUEUE}, id="PlanBatch"),
+        pytest.param("Reserve", {"item": ITEM, "candidate": CANDIDATE}, {RESERVE, QUEUE}, id="Reserve"),
+        pytest.param("Bind", {"reservationId": "own"}, {BIND, QUEUE}, id="Bind"),
+        pytest.param("ReserveGroup", {"member": ITEM}, {RESERVE, QUEUE}, id="ReserveGroup"),
+        pytest.param("BindGroup", {"member": ITEM}, {BIND, QUEUE}, id="BindGroup"),
     ],
 )
 async def test_an_attempt_takes_a_drivers_rights(rpc, fields, rights):
-    request = {"item": ITEM, "attemptId": "x", **fields}
+    request = {"attemptId": "x", **fields}
+    if rpc == "PlanBatch":
+        request = {"plans": [fields, request]}
     async with guarded() as server:
         for lacking in rights:
             server.may(*rights - {lacking})

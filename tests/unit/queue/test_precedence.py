@@ -140,7 +140,7 @@ def test_an_entry_whose_done_is_late_still_goes_first(wait, then, other, want):
     queue = woken(entry("a", priority=5))
     late = attempt(queue, NOW, "a")
     queue.mark_snapshot(late, NOW)
-    queue.placed_nothing(late, wait)
+    queue.placed_nothing(late, wait, NOW)
     then(queue)
     queue.add(other, NOW)
     assert queue.is_outranked(attempt(queue, NOW, "b"), NOW) is want
@@ -148,7 +148,7 @@ def test_an_entry_whose_done_is_late_still_goes_first(wait, then, other, want):
 
 def test_a_done_that_never_comes_delays_others_only_within_the_budget():
     queue = queue_of(entry("a", priority=5), entry("b"))
-    queue.placed_nothing(attempt(queue, NOW, "a"), FULL)
+    queue.placed_nothing(attempt(queue, NOW, "a"), FULL, NOW)
     freed(queue)
     for _ in range(BURST_WORK // POSTPONED_WORK):
         postponed = attempt(queue, NOW, "b")

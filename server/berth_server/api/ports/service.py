@@ -98,10 +98,13 @@ class Service(Protocol):
         """Return the reservation with this id, or None if this replica does not have it."""
         ...
 
-    async def pop(self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS) -> "Sequence[results.PoppedItem]":
+    async def pop(
+        self, *, max_items: int, wait: float, lease: float = LEASE_SECONDS, driver: str = ""
+    ) -> "Sequence[results.PoppedItem]":
         """Pop the next entries from the queue. If there are none, wait up to `wait` seconds.
 
-        Each attempt expires after `lease` seconds.
+        Each attempt expires after `lease` seconds. `driver` names the connection. The call also waits while another
+        driver has yet to decide its entries.
         """
         ...
 

@@ -22,6 +22,7 @@ Reading the state:
 The records of work:
 
 - `attempts`: the entries that drivers have popped and not yet finished, with the results of their cycles.
+- `drivers`: lets one driver decide at a time.
 - `decisions`: keeps the recent decisions for watchers and dumps.
 
 Tools:

@@ -20,6 +20,7 @@ from berth_server.groups.algorithm.context import Pause
 from berth_server.objects.clock import Clock
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.steps import ShortSteps
+from berth_server.placement.context.drivers import Drivers
 from berth_server.placement.context.timers import Deadlines, Timers
 from berth_server.queue.pending import PendingQueue
 from berth_server.queue.wait import Wait, WaitReason
@@ -109,6 +110,8 @@ class Attempt(Mutable):
     trace: object = None
     """The trace span of the scheduling cycle."""
     is_group: bool = False
+    driver: str = ""
+    """Who has popped the entry. See `drivers`."""
     lease: float = 0.0
     """The length of the lease. Each renewal grants this many seconds again."""
     children: "dict[str, Attempt]" = msgspec.field(default_factory=dict)
@@ -139,8 +142,14 @@ class Attempts:
     """
 
     def __init__(
-        self, queue: PendingQueue, clock: Clock, timers: Timers, on_lease_expired: Callable[[Attempt], None]
+        self,
+        queue: PendingQueue,
+        clock: Clock,
+        timers: Timers,
+        drivers: Drivers,
+        on_lease_expired: Callable[[Attempt], None],
     ) -> None:
+        self.drivers = drivers
         self._queue = queue
         self._clock = clock
         self._attempts: dict[str, Attempt] = {}
@@ -151,11 +160,21 @@ class Attempts:
 
     # --- start and end ---------------------------------------------------------------------------------------------
 
-    def start(self, number: int, uid: str, *, now: float, lease: float, is_group: bool = False) -> Attempt:
+    def start(
+        self, number: int, uid: str, *, now: float, lease: float, is_group: bool = False, driver: str = ""
+    ) -> Attempt:
         """Start an attempt for the item or group root with this UID."""
         attempt = Attempt(
-            secrets.token_hex(16), number, uid, started=now, lease_until=now + lease, is_group=is_group, lease=lease
+            secrets.token_hex(16),
+            number,
+            uid,
+            started=now,
+            lease_until=now + lease,
+            is_group=is_group,
+            lease=lease,
+            driver=driver,
         )
+        self.drivers.note_pop(driver, attempt.id, now, is_group=is_group)
         self._attempts[attempt.id] = attempt
         self._leases.set(attempt.id, attempt.lease_until)
         return attempt
@@ -181,6 +200,7 @@ class Attempts:
         if attempt is None:
             raise _attempt_over_error(attempt_id)
         self._leases.cancel(attempt_id)
+        self._note_progress(attempt, is_decided=True)
         for child in attempt.children.values():
             del self._children[child.id]
         return attempt
@@ -248,6 +268,8 @@ class Attempts:
         if attempt is None or result.code is Done.NOTHING:
             return result
         attempt.result = result
+        # A postponed entry is back at its position only after its Done.
+        self._note_progress(attempt, is_decided=result.code not in _UNDECIDED)
 
         is_child = attempt_id not in self._attempts
         if result.code is Done.RESERVED:
@@ -255,8 +277,11 @@ class Attempts:
             self._queue.reserved(attempt.number, self._clock.monotonic())
         elif isinstance(result.outcome, Wait) and not is_child:
             # Only whole entries wait in the queue, so it needs no result of a single member.
-            self._queue.placed_nothing(attempt.number, result.outcome)
+            self._queue.placed_nothing(attempt.number, result.outcome, self._clock.monotonic())
         return result
+
+    def _note_progress(self, attempt: Attempt, *, is_decided: bool) -> None:
+        self.drivers.note_progress(attempt.driver, attempt.id, self._clock.monotonic(), is_decided=is_decided)
 
     # --- the lease -------------------------------------------------------------------------------------------------
 
@@ -284,6 +309,7 @@ class Attempts:
         async def pause() -> bool:
             if attempt is not None:
                 self._queue.count_work(attempt.number, 1)
+                self._note_progress(attempt, is_decided=False)
             paused = await steps()
             if paused:
                 self.extend(attempt_id, self._clock.monotonic())

@@ -18,6 +18,7 @@ from berth_server.observability.metrics import Metrics
 from berth_server.observability.tracing import NoTracer, Tracer
 from berth_server.placement.context.attempts import Attempt, Attempts
 from berth_server.placement.context.decisions import DecisionRing
+from berth_server.placement.context.drivers import Drivers
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.notifier import Notifier
 from berth_server.placement.context.reader import Reader
@@ -110,4 +111,4 @@ class ContextParts:
         self.state.on_share_served = self.queue.shares.serve
         # Timers run in the order in which they are added: the state first, so that the others see it up to date.
         self.timers.add(self.ingest, self.reservations, self.queue)
-        self.attempts = Attempts(self.queue, clock, self.timers, lease_expired)
+        self.attempts = Attempts(self.queue, clock, self.timers, Drivers(self.notifier.notify), lease_expired)

@@ -44,30 +44,36 @@ class WorkQueue:
     has_driver: bool = False
     """Whether this process runs a driver, or anybody has ever asked for entries."""
 
-    async def pop(self, *, max_items: int, wait: float, lease: float) -> Sequence[results.PoppedItem]:
+    async def pop(self, *, max_items: int, wait: float, lease: float, driver: str) -> Sequence[results.PoppedItem]:
         """Pop the next entries, each for `lease` seconds. If there are none, wait up to `wait` seconds."""
         deadline = self._reader.clock.monotonic() + wait
         while True:
-            popped = self.take(max_items, lease)
-            while not popped and self._has_ready_entries():
+            now = self._reader.clock.monotonic()
+            ahead = self._attempts.drivers.ahead_of(driver, now)
+            if popped := self.take(max_items, lease, driver):
+                return popped
+            if not ahead and self._queue.ready(now):
                 # The queue has broken off a long pop before it found an entry to try. Let other tasks run, and go on.
                 await asyncio.sleep(0)
-                popped = self.take(max_items, lease)
-            if popped or deadline <= self._reader.clock.monotonic():
-                return popped
-            await self.notifier.until(deadline)
+            elif now < deadline:
+                await self.notifier.until(min([deadline, *(other.silent_at for other in ahead)]))
+            else:
+                return []
 
     def take(
-        self, max_items: int, lease: float = LEASE_SECONDS, *, only_bystanders: bool = False
+        self, max_items: int, lease: float = LEASE_SECONDS, driver: str = "", *, only_bystanders: bool = False
     ) -> Sequence[results.PoppedItem]:
-        """Pop up to `max_items` entries without waiting."""
+        """Pop up to `max_items` entries without waiting. Beside another driver's trees, pop only bystanders."""
         self.has_driver = True
         now = self._reader.clock.monotonic()
+        ahead = self._attempts.drivers.ahead_of(driver, now)
+        if not all(other.has_only_trees for other in ahead):
+            return []
         # While binds succeed, the queue need not ask `_brake` about each entry.
         brake = None if self._health.has_no_troubled_binds else self._brake
-        pop = self._queue.pop_bystanders if only_bystanders else self._queue.pop
+        pop = self._queue.pop_bystanders if only_bystanders or ahead else self._queue.pop
         entries = pop(now, max_items, brake, ShortSteps(self._reader.clock).is_used_up)
-        begun = [self._begin(popped, now, lease) for popped in entries]
+        begun = [self._begin(popped, now, lease, driver) for popped in entries]
         self._reporter.schedule_messages()
         self.popped += len(begun)
         return begun
@@ -87,10 +93,12 @@ class WorkQueue:
             self._reporter.paused(members, wait.message)
         return wait
 
-    def _begin(self, popped: Popped, now: float, lease: float) -> results.PoppedItem:
+    def _begin(self, popped: Popped, now: float, lease: float, driver: str) -> results.PoppedItem:
         """Start the attempt on a popped entry, and return what the driver gets."""
         entry = popped.entry
-        attempt = self._attempts.start(popped.attempt, entry.uid, now=now, lease=lease, is_group=entry.is_group)
+        attempt = self._attempts.start(
+            popped.attempt, entry.uid, now=now, lease=lease, is_group=entry.is_group, driver=driver
+        )
         attempt.seen_generation = self._reader.state.generation
         return self._popped_tree(attempt) if entry.is_group else self._popped_item(attempt)
 
@@ -107,14 +115,6 @@ class WorkQueue:
         is_coupled = self._reader.profile_of(item).couples_items  # a plugin makes items depend on each other
         is_independent = not is_coupled and self._reader.kind(item).eligibility.is_independent(item)
         return results.PoppedItem(attempt.id, named, item.attempt, attempt.lease_until, is_independent=is_independent)
-
-    def _has_ready_entries(self) -> bool:
-        """Whether the queue still has entries that may be popped now.
-
-        This can be true after an empty pop. The queue first groups entries by their scheduling inputs, and does only a
-        limited amount of that work in each pop.
-        """
-        return self._queue.ready(self._reader.clock.monotonic())
 
     async def done(self, attempt_id: str) -> None:
         """End an attempt, and requeue its entry according to the results of its calls."""

@@ -57,7 +57,7 @@ class StreamSession:
         self._origin = origin
         self._is_rate_limited = is_rate_limited
         self._clock = rules.deadlines.clock
-        self._verbs = verbs_of(service, self._clock, identity)
+        self._verbs = verbs_of(service, self._clock, identity, origin.connection)
 
         self._ordering = CallOrdering(service)
         self._backlog = CallBacklog(MAX_CALLS)

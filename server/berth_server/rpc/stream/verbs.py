@@ -34,9 +34,9 @@ class Verb(Frozen, Generic[Request, Result]):
     encode: Callable[[pb.DriveAnswer, Result], None]
 
 
-def verbs_of(service: Service, clock: Clock, identity: str) -> Mapping[str, Verb[Any, Any]]:
+def verbs_of(service: Service, clock: Clock, identity: str, connection: str) -> Mapping[str, Verb[Any, Any]]:
     """Return the verbs for one caller, keyed by their field name in DriveCall."""
-    return {**_queue_verbs(service, clock), **_placement_verbs(service, identity)}
+    return {**_queue_verbs(service, clock, connection), **_placement_verbs(service, identity)}
 
 
 def unary_method_of(verb: str) -> tuple[str, str]:
@@ -50,11 +50,11 @@ class _PopCall(Frozen):
     deadline: float
 
 
-def _queue_verbs(service: Service, clock: Clock) -> Mapping[str, Verb[Any, Any]]:
+def _queue_verbs(service: Service, clock: Clock, connection: str) -> Mapping[str, Verb[Any, Any]]:
     async def execute_pop(request: _PopCall) -> Sequence[PoppedItem]:
         arguments = request.arguments
         wait = arguments.wait_within(request.deadline - clock.monotonic())
-        return await service.pop(max_items=arguments.max_items, wait=wait, lease=arguments.lease)
+        return await service.pop(max_items=arguments.max_items, wait=wait, lease=arguments.lease, driver=connection)
 
     verbs: dict[str, Verb[Any, Any]] = {}
     verbs["pop"] = Verb(
