@@ -57,6 +57,7 @@ class KeptPlaceTable:
     __slots__ = (
         "_gang_of_member",
         "_groups",
+        "_has_effects",
         "_items",
         "_nominees",
         "_passed_by",
@@ -84,6 +85,8 @@ class KeptPlaceTable:
         self._standing_of_member: dict[str, Standing] = {}
         self._passed_by: dict[str, set[str]] = {}
         """By the UID of a replacement: the UIDs of the reservations that give way to it."""
+        self._has_effects: dict[frozenset[str], bool] = {}
+        """Caches `has_effects`, by the members."""
         self.waiting_gangs: dict[str, WaitingGang] = {}
         """By the UID of the root group. There may be thousands."""
         self._gang_of_member: dict[str, WaitingGang] = {}
@@ -113,6 +116,7 @@ class KeptPlaceTable:
         if not is_removed:
             self.waiting_gangs[record.uid] = record.value
             self._gang_of_member.update(dict.fromkeys(record.value.standing.members, record.value))
+        self._has_effects = {}
         self._wanted = {}
 
     def _apply_standing(self, record: Related, *, is_removed: bool) -> None:
@@ -123,6 +127,7 @@ class KeptPlaceTable:
         self.standings = tuple(standing for standing in self.all_standings if not standing.is_soft)
         self._standings_by_pool = {}
         self._passed_by = {}
+        self._has_effects = {}
         for standing in self.standings:
             for member in chain.from_iterable(standing.gives_way_to.values()):
                 self._passed_by.setdefault(member, set()).add(standing.uid)
@@ -236,6 +241,13 @@ class KeptPlaceTable:
             wanted = compute_wanted(standings, find_new_rows(gangs, self._items), pool, self._items)
             self._wanted[cache_key] = wanted
         return wanted if len(wanted.rows) else None
+
+    def has_effects(self, standing: Standing) -> bool:
+        """Whether a member may block other items by more than its requests, as by anti-affinity."""
+        members = standing.members
+        if members not in self._has_effects:
+            self._has_effects[members] = any(uid not in self._items or self._items[uid].effects for uid in members)
+        return self._has_effects[members]
 
     def members_of(self, standings: Iterable[Standing], columns: Columns, besides: Container[str]) -> list[KeptRow]:
         """Return the members of these standing reservations with their planned rows, except the UIDs in `besides`."""

@@ -168,6 +168,15 @@ class View:
         members = self._state.kept_places.members_of(self.standings, self.columns, besides=self._changed_in_trial)
         return [*self.nominees, *members]
 
+    @property
+    def kept_places_with_effects(self) -> list[KeptRow]:
+        """Those of `kept_places` that may block by more than their requests. Most large gangs have none."""
+        if not self.standings and not self.nominees:
+            return []
+        table = self._state.kept_places
+        members = table.members_of(filter(table.has_effects, self.standings), self.columns, self._changed_in_trial)
+        return [(row, item) for row, item in (*self.nominees, *members) if item.effects]
+
     def kept(self) -> Int64s:
         """Return all that the recipients of `standings` need, as int64[R, N]. The pool caches it."""
         recipient_uids = [standing.uid for standing in self.standings]

@@ -4,8 +4,8 @@ For example, a gang needs GPUs. A Pod that ends on a CPU Node does not wake the 
 GPU Node need not wait for the gang's attempt. That changes if the gang's affinity or spreading selects such a Pod.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 from typing_extensions import override
@@ -27,6 +27,10 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.queue.entry import QueueEntry
 from berth_server.queue.events import Place, QueueingHint, Scope
 from berth_server.queue.screen import EVERYTHING, EntryReach
+from berth_server.state.pool import Pool
+
+if TYPE_CHECKING:
+    from berth_server.objects.candidate import PoolKey
 
 
 class ReachingMember(NamedTuple):
@@ -76,6 +80,7 @@ class MembersReach(EntryReach):
         self.members = members
         self._minds_neighbours = minds_neighbours
         self._last_rows: tuple[int, Mask] = 0, np.zeros(0, np.bool_)
+        self._rows_by_pool: dict[PoolKey, tuple[Hashable, Mask]] = {}
 
     @override
     def includes(self, place: Place) -> bool:
@@ -104,7 +109,7 @@ class MembersReach(EntryReach):
     @override
     def widening_hints(self) -> frozenset[QueueingHint]:
         hints = {QueueingHint(change, Scope.POOL) for change in FREEING - {ChangeKind.CAPACITY_RELEASED}}
-        if any(uses_dra(self._reader.new_cycle(member.example)) for member in self.members):
+        if self._uses_dra():
             hints.add(QueueingHint(ChangeKind.RELATED_CHANGED, Scope.NAMESPACE))
         return frozenset(hints)
 
@@ -113,13 +118,28 @@ class MembersReach(EntryReach):
         if not isinstance(later, MembersReach):
             return False
         for other in later.members:
-            rows = self._rows_of(other)
-            of_same_pool = (member for member in self.members if member.example.pool == other.example.pool)
-            if any((self._rows_of(member) & rows).any() for member in of_same_pool):
+            pool = self._state.pools.get(other.example.pool)
+            if pool is not None and (self.rows_in(pool) & later.rows_in(pool)).any():
                 return False
             if _has_claims(other.example) or self._is_affected_by(other.example):
                 return False
         return True
+
+    def rows_in(self, pool: Pool) -> Mask:
+        """Each new Pod is compared with hundreds of gangs, so the rows are kept until a candidate changes."""
+        version = pool.columns().epoch, pool.facet_generation, pool.capacity_generation
+        known = self._rows_by_pool.get(pool.key)
+        if known is not None and known[0] == version:
+            return known[1]
+        rows = np.zeros(len(pool.columns()), np.bool_)
+        for member in (each for each in self.members if each.example.pool == pool.key):
+            rows |= self._rows_of(member)
+        if not self._uses_dra():  # devices come without a change of their Node
+            self._rows_by_pool[pool.key] = version, rows
+        return rows
+
+    def _uses_dra(self) -> bool:
+        return any(uses_dra(self._reader.new_cycle(member.example)) for member in self.members)
 
     def _rows_of(self, member: ReachingMember) -> Mask:
         cycle = self._reader.new_cycle(member.example)

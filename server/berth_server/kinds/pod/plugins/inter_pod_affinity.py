@@ -371,9 +371,7 @@ def kept_places_matching(terms: tuple[Term, ...], view: View) -> list[KeptRow]:
 def kept_places_repelling(item: Item, view: View) -> dict[str, list[KeptRow]]:
     """Return the kept places whose recipient's required anti-affinity matches this Pod, by topology key."""
     by_key: dict[str, list[KeptRow]] = {}
-    for row, recipient in view.kept_places:
-        if not recipient.effects:
-            continue
+    for row, recipient in view.kept_places_with_effects:
         for term in needs_of(recipient).affinities.repelled:
             if term_matches_pod(term, item, view) and _has_topology_key(term, row, view):
                 by_key.setdefault(term.topology_key, []).append((row, recipient))
