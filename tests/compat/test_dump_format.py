@@ -42,6 +42,7 @@ FORMAT_2 = [
     "dump-2-a6e71e3b-held",
     "dump-2-7cd2305f-shares",
     "dump-2-034ae8d3-shares",
+    "dump-2-472ea432-quickstart",
 ]
 NOT_IN_THE_QUEUE = {"PENDING_STATE_OTHER_SCHEDULER", "PENDING_STATE_NOT_QUEUED"}
 
