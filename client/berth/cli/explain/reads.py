@@ -125,8 +125,9 @@ def score(
 ) -> None:
     """Rank the Runtime Pods or Nodes that a Run or Pod fits on, with each plugin's score.
 
-    If you name candidates, only those are ranked. Berth would choose the first row. -o wide adds what was measured.
-    For the manifest of a workload, the answer is about one of its Pods, not about all replicas. Changes nothing.
+    If you name candidates, only those are ranked. Berth would choose the first row, unless a line below the table
+    names another. -o wide adds what was measured. For the manifest of a workload, the answer is about one of its Pods,
+    not about all replicas. Changes nothing.
     """
     # The first word names the item, unless -f gives the item. All other words name candidates.
     item = None
@@ -153,6 +154,8 @@ def _print_score_response(answer: "placement_pb.ScoreResponse", output_format: s
         _print_table_and_diagnosis(ranking(answer.rows, raw=output_format == "wide"), answer.diagnosis)
         for name in answer.unknown_candidates:
             print_line(f"{name}: no such candidate for this item", err=True)
+    if answer.chosen_because:
+        print_line(f"Berth would choose {answer.chosen.name}: {answer.chosen_because}.", err=output_format == "name")
     _print_caveats(answer.diagnosis)
 
 
