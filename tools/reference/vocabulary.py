@@ -73,7 +73,7 @@ def metrics() -> Iterator[str]:
     built.create_all_series()
     built.set_build("")
     built.call_observer("", "")("OK", 0.0)
-    for gauge in (built.pool_slots, built.pool_used_slots, built.pool_waiting, built.pool_oldest_wait):
+    for gauge in built.pool_gauges:
         gauge.set_all({("", ""): 0})
     yield "[Observability](../reference/observability.md#metrics) explains how to scrape and read them."
     rows = (

@@ -349,9 +349,12 @@ class Metrics:
         )
 
     def _add_pools(self) -> None:
+        self.pool_gauges: list[_PoolGauge] = []
+
         def gauge(name: str, text: str) -> _PoolGauge:
             # Prometheus gives each series the label `namespace` of the Pod that it scrapes.
-            return _PoolGauge(self._new_gauge(name, text, ["runtime_namespace", "runtime"]))
+            self.pool_gauges.append(_PoolGauge(self._new_gauge(name, text, ["runtime_namespace", "runtime"])))
+            return self.pool_gauges[-1]
 
         self.pool_slots = gauge("berth_pool_slots", "Slots of a runtime's available Runtime Pods.")
         self.pool_used_slots = gauge(
