@@ -13,11 +13,11 @@ from berth_server.api.requests import ExistingItem
 from berth_server.config.addresses import ListenAddress, TcpAddress
 
 
-def grpcurl_call(item: results.ItemSummary | ExistingItem, target: str, method: str) -> str:
+def grpcurl_call(item: results.ItemSummary | ExistingItem, target: str, method: str, **fields: object) -> str:
     """Return a blank line and the command that asks about an item. If grpcurl is missing, a hint comes first."""
     command = shell_command_for("grpcurl")
     hint = "" if command else "  (grpcurl is not installed; in a checkout, `make grpcurl` puts it into .venv/bin)\n"
-    request = {"item": {item.kind.lower(): {"namespace": item.namespace, "name": item.name}}}
+    request = {"item": {item.kind.lower(): {"namespace": item.namespace, "name": item.name}}, **fields}
     body = json.dumps(request, separators=(",", ":"))
     return f"{hint}\n  {command or '.venv/bin/grpcurl'} -plaintext -d '{body}' \\\n    {target} berth.v1.{method}"
 

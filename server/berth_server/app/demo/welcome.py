@@ -7,10 +7,12 @@ from berth.channel import DEFAULT_TARGET
 from berth.cli.output.table import Table, abridged_list, cut
 from berth_server.api.explanation import ExplainPendingRequest, ExplainPendingResult, PendingCause
 from berth_server.api.ports import Inspection
+from berth_server.api.requests import ExistingItem
 from berth_server.app.demo.commands import grpcurl_call, shell_command_for, target_of
 from berth_server.app.demo.console import say, until_quiet
 from berth_server.config.addresses import ListenAddress
 from berth_server.kinds.run.objects import RUN
+from berth_server.objects.item import PLACED_BY, is_waiting
 from berth_server.placement.service import PlacementService
 
 WIDTH: Final = 100
@@ -37,7 +39,7 @@ async def welcome(
         out(line)
     for line in _describe_pending(waiting, causes):
         out(line)
-    for line in _suggest_commands(target, example=causes[0] if causes else None):
+    for line in _suggest_commands(target, _first_left_to_caller(service), example=causes[0] if causes else None):
         out(line)
 
 
@@ -73,8 +75,20 @@ def _arguments_of_why(cause: PendingCause) -> str:
     return f"{item.kind.lower()}/{item.name} -n {item.namespace}"
 
 
-def _suggest_commands(target: str, example: PendingCause | None) -> Iterator[str]:
-    yield "Try these in another terminal, in this folder:\n"
+def _first_left_to_caller(service: PlacementService) -> ExistingItem | None:
+    """Such an item waits although it may fit, so Score has something to show."""
+    items = [item for item in service.state.items.values() if is_waiting(item) and PLACED_BY in item.labels]
+    first = min(items, key=lambda item: (item.kind != RUN, item.arrival), default=None)
+    return None if first is None else ExistingItem(first.kind, first.namespace, first.name)
+
+
+def _suggest_commands(target: str, to_score: ExistingItem | None, example: PendingCause | None) -> Iterator[str]:
+    yield "Try these in another terminal, in this folder:"
+    if to_score:
+        yield grpcurl_call(to_score, target, "PlacementService/Score", brief=True)
+    elif example:
+        yield grpcurl_call(example.items[0], target, "InspectionService/Explain")
+    yield ""
     berth = shell_command_for("berth")
     if berth is not None:
         server_flag = "" if target == DEFAULT_TARGET else f" -s {target}"
@@ -83,5 +97,3 @@ def _suggest_commands(target: str, example: PendingCause | None) -> Iterator[str
             yield f"  {berth} why {_arguments_of_why(example)}{server_flag}"
         yield f"  {berth} top -A{server_flag}"
         yield f"  {berth} ui{server_flag}"
-    if example:
-        yield grpcurl_call(example.items[0], target, "InspectionService/Explain")

@@ -292,7 +292,8 @@ async def test_the_welcome_is_one_screen_of_commands_that_parse(address):
     lines = "\n".join(printed).splitlines()
     assert len(lines) <= 24
     assert any(line.startswith("Runs placed (") and " on " in line for line in lines)
-    assert lines[-1] == f"    {address} berth.v1.InspectionService/Explain"
+    assert '{"item":{"run":{"namespace":"data","name":"my-task"}},"brief":true}' in lines[-7]
+    assert lines[-6] == f"    {address} berth.v1.PlacementService/Score"
     commands = [shlex.split(line) for line in lines if "berth " in line and line.startswith("  ")]
     assert [verb for _, verb, *_ in commands] == ["why", "why", "top", "ui"]
     for program, verb, *words in commands:
