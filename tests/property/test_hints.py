@@ -1,4 +1,7 @@
-"""An event requeues a waiting item if and only if a queueing hint for its rejection reason matches the event."""
+"""Which events wake a waiting item: exactly those that the filter which rejected it lists as queueing hints.
+
+For example, a Run that lacks a slot is tried again when another Run ends, and not after a heartbeat.
+"""
 
 from contextlib import suppress
 from itertools import product

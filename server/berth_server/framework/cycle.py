@@ -1,12 +1,11 @@
 """One scheduling cycle for one item: run PreFilter, Filter and Score, then choose a candidate.
 
-The result depends only on the item and on the view, which presents the item's candidates as rows in name order. A
-decision needs only `filter` and `choose`. The other methods check a single row again, or explain a result.
+For example, a Pod has three Nodes, which the view presents as rows in name order. `filter` returns a code for each row,
+such as [0, 3, 0]: 0 means that the Pod fits, and any other code names a reason. `choose` adds up the scores of the two
+rows that fit, and returns the better one. The other methods check a single row again, or explain a result.
 
-`framework/__init__.py` explains how the verdict of a filter becomes a code.
-
-The best row is usually found by adding up all scores. An `ArgmaxScore`, such as LeastLoaded for Runs, has a shortcut:
-it computes arrays of its own, the measures, and finds the winner from them. It works alone or beside other scores.
+The result depends only on the item and on the view. An `ArgmaxScore`, such as LeastLoaded for Runs, can find the best
+row without computing each row's score.
 
 A custom plugin gets only rows that no earlier filter has rejected. The methods that go on after a rejection therefore
 count a row on which a custom plugin fails as passing.

@@ -7,7 +7,7 @@ Earlier failures count against an entry, separately for each form:
 - An entry that could not get a reservation is passed over for a while.
 - An entry whose reservation was given up goes to the back of the line.
 
-Two limits apply: `maxReservations` among an entry's rivals (see `reach`), and for Runs a quarter of their pool.
+Two limits apply: `maxReservations` among an entry's rivals (see `rivals`), and for Runs a quarter of their pool.
 """
 
 from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequence
@@ -23,8 +23,8 @@ from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.standing.contested import ContestedPlaces
 from berth_server.placement.standing.planner import StandingPlanner
 from berth_server.placement.standing.progress import REVIEW_SECONDS, Patience
-from berth_server.placement.standing.reach import Reaches
 from berth_server.placement.standing.recipients import Recipient
+from berth_server.placement.standing.rivals import Reaches
 from berth_server.queue.entry import QueueEntry
 from berth_server.state.events import AVAILABLE
 from berth_server.state.kept_places import Standing

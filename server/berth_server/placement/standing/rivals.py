@@ -1,7 +1,6 @@
-"""Finds the *reach* of a waiting item: the candidates that it could use once the items on them have ended.
+"""Finds an entry's *rivals*: the standing reservations within its reach, which count towards its `maxReservations`.
 
-For example, a Pod that selects one type of GPU reaches the Nodes of that type. Only the reservations on those
-Nodes are its *rivals*, and count towards its `maxReservations`.
+For example, a Pod selects one type of GPU. Only the reservations on Nodes of that type are its rivals.
 """
 
 from collections.abc import Hashable, Iterable, Sequence
