@@ -403,6 +403,79 @@ func (x *BrokenBudget) GetEvictions() int32 {
 	return 0
 }
 
+// A gang that the evictions would take below its minimum, so that all its members stop working.
+type StoppedGang struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// PodGroup or CompositePodGroup.
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The gang's namespace.
+	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// The gang's name.
+	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// How many of its members work now, including the victims.
+	Members       int32 `protobuf:"varint,4,opt,name=members,proto3" json:"members,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoppedGang) Reset() {
+	*x = StoppedGang{}
+	mi := &file_berth_v1_preemption_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoppedGang) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoppedGang) ProtoMessage() {}
+
+func (x *StoppedGang) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_preemption_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoppedGang.ProtoReflect.Descriptor instead.
+func (*StoppedGang) Descriptor() ([]byte, []int) {
+	return file_berth_v1_preemption_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *StoppedGang) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *StoppedGang) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *StoppedGang) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *StoppedGang) GetMembers() int32 {
+	if x != nil {
+		return x.Members
+	}
+	return 0
+}
+
 // Where the preemptor, or one of its members, would go.
 type PreemptorPlacement struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -420,7 +493,7 @@ type PreemptorPlacement struct {
 
 func (x *PreemptorPlacement) Reset() {
 	*x = PreemptorPlacement{}
-	mi := &file_berth_v1_preemption_proto_msgTypes[3]
+	mi := &file_berth_v1_preemption_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -432,7 +505,7 @@ func (x *PreemptorPlacement) String() string {
 func (*PreemptorPlacement) ProtoMessage() {}
 
 func (x *PreemptorPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_preemption_proto_msgTypes[3]
+	mi := &file_berth_v1_preemption_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -445,7 +518,7 @@ func (x *PreemptorPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreemptorPlacement.ProtoReflect.Descriptor instead.
 func (*PreemptorPlacement) Descriptor() ([]byte, []int) {
-	return file_berth_v1_preemption_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_preemption_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PreemptorPlacement) GetKind() string {
@@ -476,8 +549,8 @@ func (x *PreemptorPlacement) GetCandidate() string {
 	return ""
 }
 
-// What a preemption would do. The lists of victims, awaited items and budgets leave out the namespaces in which the
-// caller may not list items, and have at most 5000 entries each. The counts include everything.
+// What a preemption would do. The lists of victims, awaited items, gangs and budgets leave out the namespaces in which
+// the caller may not list items, and have at most 5000 entries each. The counts include everything.
 type PreviewPreemptionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The state of the cluster that the answer is based on.
@@ -516,6 +589,10 @@ type PreviewPreemptionResponse struct {
 	Notes []string `protobuf:"bytes,17,rep,name=notes,proto3" json:"notes,omitempty"`
 	// The verdict once the victims are gone.
 	Verdict *Verdict `protobuf:"bytes,18,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	// The gangs that would stop, by namespace and name. A gang that is below its minimum already is not among them.
+	StoppedGangs []*StoppedGang `protobuf:"bytes,19,rep,name=stopped_gangs,json=stoppedGangs,proto3" json:"stopped_gangs,omitempty"`
+	// The number of such gangs, including those that `stopped_gangs` leaves out.
+	StoppedGangCount int32 `protobuf:"varint,20,opt,name=stopped_gang_count,json=stoppedGangCount,proto3" json:"stopped_gang_count,omitempty"`
 	// The kinds of the objects that `caveats` call missing.
 	MissingKinds  []string `protobuf:"bytes,30,rep,name=missing_kinds,json=missingKinds,proto3" json:"missing_kinds,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -524,7 +601,7 @@ type PreviewPreemptionResponse struct {
 
 func (x *PreviewPreemptionResponse) Reset() {
 	*x = PreviewPreemptionResponse{}
-	mi := &file_berth_v1_preemption_proto_msgTypes[4]
+	mi := &file_berth_v1_preemption_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -536,7 +613,7 @@ func (x *PreviewPreemptionResponse) String() string {
 func (*PreviewPreemptionResponse) ProtoMessage() {}
 
 func (x *PreviewPreemptionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_preemption_proto_msgTypes[4]
+	mi := &file_berth_v1_preemption_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -549,7 +626,7 @@ func (x *PreviewPreemptionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewPreemptionResponse.ProtoReflect.Descriptor instead.
 func (*PreviewPreemptionResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_preemption_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_preemption_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PreviewPreemptionResponse) GetSnapshot() *Snapshot {
@@ -678,6 +755,20 @@ func (x *PreviewPreemptionResponse) GetVerdict() *Verdict {
 	return nil
 }
 
+func (x *PreviewPreemptionResponse) GetStoppedGangs() []*StoppedGang {
+	if x != nil {
+		return x.StoppedGangs
+	}
+	return nil
+}
+
+func (x *PreviewPreemptionResponse) GetStoppedGangCount() int32 {
+	if x != nil {
+		return x.StoppedGangCount
+	}
+	return 0
+}
+
 func (x *PreviewPreemptionResponse) GetMissingKinds() []string {
 	if x != nil {
 		return x.MissingKinds
@@ -710,12 +801,17 @@ const file_berth_v1_preemption_proto_rawDesc = "" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\aallowed\x18\x03 \x01(\x05R\aallowed\x12\x1c\n" +
-	"\tevictions\x18\x04 \x01(\x05R\tevictions\"x\n" +
+	"\tevictions\x18\x04 \x01(\x05R\tevictions\"m\n" +
+	"\vStoppedGang\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x18\n" +
+	"\amembers\x18\x04 \x01(\x05R\amembers\"x\n" +
 	"\x12PreemptorPlacement\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1c\n" +
-	"\tcandidate\x18\x04 \x01(\tR\tcandidate\"\xfe\x05\n" +
+	"\tcandidate\x18\x04 \x01(\tR\tcandidate\"\xe8\x06\n" +
 	"\x19PreviewPreemptionResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\x14\n" +
 	"\x05title\x18\x02 \x01(\tR\x05title\x125\n" +
@@ -737,7 +833,9 @@ const file_berth_v1_preemption_proto_rawDesc = "" +
 	"\bunplaced\x18\x0f \x01(\x05R\bunplaced\x12\x18\n" +
 	"\acaveats\x18\x10 \x03(\tR\acaveats\x12\x14\n" +
 	"\x05notes\x18\x11 \x03(\tR\x05notes\x12+\n" +
-	"\averdict\x18\x12 \x01(\v2\x11.berth.v1.VerdictR\averdict\x12#\n" +
+	"\averdict\x18\x12 \x01(\v2\x11.berth.v1.VerdictR\averdict\x12:\n" +
+	"\rstopped_gangs\x18\x13 \x03(\v2\x15.berth.v1.StoppedGangR\fstoppedGangs\x12,\n" +
+	"\x12stopped_gang_count\x18\x14 \x01(\x05R\x10stoppedGangCount\x12#\n" +
 	"\rmissing_kinds\x18\x1e \x03(\tR\fmissingKinds*\xff\x01\n" +
 	"\x11PreemptionOutcome\x12\"\n" +
 	"\x1ePREEMPTION_OUTCOME_UNSPECIFIED\x10\x00\x12\x1b\n" +
@@ -761,39 +859,41 @@ func file_berth_v1_preemption_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_preemption_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_berth_v1_preemption_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_berth_v1_preemption_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_berth_v1_preemption_proto_goTypes = []any{
 	(PreemptionOutcome)(0),            // 0: berth.v1.PreemptionOutcome
 	(*PreviewPreemptionRequest)(nil),  // 1: berth.v1.PreviewPreemptionRequest
 	(*Victim)(nil),                    // 2: berth.v1.Victim
 	(*BrokenBudget)(nil),              // 3: berth.v1.BrokenBudget
-	(*PreemptorPlacement)(nil),        // 4: berth.v1.PreemptorPlacement
-	(*PreviewPreemptionResponse)(nil), // 5: berth.v1.PreviewPreemptionResponse
-	(*Item)(nil),                      // 6: berth.v1.Item
-	(*ObjectKey)(nil),                 // 7: berth.v1.ObjectKey
-	(*InlineGroup)(nil),               // 8: berth.v1.InlineGroup
-	(*ReadOptions)(nil),               // 9: berth.v1.ReadOptions
-	(*Snapshot)(nil),                  // 10: berth.v1.Snapshot
-	(*Verdict)(nil),                   // 11: berth.v1.Verdict
+	(*StoppedGang)(nil),               // 4: berth.v1.StoppedGang
+	(*PreemptorPlacement)(nil),        // 5: berth.v1.PreemptorPlacement
+	(*PreviewPreemptionResponse)(nil), // 6: berth.v1.PreviewPreemptionResponse
+	(*Item)(nil),                      // 7: berth.v1.Item
+	(*ObjectKey)(nil),                 // 8: berth.v1.ObjectKey
+	(*InlineGroup)(nil),               // 9: berth.v1.InlineGroup
+	(*ReadOptions)(nil),               // 10: berth.v1.ReadOptions
+	(*Snapshot)(nil),                  // 11: berth.v1.Snapshot
+	(*Verdict)(nil),                   // 12: berth.v1.Verdict
 }
 var file_berth_v1_preemption_proto_depIdxs = []int32{
-	6,  // 0: berth.v1.PreviewPreemptionRequest.item:type_name -> berth.v1.Item
-	7,  // 1: berth.v1.PreviewPreemptionRequest.pod_group:type_name -> berth.v1.ObjectKey
-	7,  // 2: berth.v1.PreviewPreemptionRequest.composite_pod_group:type_name -> berth.v1.ObjectKey
-	8,  // 3: berth.v1.PreviewPreemptionRequest.inline_group:type_name -> berth.v1.InlineGroup
-	9,  // 4: berth.v1.PreviewPreemptionRequest.read:type_name -> berth.v1.ReadOptions
-	10, // 5: berth.v1.PreviewPreemptionResponse.snapshot:type_name -> berth.v1.Snapshot
+	7,  // 0: berth.v1.PreviewPreemptionRequest.item:type_name -> berth.v1.Item
+	8,  // 1: berth.v1.PreviewPreemptionRequest.pod_group:type_name -> berth.v1.ObjectKey
+	8,  // 2: berth.v1.PreviewPreemptionRequest.composite_pod_group:type_name -> berth.v1.ObjectKey
+	9,  // 3: berth.v1.PreviewPreemptionRequest.inline_group:type_name -> berth.v1.InlineGroup
+	10, // 4: berth.v1.PreviewPreemptionRequest.read:type_name -> berth.v1.ReadOptions
+	11, // 5: berth.v1.PreviewPreemptionResponse.snapshot:type_name -> berth.v1.Snapshot
 	0,  // 6: berth.v1.PreviewPreemptionResponse.outcome:type_name -> berth.v1.PreemptionOutcome
 	2,  // 7: berth.v1.PreviewPreemptionResponse.victims:type_name -> berth.v1.Victim
 	2,  // 8: berth.v1.PreviewPreemptionResponse.awaited:type_name -> berth.v1.Victim
 	3,  // 9: berth.v1.PreviewPreemptionResponse.broken_budgets:type_name -> berth.v1.BrokenBudget
-	4,  // 10: berth.v1.PreviewPreemptionResponse.placements:type_name -> berth.v1.PreemptorPlacement
-	11, // 11: berth.v1.PreviewPreemptionResponse.verdict:type_name -> berth.v1.Verdict
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	5,  // 10: berth.v1.PreviewPreemptionResponse.placements:type_name -> berth.v1.PreemptorPlacement
+	12, // 11: berth.v1.PreviewPreemptionResponse.verdict:type_name -> berth.v1.Verdict
+	4,  // 12: berth.v1.PreviewPreemptionResponse.stopped_gangs:type_name -> berth.v1.StoppedGang
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_preemption_proto_init() }
@@ -815,7 +915,7 @@ func file_berth_v1_preemption_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_preemption_proto_rawDesc), len(file_berth_v1_preemption_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 Json = dict[str, Any]
 Cost = tuple[int, float, int]
-"""The evictions beyond a budget, the highest victim priority, and the number of Pods."""
+"""The evictions beyond a budget, the highest victim priority, and the number of Pods that stop working."""
 Placement = Mapping[str, str]
 _GROUPS: Final = ("PodGroup", "CompositePodGroup")
 _SCALES: Final = {"m": 1, "Mi": 2**20, "Gi": 2**30, "": 1000}
@@ -65,6 +65,10 @@ class Cluster:
             whole = [each for each in self.ancestors(key) if "all" in each["spec"].get("disruptionMode", {})]
             units[whole[-1]["metadata"]["uid"] if whole else key].add(key)
         self.units = [frozenset(each) for each in units.values()]
+        self._stateful_members: Counter[str] = Counter()
+        for key in self.running:
+            if any(owner["kind"] == "StatefulSet" for owner in self.pods[key]["metadata"].get("ownerReferences", ())):
+                self._stateful_members.update(group["metadata"]["uid"] for group in self.ancestors(key)[:1])
 
     def ancestors(self, pod: str) -> list[Json]:
         """Return the groups above a Pod, its PodGroup first."""
@@ -98,7 +102,31 @@ class Cluster:
             for at in covering:
                 left[at] -= 1
             beyond += any(left[at] < 0 for at in covering)
-        return beyond, max(map(self.priority_of, victims), default=float("-inf")), len(victims)
+        stopped = self._count_working(self.running.keys()) - self._count_working(self.running.keys() - set(victims))
+        return beyond, max(map(self.priority_of, victims), default=float("-inf")), stopped
+
+    def _count_working(self, running: Collection[str]) -> int:
+        """Count the Pods of which every group has its minimum."""
+        below = defaultdict(set)
+        minimums = {}
+        for pod in running:
+            child = pod
+            for group in self.ancestors(pod):
+                uid = group["metadata"]["uid"]
+                minimums[uid] = self._minimum_of(group)
+                below[uid].add(child)
+                child = uid
+
+        def has_minimum(key: str) -> bool:
+            return key in running or sum(map(has_minimum, below[key])) >= minimums[key]
+
+        return sum(all(has_minimum(group["metadata"]["uid"]) for group in self.ancestors(pod)) for pod in running)
+
+    def _minimum_of(self, group: Json) -> int:
+        """Return a group's minimum. A StatefulSet with fewer Pods was scaled down, and needs only those."""
+        gang = group["spec"]["schedulingPolicy"].get("gang", {})
+        minimum = int(gang.get("minCount") or gang.get("minGroupCount", 1))
+        return min(minimum, self._stateful_members.get(group["metadata"]["uid"], minimum))
 
     def units_of(self, victims: Collection[str]) -> list[frozenset[str]]:
         """Return the units that make up the victims. Fails if one is split, or if a victim may not be evicted."""

@@ -135,6 +135,30 @@ class CrowdedWorld(RandomWorld):
                 yield _pod(f"{group}-extra", group, ask, priority=PRIORITY, **self._template())
 
 
+class WorldOfGangs(RandomWorld):
+    """Most Pods are in gangs that are above, at or below their minimum. One priority makes the count decide."""
+
+    def _workload(self, name: str, namespace: str) -> Iterator[Json]:
+        rng = self._rng
+        sizes = rng.choice(({"": 1}, {name: 2}, {name: 3}, {name: 4}, {f"{name}-a": 1, f"{name}-b": 2}))
+        common: dict[str, Any] = {"namespace": namespace, "priority": 0}
+        parent = name if len(sizes) > 1 else ""
+        if parent:
+            yield composite(name, rng.randint(1, 2), **common)
+        for group, size in sizes.items():
+            ask = Counter(cpu=rng.randint(2, 4), memory=rng.randint(1, 3))
+            running = 0
+            while running < size and (roomy := [node for node, free in self._free.items() if ask <= free]):
+                node = rng.choice(roomy)
+                self._free[node].subtract(ask)
+                yield _pod(f"{group or name}-{running}", group, ask, on=node, **common)
+                running += 1
+            if group:
+                minimum = max(running + rng.choice((-1, 0, 0, 0, 1)), 1)
+                (mode,) = rng.choices(_MODES, weights=(4, 1))
+                yield pod_group(group, minimum, parent=parent, disruptionMode=mode, **common)
+
+
 def _pod(name: str, group: str, ask: Counter[str], *, port: bool = False, **more: Any) -> Json:
     pod = pod_json(name, **more, **({"schedulingGroup": {"podGroupName": group}} if group else {}))
     container = pod["spec"]["containers"][0]

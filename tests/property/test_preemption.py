@@ -13,7 +13,7 @@ from berth_server.api.requests import ExistingItem, GroupRef
 from testkit.cli import berth
 from testkit.groups.group_objects import stage
 from testkit.oracle.preemption import Cluster, name_of
-from testkit.property.preemption_worlds import RandomWorld
+from testkit.property.preemption_worlds import RandomWorld, WorldOfGangs
 
 RECORDED = json.loads(gzip.decompress((Path(__file__).parents[1] / "vectors/preemption.json.gz").read_bytes()))
 WORLDS = int(os.environ.get("BERTH_PREEMPTION_WORLDS", "25"))
@@ -50,8 +50,10 @@ def test_recorded_worlds_through_the_cli(tmp_path):
             worse.append((number, cost, cluster.cost(recorded["victims"])))
         if "optimum" in recorded:
             known += 1
-            if cost > tuple(recorded["optimum"]["cheapest"]["cost"]):
-                missed.append((number, cost, recorded["optimum"]["cheapest"]["cost"]))
+            # The record has the fewest evictions. Other victims may stop fewer Pods.
+            to_match = cluster.cost(recorded["optimum"]["cheapest"]["victims"])
+            if cost > to_match:
+                missed.append((number, cost, to_match))
     print(f"{len(RECORDED)} worlds; the optimum in {known - len(missed)} of {known}")  # noqa: T201
     assert not worse
     assert len(missed) <= known // 10, missed
@@ -71,12 +73,19 @@ async def previewed(world):
 
 
 @pytest.mark.one_in(2)
-@pytest.mark.parametrize("rules", [False, True], ids=["requests", "affinity-spread-ports"])
-async def test_random_worlds_against_exhaustive_search(seed, rules):
+@pytest.mark.parametrize(
+    ("build", "nodes", "rules"),
+    [
+        pytest.param(RandomWorld, 3, False, id="requests"),
+        pytest.param(RandomWorld, 3, True, id="affinity-spread-ports"),
+        pytest.param(WorldOfGangs, 4, False, id="gangs"),
+    ],
+)
+async def test_random_worlds_against_exhaustive_search(seed, build, nodes, rules):
     """No eviction is in vain, needless, of equal priority, or of a part of an `all` unit. Most costs are optimal."""
     evicting, missed = 0, []
     for number in range(WORLDS):
-        world = RandomWorld(Random(f"{seed}/{number}"), nodes=3, workloads=7, members=3, rules=rules)
+        world = build(Random(f"{seed}/{number}"), nodes=nodes, workloads=7, members=3, rules=rules)
         cluster = Cluster(world.objects, world.kind, "ns", "job")
         found, best = await previewed(world), cluster.cheapest(cluster.members)
         evicting += best is not None and best[2] > 0

@@ -194,6 +194,40 @@ class BrokenBudget(_message.Message):
 Global___BrokenBudget: _TypeAlias = BrokenBudget  # noqa: Y015
 
 @_typing.final
+class StoppedGang(_message.Message):
+    """A gang that the evictions would take below its minimum, so that all its members stop working."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KIND_FIELD_NUMBER: _builtins.int
+    NAMESPACE_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    MEMBERS_FIELD_NUMBER: _builtins.int
+    kind: _builtins.str
+    """PodGroup or CompositePodGroup."""
+    namespace: _builtins.str
+    """The gang's namespace."""
+    name: _builtins.str
+    """The gang's name."""
+    members: _builtins.int
+    """How many of its members work now, including the victims."""
+    def __init__(
+        self,
+        *,
+        kind: _builtins.str = ...,
+        namespace: _builtins.str = ...,
+        name: _builtins.str = ...,
+        members: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["kind", b"kind", "members", b"members", "name", b"name", "namespace", b"namespace"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___StoppedGang: _TypeAlias = StoppedGang  # noqa: Y015
+
+@_typing.final
 class PreemptorPlacement(_message.Message):
     """Where the preemptor, or one of its members, would go."""
 
@@ -229,8 +263,8 @@ Global___PreemptorPlacement: _TypeAlias = PreemptorPlacement  # noqa: Y015
 
 @_typing.final
 class PreviewPreemptionResponse(_message.Message):
-    """What a preemption would do. The lists of victims, awaited items and budgets leave out the namespaces in which the
-    caller may not list items, and have at most 5000 entries each. The counts include everything.
+    """What a preemption would do. The lists of victims, awaited items, gangs and budgets leave out the namespaces in which
+    the caller may not list items, and have at most 5000 entries each. The counts include everything.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -253,6 +287,8 @@ class PreviewPreemptionResponse(_message.Message):
     CAVEATS_FIELD_NUMBER: _builtins.int
     NOTES_FIELD_NUMBER: _builtins.int
     VERDICT_FIELD_NUMBER: _builtins.int
+    STOPPED_GANGS_FIELD_NUMBER: _builtins.int
+    STOPPED_GANG_COUNT_FIELD_NUMBER: _builtins.int
     MISSING_KINDS_FIELD_NUMBER: _builtins.int
     title: _builtins.str
     """A human-readable name for the preemptor, such as `PodGroup data/train`."""
@@ -274,6 +310,8 @@ class PreviewPreemptionResponse(_message.Message):
     """The number of evictions beyond a budget."""
     unplaced: _builtins.int
     """The number of waiting members that would still have no candidate."""
+    stopped_gang_count: _builtins.int
+    """The number of such gangs, including those that `stopped_gangs` leaves out."""
     @_builtins.property
     def snapshot(self) -> _resources_pb2.Snapshot:
         """The state of the cluster that the answer is based on."""
@@ -307,6 +345,10 @@ class PreviewPreemptionResponse(_message.Message):
         """The verdict once the victims are gone."""
 
     @_builtins.property
+    def stopped_gangs(self) -> _containers.RepeatedCompositeFieldContainer[Global___StoppedGang]:
+        """The gangs that would stop, by namespace and name. A gang that is below its minimum already is not among them."""
+
+    @_builtins.property
     def missing_kinds(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The kinds of the objects that `caveats` call missing."""
 
@@ -331,11 +373,13 @@ class PreviewPreemptionResponse(_message.Message):
         caveats: _abc.Iterable[_builtins.str] | None = ...,
         notes: _abc.Iterable[_builtins.str] | None = ...,
         verdict: _resources_pb2.Verdict | None = ...,
+        stopped_gangs: _abc.Iterable[Global___StoppedGang] | None = ...,
+        stopped_gang_count: _builtins.int = ...,
         missing_kinds: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaited", b"awaited", "awaited_count", b"awaited_count", "broken_budget_count", b"broken_budget_count", "broken_budgets", b"broken_budgets", "budget_violations", b"budget_violations", "caveats", b"caveats", "message", b"message", "missing_kinds", b"missing_kinds", "notes", b"notes", "outcome", b"outcome", "placements", b"placements", "priority", b"priority", "reason", b"reason", "snapshot", b"snapshot", "title", b"title", "unplaced", b"unplaced", "verdict", b"verdict", "victim_count", b"victim_count", "victims", b"victims"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaited", b"awaited", "awaited_count", b"awaited_count", "broken_budget_count", b"broken_budget_count", "broken_budgets", b"broken_budgets", "budget_violations", b"budget_violations", "caveats", b"caveats", "message", b"message", "missing_kinds", b"missing_kinds", "notes", b"notes", "outcome", b"outcome", "placements", b"placements", "priority", b"priority", "reason", b"reason", "snapshot", b"snapshot", "stopped_gang_count", b"stopped_gang_count", "stopped_gangs", b"stopped_gangs", "title", b"title", "unplaced", b"unplaced", "verdict", b"verdict", "victim_count", b"victim_count", "victims", b"victims"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

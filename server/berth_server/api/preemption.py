@@ -15,7 +15,7 @@ from berth_server.api.verdict import FITS, Verdict
 from berth_server.objects.frozen import Frozen
 
 MAX_LISTED: Final = 5000
-"""The most entries in each list of victims, awaited items and budgets in a response."""
+"""The most entries in each list of victims, awaited items, gangs and budgets in a response."""
 
 
 class PreviewRequest(Frozen):
@@ -63,8 +63,18 @@ class BrokenBudget(Frozen, order=True):
     evictions: int
 
 
+class StoppedGang(Frozen, order=True):
+    """A gang that the evictions take below its minimum."""
+
+    namespace: str
+    name: str
+    kind: str
+    members: int
+    """The members that work now, including the victims."""
+
+
 class Evictions(Frozen):
-    """The items that a preemption evicts or waits for, and the budgets that it breaks.
+    """The items that a preemption evicts or waits for, the gangs that it stops, and the budgets that it breaks.
 
     A list may be shorter than its count: redaction removes the entries that the caller may not see.
     """
@@ -78,6 +88,8 @@ class Evictions(Frozen):
     budget_count: int = 0
     violations: int = 0
     """The number of evictions beyond a budget."""
+    stopped_gangs: Sequence[StoppedGang] = ()
+    stopped_gang_count: int = 0
 
 
 class PreemptorPlacement(Frozen):

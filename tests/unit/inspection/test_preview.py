@@ -10,6 +10,7 @@ from berth import whatif
 from berth.v1 import preemption_pb2 as pb
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 from berth.v1.simulation_pb2 import SimulateRequest, SimulateResponse
+from berth.cli.wording import preemption_text
 from berth_server.auth.authorizing_inspection import AuthorizingInspection
 from berth_server.config.file import PreemptionConfig
 from berth_server.framework.kinds import Kinds
@@ -188,6 +189,18 @@ async def test_victims_in_other_namespaces_are_only_counted(listable, named):
         assert [each.name for each in answer.victims] == named
         assert (answer.victim_count, answer.awaited_count, answer.broken_budget_count) == (2, 1, 1)
         assert ("secret" in str(whole)) == ('"other"' in str(whole)) == ("secret" in named)
+
+
+@pytest.mark.parametrize(
+    ("listable", "want"), [("other", "other/train: 2 members"), ("ns", "1 in namespaces that you may not list")]
+)
+async def test_a_gang_that_would_stop_is_named_to_those_who_may_see_it(listable, want):
+    members = [member_pod(f"train-{node}", "train", cpu="2", on=node, namespace="other") for node in "ab"]
+    harness = await stage(*map(node_json, "ab"), pod_group("train", 2, namespace="other"), *members, *gang(1, 1))
+    answer = await preview(AuthorizingInspection(harness.inspector, Rights(listable)), GANG)
+    assert answer.victim_count == 1
+    for shown in (answer, preemption_text.merged([answer])):
+        assert f"Gangs that would stop:\n  {want}" in "\n".join(preemption_text.lines(shown))
 
 
 @pytest.mark.costly

@@ -1,8 +1,8 @@
 """Formats the preview of a preemption as text. It must not call a server or print.
 
-A preview has the items that would be evicted (`victims`), those that are already terminating (`awaited`), the
-PodDisruptionBudgets that would be broken, and the placement. Each list comes with a count, which is larger than the
-list if the list was cut or the user may not see some entries.
+A preview has the items that would be evicted (`victims`), those that are already terminating (`awaited`), the gangs
+that would stop, the PodDisruptionBudgets that would be broken, and the placement. Each list comes with a count, which
+is larger than the list if the list was cut or the user may not see some entries.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -27,6 +27,7 @@ def lines(answer: pb.PreviewPreemptionResponse) -> list[str]:
         [_headline(answer)],
         _victim_section("Victims", answer.victims, answer.victim_count),
         _victim_section("Already terminating", answer.awaited, answer.awaited_count),
+        _gang_section(answer),
         list(_budget_section(answer)),
         _placement_section(answer),
         [*map(caveat, answer.caveats), *answer.notes],
@@ -58,7 +59,7 @@ def summary(answer: pb.PreviewPreemptionResponse, *, wide: bool = False) -> Iter
         yield from indented(_victim_section("Victims", answer.victims, answer.victim_count))
     elif answer.victim_count:
         yield from indented([f"Victims: {_first_victims(answer)}"])
-    yield from indented([*_budget_section(answer), *answer.notes])
+    yield from indented([*_gang_section(answer), *_budget_section(answer), *answer.notes])
 
 
 def _first_victims(answer: pb.PreviewPreemptionResponse) -> str:
@@ -85,6 +86,8 @@ def merged(answers: Iterable[pb.PreviewPreemptionResponse]) -> pb.PreviewPreempt
         total.victim_count += answer.victim_count
         total.awaited.extend(answer.awaited)
         total.awaited_count += answer.awaited_count
+        total.stopped_gangs.extend(answer.stopped_gangs)
+        total.stopped_gang_count += answer.stopped_gang_count
         _add_broken_budgets(total, answer, budgets_by_name)
 
     if total.victim_count or total.awaited_count:
@@ -142,6 +145,15 @@ def _table_without_empty_columns(headers: Sequence[str], rows: Sequence[Sequence
         return [row[column] for column in filled_columns]
 
     return Table(filled_cells(headers), [filled_cells(row) for row in rows])
+
+
+def _gang_section(answer: pb.PreviewPreemptionResponse) -> list[str]:
+    if not answer.stopped_gang_count:
+        return []
+    body = [f"{gang.namespace}/{gang.name}: {counted(gang.members, 'member')}" for gang in answer.stopped_gangs]
+    if len(body) < answer.stopped_gang_count:
+        body.append(_describe_left_out(len(body), answer.stopped_gang_count))
+    return _below_title("Gangs that would stop", body)
 
 
 def _budget_section(answer: pb.PreviewPreemptionResponse) -> Iterator[str]:

@@ -141,7 +141,7 @@ class DrainCheck:
 
         awaited = tuple(self._reader.state.items[uid] for uid in sorted(leaving_uids))
         priority = subject_of(preemptor).priority
-        no_cost = Cost(violations=0, priority=NO_PRIORITY, items=0)
+        no_cost = Cost(violations=0, priority=NO_PRIORITY, stopped=0)
         return Preemption(priority, placed, victims=(), awaited=awaited, cost=no_cost, budgets=())
 
     def _find_inherited_nominations(self, preemptor: Item | ReadyTree) -> tuple[Placed, ...]:

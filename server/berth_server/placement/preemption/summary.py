@@ -1,18 +1,19 @@
 """Adds up the victims and budgets of one or more planned preemptions, and describes them for a response.
 
 A preview adds one plan. A simulation adds one for each copy of a Pod that has to preempt. The result has the lists of
-victims and broken budgets, and a message such as "Preemption would evict 2 Pods, 1 of them beyond a budget."
+victims, stopped gangs and broken budgets, and a message such as "Preemption would evict 2 Pods."
 """
 
 from collections import Counter
 from dataclasses import replace
 from typing import Final
 
-from berth_server.api.preemption import BrokenBudget, Evictions, PreviewOutcome, PreviewResult, Victim
+from berth_server.api.preemption import BrokenBudget, Evictions, PreviewOutcome, PreviewResult, StoppedGang, Victim
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.workload import controller_name
 from berth_server.placement.preemption.search.result import BudgetUse, NoPreemption, Preemption
+from berth_server.placement.preemption.search.units import stoppage_of
 from berth_server.state.cluster import ClusterState
 
 NO_BUDGETS: Final = "PodDisruptionBudget (cannot list poddisruptionbudgets)"
@@ -32,6 +33,7 @@ class EvictionSummary:
         """Whether an awaited item is not terminating, but would give up its reservation."""
         self._awaits_release = False
         """Whether a plan waits for the devices or volumes of Pods that have ended."""
+        self._gangs: list[StoppedGang] = []
         self._budgets: dict[str, BudgetUse] = {}
         self._violations = 0
 
@@ -40,6 +42,8 @@ class EvictionSummary:
         async for unit in steps.each(plan.victims):
             group = "" if unit.group is None else f"{unit.group.kind}/{unit.group.name}"
             self._victims += [_victim(state, item, group) for item in unit.items]
+        for gang, members in stoppage_of(plan.victims).stopped_groups():
+            self._gangs.append(StoppedGang(gang.namespace, gang.name, gang.kind, members))
 
         if plan.departed is not None:
             self._awaits_release = True
@@ -82,6 +86,8 @@ class EvictionSummary:
             budgets=sorted(broken),
             budget_count=len(broken),
             violations=self._violations,
+            stopped_gangs=sorted(self._gangs),
+            stopped_gang_count=len(self._gangs),
         )
 
     def _message(self, outcome: PreviewOutcome) -> str:

@@ -21,6 +21,10 @@ _MAX_AMOUNT: Final = 2**62
 """A larger capacity or use is reported as this amount, as in the columns of a pool."""
 
 
+def _first_of_evictions(name: str) -> Source:
+    return lambda preview: getattr(preview.evictions, name)[:MAX_LISTED]
+
+
 def _fields_from(attribute: str, *fields: str) -> dict[str, Source]:
     """Return sources that read each of `fields` from the result's `attribute`.
 
@@ -132,13 +136,14 @@ _OTHER_SOURCES: Final[dict[str, dict[str, Source]]] = {
     "ExplainResponse": {"verdict": "plan.verdict"},
     "MatrixRow": _fields_from("scored", "candidate", "scores", "total"),
     "PreviewPreemptionResponse": {
-        "victims": lambda preview: preview.evictions.victims[:MAX_LISTED],
-        "awaited": lambda preview: preview.evictions.awaited[:MAX_LISTED],
-        "broken_budgets": lambda preview: preview.evictions.budgets[:MAX_LISTED],
+        "victims": _first_of_evictions("victims"),
+        "awaited": _first_of_evictions("awaited"),
+        "stopped_gangs": _first_of_evictions("stopped_gangs"),
+        "broken_budgets": _first_of_evictions("budgets"),
         "missing_kinds": _missing_kinds,
         "broken_budget_count": "evictions.budget_count",
         "budget_violations": "evictions.violations",
-        **_fields_from("evictions", "victim_count", "awaited_count"),
+        **_fields_from("evictions", "victim_count", "awaited_count", "stopped_gang_count"),
     },
     "SimulationResult": {
         "requested": "step.requested",

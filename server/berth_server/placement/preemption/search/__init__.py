@@ -15,7 +15,7 @@ What is chosen:
 
 - `choice`: the entry point, `choose`. Start here.
 - `units`: which units may be evicted, and what their budgets allow.
-- `cost`: what a set of victims costs.
+- `cost`: what a set of victims costs. `gangs` counts the members that stop working with them.
 - `harm`: keeps the best solution, and decides between equal costs. `mobility` says whether a victim could move.
 - `result`: the plan, or why there is none.
 
@@ -35,6 +35,6 @@ What the searches use:
 - `filter_summaries`: on which rows evictions could help a member.
 - `row_covers`, `covers`: list the covers of one row, with the filters and by arithmetic.
 - `scenario`: runs the real filters without a set of victims. `sparing` finds those that can stay.
-- `index`: what each row could free, by priority. It is kept between searches, in `item_arrays`.
-- `capacity`: lower bounds on the cost, from that index.
+- `index`: what each row could free, by priority. It is kept between searches, in `item_arrays` and `gang_index`.
+- `capacity`: lower bounds on the cost, from that index. `estimates` ranks rows and domains among gangs.
 """

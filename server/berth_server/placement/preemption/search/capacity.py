@@ -7,6 +7,9 @@ The bounds assume that every victim is as large as the largest item of its candi
 each, and a Node has 3 cpu free and four evictable Pods of 1 cpu. One member fits now, and at most three after
 evictions. Each member beyond the first costs at least one victim. `Prospects` has these three numbers.
 
+Idle members of gangs cost nothing, so the bounds count their capacity as free. `stops_of_rows` also counts the members
+that stop without being evicted.
+
 Arrays of amounts are indexed by [resource, row]. Amounts are float64, which is exact up to 2^53; the real filters
 confirm every result.
 
@@ -16,7 +19,7 @@ equal costs a lower level wins, so this module also estimates which level each r
 
 from collections.abc import Iterable, Iterator, Sequence
 from math import inf
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -26,10 +29,14 @@ from berth_server.framework.standing import capacity_not_kept
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.cost import NO_PRIORITY
 from berth_server.placement.preemption.search.filter_summaries import Mask
-from berth_server.placement.preemption.search.item_arrays import Floats, ItemArrays, ItemTable
+from berth_server.placement.preemption.search.index import OccupantIndex
+from berth_server.placement.preemption.search.item_arrays import Floats, ItemTable
 from berth_server.placement.preemption.search.units import ITEM_LEVEL, Unit
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
+
+if TYPE_CHECKING:
+    from berth_server.placement.preemption.search.gang_index import Bundles
 
 UnitLevels = NDArray[np.int8]
 Deficit = tuple[float, ...]
@@ -40,7 +47,7 @@ class Prospects(NamedTuple):
     """What each of some rows offers to members of one size. Each array has one entry for each row."""
 
     fit_now: Floats
-    """How many members fit without an eviction."""
+    """How many members fit without the eviction of an item that works."""
     fit_at_most: Floats
     """How many fit if all admitted items go."""
     victims_per_member: Floats
@@ -62,6 +69,18 @@ class Prospects(NamedTuple):
         return np.where(fit_at_most < members, inf, victims)
 
 
+class RowStops(NamedTuple):
+    """What it stops to free each of some rows for one member."""
+
+    least: Floats
+    """A lower bound on the items that stop working. Once the search has stopped a gang, it is only an estimate."""
+    gangs: Floats
+    """The number of a gang that stops for that bound, or 0 if none does."""
+    gang_prices: Floats
+    """That gang's part of `least`."""
+    needs_victims: Mask
+
+
 class FreeCapacity:
     """The free capacity of each row as the search evicts units and places members.
 
@@ -71,12 +90,13 @@ class FreeCapacity:
     - The members and victims of the search's current branch, which `place` adds and `unplace` takes back.
     """
 
-    def __init__(self, profile: Profile, view: View, arrays: ItemArrays, resources: Sequence[str]) -> None:
+    def __init__(self, profile: Profile, view: View, occupants: OccupantIndex, resources: Sequence[str]) -> None:
         self.columns = view.columns
-        self._arrays = arrays
+        self._gangs = occupants.gangs
+        self._arrays = occupants.arrays
         """The placed items of each row, in order of priority, with the totals of their requests."""
         self._resources = resources
-        self._top_level = arrays.top_level()
+        self._top_level = occupants.arrays.top_level()
         # What standing reservations keep for other items does not count as free.
         resource_indexes = [view.columns.resources[resource] for resource in resources]
         self._free: Floats = capacity_not_kept(profile, view)[resource_indexes].astype(np.float64)
@@ -89,6 +109,9 @@ class FreeCapacity:
         """The largest request among the admitted items of each row."""
         self._used_above_level: list[Floats] = []
         """For each `Unit.level` below the top, what the admitted units of higher levels use. Filled on demand."""
+        self._bundles: Bundles | None = None
+        self._idle: Floats = np.zeros(self._free.shape)
+        """What the idle members of gangs use, unless the branch has evicted them."""
 
         self._cached_amounts: dict[int, list[float]] = {}
         """The results of `amounts`, by the `id` of an item's requests."""
@@ -99,10 +122,15 @@ class FreeCapacity:
         """Whether the pool runs a group that can only be evicted whole."""
         return self._top_level > ITEM_LEVEL
 
+    @property
+    def has_gangs(self) -> bool:
+        """Whether the pool runs a gang, and the bounds take that into account."""
+        return self._bundles is not None
+
     def switch_admitted_to(self, max_priority: int | Int64s, only: Iterable[Unit] | None = None) -> None:
         """Let the bounds assume that the items up to `max_priority` can go, or `only` these units.
 
-        `max_priority` is one for all rows, or one for each.
+        `max_priority` is one for all rows, or one for each. With `only`, the bounds ignore gangs.
         """
         self._max_priority = max_priority
         self._used_above_level = []
@@ -110,6 +138,8 @@ class FreeCapacity:
         self._largest_victim = totals.largest
         evictable = totals.sums if only is None else self._freed_by_all(only)
         self._free_at_most = self._free + evictable
+        self._bundles = self._gangs.up_to(max_priority, self._resources) if only is None else None
+        self._idle = np.zeros(self._free.shape) if self._bundles is None else self._bundles.idle.copy()
 
     def _freed_by_all(self, units: Iterable[Unit]) -> Floats:
         total = np.zeros(self._free.shape)
@@ -134,6 +164,24 @@ class FreeCapacity:
         for unit in victims:
             for freed_row, amounts in self.freed_by(unit).items():
                 self._free[:, freed_row] += np.multiply(amounts, sign)
+
+    def add_idle(self, items: Iterable[tuple[Item, int]], sign: int) -> None:
+        """Count items, each with its row, as idle. With the sign -1, stop counting them."""
+        for item, row in items:
+            for index, amount in enumerate(self.amounts(item)):
+                self._idle[index, row] += sign * amount
+
+    def has_idle(self, rows: Rows) -> Mask:
+        """Return for each row whether an admitted item there is idle."""
+        has_idle: Mask = np.logical_or.reduce(self._idle > 0).take(rows)
+        return has_idle
+
+    def _free_or_idle(self, index: int, rows: Rows) -> Floats:
+        """Return how much of a resource can be had on each row without stopping further work."""
+        free: Floats = self._free[index].take(rows)
+        if self._bundles is not None:
+            free = np.minimum(free + self._idle[index].take(rows), self._free_at_most[index].take(rows))
+        return free
 
     def amounts(self, item: Item) -> list[float]:
         """Return an item's request of each of the search's resources."""
@@ -190,7 +238,7 @@ class FreeCapacity:
     def prospects(self, requests: Floats, rows: Rows, members: int) -> Prospects:
         """Evaluate rows for up to `members` members that each request at least `requests`."""
         requested = {index: amount for index, amount in enumerate(requests.tolist()) if amount}
-        free = {index: self._free[index].take(rows) for index in requested}
+        free = {index: self._free_or_idle(index, rows) for index in requested}
 
         # The scarcest resource decides how many members fit.
         fit_now = np.full(len(rows), float(members))
@@ -212,6 +260,41 @@ class FreeCapacity:
             largest = np.maximum(self._largest_victim[index].take(rows), 1.0)
             victims = np.maximum(victims, lacking_per_member / largest)
         return Prospects(fit_now, fit_at_most, np.where(fit_at_most > fit_now, victims, inf))
+
+    def stops_of_rows(self, requests: Floats, rows: Rows) -> RowStops:
+        """Evaluate rows for one member, in a pool that `has_gangs`. `gang_index` explains bundles and loose items.
+
+        A row loses either only loose items, or some bundles and the loose items that even all bundles cannot replace.
+        """
+        bundles = self._bundles
+        assert bundles is not None
+        needs_victims = np.zeros(len(rows), np.bool_)
+        loose_alone = np.zeros(len(rows))
+        loose_beside_bundles = np.zeros(len(rows))
+        bundle_counts = np.zeros(len(rows))
+        for index in np.flatnonzero(requests).tolist():
+            is_short = self._free[index].take(rows) < requests[index]
+            if not is_short.any():
+                continue
+            needs_victims |= is_short
+            lacking = requests[index] - self._free_or_idle(index, rows)
+            in_bundles = bundles.total[index].take(rows)
+            lacking_if_bundles_stay = requests[index] - self._free_at_most[index].take(rows) + in_bundles
+            from_bundles = np.minimum(lacking, lacking_if_bundles_stay)
+            largest_loose = np.minimum(bundles.largest_loose[index].take(rows), self._largest_victim[index].take(rows))
+            largest_loose = np.maximum(largest_loose, 1.0)
+            loose_alone = np.maximum(loose_alone, lacking / largest_loose)
+            loose_beside_bundles = np.maximum(loose_beside_bundles, (lacking - in_bundles) / largest_loose)
+            bundle_counts = np.maximum(bundle_counts, bundles.fewest_to_free(index, rows, from_bundles))
+
+        without_bundles = np.where(bundle_counts > 0, inf, round_up_items(loose_alone))
+        positions = round_up_items(bundle_counts).clip(1, len(bundles.price_sums)).astype(np.intp) - 1
+        with_bundles = bundles.price_sums[positions, rows] + round_up_items(loose_beside_bundles)
+        gangs = np.where(with_bundles < without_bundles, bundles.gangs.take(rows), 0.0)
+        gang_prices = np.where(gangs > 0, bundles.price_sums[0].take(rows), 0.0)
+        least = np.minimum(with_bundles, without_bundles)
+        # Infinity means that the admitted items free too little, which is for `prospects` to say.
+        return RowStops(np.where(least < inf, least, 1.0), gangs, gang_prices, needs_victims)
 
     def unit_levels_of_rows(self, requests: Floats, rows: Rows) -> UnitLevels:
         """Estimate, for each row, the highest `Unit.level` that must be evicted for one member.
@@ -277,7 +360,7 @@ def least_costs(arrays: ItemTable, deficits: Floats, priorities: Sequence[int]) 
     For example, a Node lacks 4 cpu. It runs two Pods of priority 0 with 1 cpu each, one of priority 10 with 3 cpu, and
     one of priority 20 with 4 cpu. Priority 10 is enough, and then two Pods must go, so the bound is `Cost(0, 10, 2)`.
 
-    A bound is exact if one resource is short, all items can go singly, and no victims share a budget. From here on,
+    A bound is exact if one resource is short, no item is in a group, and no victims share a budget. From here on,
     arrays of amounts are indexed by [position, row], where a row is a candidate and each position stands for one of its
     items.
 

@@ -2,14 +2,15 @@
 
 1. Bring the index of what each candidate could free up to date.
 2. Remove from the trial what is leaving anyway, and the members' own nominations.
-3. Search: `ItemSearch` for an item without a group, and `VictimSearch` for a group. Unless a group's result is proven
-   optimal, kube-scheduler's algorithm (`upstream`) runs too, so that Berth's result costs no more than that one.
+3. Search: `ItemSearch` for an item without a group, and `VictimSearch` for a group. Unless a group's result is
+   final, kube-scheduler's algorithm (`upstream`) runs too, so that Berth's result costs no more than that one.
 4. Confirm the result with the real filters, spare the victims that it does not need, and find the leaving items that it
    must wait for.
 """
 
 from collections import Counter
 from collections.abc import Container, Iterable, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from berth_server.groups.algorithm.context import PlacementContext, chunks
@@ -19,7 +20,7 @@ from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
 from berth_server.placement.preemption.search import upstream
-from berth_server.placement.preemption.search.cost import Solution, cost_of
+from berth_server.placement.preemption.search.cost import Solution, by_evictions, cost_of
 from berth_server.placement.preemption.search.filter_summaries import LayoutChangedError
 from berth_server.placement.preemption.search.group_search import VictimSearch
 from berth_server.placement.preemption.search.harm import scored_resources
@@ -123,7 +124,8 @@ async def remove_from_trial(context: PlacementContext, items: Sequence[Item]) ->
 
 class _SearchResult(NamedTuple):
     best: Solution | None
-    is_optimal: bool
+    is_final: bool
+    """Whether it is optimal, or the search has settled for it."""
 
 
 class _Chooser:
@@ -159,12 +161,12 @@ class _Chooser:
         """Search for a group that needs all its pending members."""
         problem = await self._prepare_problem(self._members)
         result = await _search_for_group(problem)
-        if result.is_optimal:
-            return result.best
+        if result.is_final:
+            return await _try_fewer_victims(problem, result)
         upstream_solution = self._if_allowed(await upstream.for_tree(self._scenario, self._tree))
         solutions = [solution for solution in (result.best, upstream_solution) if solution is not None]
         cheapest = min(solutions, key=lambda solution: solution.cost, default=None)
-        return await _try_fewer_victims(problem, _SearchResult(cheapest, is_optimal=False))
+        return await _try_fewer_victims(problem, _SearchResult(cheapest, is_final=False))
 
     async def _for_group_with_surplus(self) -> Solution | None:
         """Search for a group that has more pending members than its minimum needs."""
@@ -210,17 +212,24 @@ async def _search_for_group(problem: Problem, to_beat: Solution | None = None) -
         search = VictimSearch(problem, within_budgets)
         await search.run()
     problem.scenario.is_cut_short = search.is_cut_short
-    return _SearchResult(search.best, search.exact)
+    return _SearchResult(search.best, search.exact or search.has_settled)
 
 
 async def _try_fewer_victims(problem: Problem, result: _SearchResult) -> Solution | None:
-    """Return a search's solution. Unless it is optimal, first look for a placement with a subset of its victims."""
+    """Return a search's solution, or a placement that needs only a subset of its victims."""
     best = result.best
-    if result.is_optimal or best is None or not best.victims:
+    if best is None or not best.victims:
         return best
-    search = VictimSearch(problem, best, only=frozenset(best.victims))
+    # A further member of a stopped gang costs nothing, so even the lowest cost can have a victim too many.
+    has_members_of_gangs = len(best.victims) > 1 and any(any(unit.gangs) for unit in best.victims)
+    if result.is_final and not has_members_of_gangs:
+        return best
+    search = VictimSearch(problem, by_evictions(best), only=frozenset(best.victims))
+    if result.is_final:
+        search.skip_ties()
     await search.run()
-    return search.best
+    assert search.best is not None
+    return replace(search.best, cost=cost_of(problem.scenario.units, search.best.victims))
 
 
 def _members_for_minimum(tree: Tree, placeable: Container[str] = ()) -> list[Item]:

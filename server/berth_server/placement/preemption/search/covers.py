@@ -22,6 +22,8 @@ MAX_STEPS: Final = 150
 """How many partial sets are tried once a cover is known. Seven units have 127, so they are always listed in full."""
 _MAX_STEPS_WITHOUT_COVER: Final = 4 * MAX_STEPS
 """A first cover is worth more work, because without one the candidate is lost."""
+IDLE_PRICE: Final = 2.0**-20
+"""What heuristics charge for idle victims, so that free capacity still goes first."""
 
 
 class Covers:
@@ -115,9 +117,9 @@ class Covers:
 
 
 def worth_per_item(unit: Unit, frees: Amounts, deficit: Amounts) -> float:
-    """Return how much of a deficit a unit covers for each of its items. Each resource that it fully covers counts 1."""
+    """Return how much of a deficit a unit covers for each item that it stops. A fully covered resource counts 1."""
     shares = [min(freed / lacking, 1.0) for freed, lacking in zip(frees, deficit, strict=True) if lacking > 0]
-    return sum(shares) / len(unit.items)
+    return sum(shares) / (unit.stops or IDLE_PRICE)
 
 
 def _frees_any_of(lacking: Amounts, frees: Amounts) -> bool:
@@ -139,4 +141,5 @@ def _interchangeable_class(unit: Unit) -> Hashable:
     if len(unit.items) > 1:
         return unit
     (item,) = unit.items
-    return id(item.spec), item.requests, item.group, item.owners, item.unready, unit.priority, unit.budgets, unit.exempt
+    of_item = (id(item.spec), item.requests, item.group, item.owners, item.unready)
+    return of_item, unit.priority, unit.budgets, unit.exempt, unit.gangs

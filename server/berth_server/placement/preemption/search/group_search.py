@@ -16,21 +16,26 @@ For example, two Pods of 4 cpu must share a rack, and all Nodes have 4 cpu and a
 Pod, and in rack b four Pods, all of priority 0. The bounds are 2 and 8 victims. The greedy pass finds a solution with 2
 victims in rack a, so rack b is never entered.
 
+The bounds cannot show that six members must stop two gangs of four. Where such gangs decide the cost in a large pool, a
+full pass would use up its work in vain, so the search *settles* for the greedy result.
+
 A *round* allows victims up to one priority. *Work* counts the effort in place of time, so that results are repeatable.
 """
 
 from abc import ABC, abstractmethod
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import AsyncGenerator, Hashable, Iterable
+from collections.abc import AsyncGenerator, Hashable, Iterable, Iterator
 from contextlib import aclosing
+from itertools import chain
 from math import inf
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, ClassVar, Final, NamedTuple
 
 import numpy as np
 
-from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost, Solution, cost_of
-from berth_server.placement.preemption.search.covers import Cover
+from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost, Solution, by_evictions, cost_of
+from berth_server.placement.preemption.search.covers import IDLE_PRICE, Cover
+from berth_server.placement.preemption.search.estimates import RowEstimates
 from berth_server.placement.preemption.search.harm import BestSoFar
 from berth_server.placement.preemption.search.item_arrays import Floats
 from berth_server.placement.preemption.search.problem import Problem
@@ -38,6 +43,7 @@ from berth_server.placement.preemption.search.search_round import SearchRound
 from berth_server.placement.preemption.search.steps import MemberStep, SearchScope, SearchStep
 from berth_server.placement.preemption.search.units import Unit
 from berth_server.placement.preemption.search.work import (
+    MAX_TIE_WORK,
     ROWS_PER_BATCH,
     SEARCH_WORK,
     STEP_WORK,
@@ -52,14 +58,23 @@ if TYPE_CHECKING:
 
 _Choices = AsyncGenerator[bool, None]
 """The choices of one step. Advancing the generator takes its last choice back, makes the next one, and yields True."""
+MAX_ROWS_FOR_PROOF: Final = 32
+"""In a pool up to this size the search never settles, because a full pass can try most combinations of gangs."""
+_OTHER_OPENINGS: Final = 2
+"""With how many further sizes of gang the greedy pass starts again."""
 
 
 class VictimSearch:
     """One search for one set of members. After `run`, `best` has the result, and `exact` says whether it is optimal."""
 
     def __init__(self, problem: Problem, best: Solution | None = None, only: frozenset[Unit] | None = None) -> None:
-        """`best` is a solution to beat. With `only`, no other unit is considered."""
+        """`best` is a solution to beat. With `only`, no other unit is considered, and costs are `by_evictions`.
+
+        A subset of victims never stops more work, so that search only has to make the set smaller.
+        """
         self.exact = problem.only_capacity_matters  # only then do the bounds prove an optimum
+        self.has_settled = False
+        """Whether the result is optimal in budgets and priority, and no further search should look for other gangs."""
         self._is_out_of_work = False
         self._problem = problem
         self._only = only
@@ -75,6 +90,10 @@ class VictimSearch:
         """Whether a limit has made the search skip something that might be cheaper."""
         return not self.exact if self._problem.only_capacity_matters else self._is_out_of_work
 
+    def skip_ties(self) -> None:
+        """Do not look for solutions that only tie with the one to beat."""
+        self._best.tie_work = MAX_TIE_WORK
+
     async def run(self) -> None:
         """Search one round for each priority that is worth it. Raises PinnedError and PluginError."""
         sufficient = self._sufficient_priorities()
@@ -82,13 +101,19 @@ class VictimSearch:
         scenario = self._problem.scenario
         end_of_work = scenario.work + (SEARCH_WORK if self._only is None else SUBSET_WORK)
 
-        # A greedy solution gives a group's search a bound to prune with. One member needs none.
-        if len(self._problem.members) > 1:
+        # A greedy solution gives a group's search a bound to prune with. One member needs it only among gangs.
+        if len(self._problem.members) > 1 or self._problem.capacity.has_gangs:
             for max_priority in priorities:
                 if self._is_solved_below(max_priority):
                     break
                 work = max(self._problem.greedy_work, (end_of_work - scenario.work) // 3)
                 await self._place_greedily(self._new_round(max_priority, work))
+
+        if priorities and self._should_settle(priorities[0]):
+            self.has_settled = self._problem.only_capacity_matters
+            # What is left is to compare ties, unless that work is too little for a single placement.
+            placement_work = len(self._problem.steps) * (STEP_WORK + self._problem.ranking_work)
+            end_of_work = scenario.work + (MAX_TIE_WORK if placement_work < MAX_TIE_WORK else 0)
 
         open_priorities = [priority for priority in priorities if not self._is_solved_below(priority)]
         while open_priorities:
@@ -115,6 +140,17 @@ class VictimSearch:
         first = bisect_left(priorities, True, key=could_be_enough)
         return priorities[first:]
 
+    def _should_settle(self, lowest_priority: int) -> bool:
+        """Whether only gangs of the mode `single` keep the bounds from proving the greedy result in a large pool."""
+        capacity = self._problem.capacity
+        if not capacity.has_gangs or len(capacity.columns) <= MAX_ROWS_FOR_PROOF:
+            return False
+        if self.best is None or self.best.cost.violations or self.best.cost.priority > lowest_priority:
+            return False
+        if any(unit.group is None and any(unit.gangs) for unit in self.best.victims):
+            return True
+        return self._problem.ranking.rests_on_gangs()
+
     def _is_solved_below(self, priority: int) -> bool:
         """Whether victims of this priority are needless. They would be worth trying only to save a budget."""
         if self.best is None or self.best.cost.violations:
@@ -133,7 +169,8 @@ class VictimSearch:
             await _GreedyPass(search_round).walk()
 
     async def _backtrack(self, search_round: SearchRound) -> None:
-        await _FullPass(search_round).walk()
+        if not search_round.stop_if_out_of_work():
+            await _FullPass(search_round).walk()
         self._is_out_of_work |= search_round.is_out_of_work
         if not search_round.is_exhaustive:
             self.exact = False
@@ -141,6 +178,8 @@ class VictimSearch:
 
 class _SearchPass(ABC):
     """One depth-first walk through the choices. The subclasses decide which rows and domains are tried."""
+
+    _TRUSTS_ESTIMATES: ClassVar[bool] = False
 
     def __init__(self, search_round: SearchRound) -> None:
         self._round = search_round
@@ -180,8 +219,8 @@ class _SearchPass(ABC):
         return self._choose_rows(step)
 
     async def _choose_domains(self, scope: SearchScope) -> _Choices:
-        """Choose each promising domain for a group in turn, the lowest bound first."""
-        for need, region in self._problem.ranking.rank_domains(scope):
+        """Choose each promising domain for a group in turn, the cheapest first."""
+        for need, region in self._problem.ranking.rank_domains(scope, by_estimate=self._TRUSTS_ESTIMATES):
             if not self._is_worth_trying(self._branch.lower_bound(need)):
                 return
             scope.region = region
@@ -237,11 +276,14 @@ class _SearchPass(ABC):
                 return None
             victims = await scenario.spare(scenario.units.reprieve_order(victims), placed, all_pass)
             self._round.spend(STEP_WORK + len(victims))
-        return Solution(placed, tuple(victims), cost_of(scenario.units, victims))
+        solution = Solution(placed, tuple(victims), cost_of(scenario.units, victims))
+        return solution if self._branch.counts_gangs else by_evictions(solution)
 
 
 class _GreedyPass(_SearchPass):
     """Gives each member only the cheapest row that a short scan finds."""
+
+    _TRUSTS_ESTIMATES = True
 
     def __init__(self, search_round: SearchRound) -> None:
         super().__init__(search_round)
@@ -252,17 +294,43 @@ class _GreedyPass(_SearchPass):
         return scope is self._problem.steps[0]
 
     async def _choose_rows(self, member: MemberStep) -> _Choices:
+        async with aclosing(self._find_choices(member)) as choices:
+            async for choice in choices:
+                self._branch.add(member.item, choice.row, choice.cover)
+                self._scan.forget_prices(choice)
+                yield True
+                self._scan.forget_prices(choice)
+                self._branch.undo()
+
+    async def _find_choices(self, member: MemberStep) -> AsyncGenerator["RowChoice", None]:
+        if paid_for := await self._scan.find_paid_for(member):
+            yield paid_for
+            return
         branch_bound = self._bound_from(member)
         if not self._round.is_promising(branch_bound):
             return
-        choice = await self._scan.find_cheapest(member)
-        if choice is None or not self._is_worth_evicting(choice.cover, branch_bound):
+        ranked = self._problem.ranking.estimate_rows(member)
+        for rows in chain([ranked], self._other_openings(member, ranked, branch_bound)):
+            choice = await self._scan.find_cheapest(member, rows)
+            if choice is not None and self._is_worth_evicting(choice.cover, branch_bound):
+                yield choice
+
+    def _other_openings(self, member: MemberStep, ranked: RowEstimates, branch_bound: Cost) -> Iterator[RowEstimates]:
+        """For the first member that stops any work, yield the rows of other sizes of gang, while those may be cheaper.
+
+        For example, eight members take three lone Pods and then a gang of nine, which alone would have been enough.
+        """
+        if self._branch.stoppage.count or not ranked.gang_prices.any() or ranked.estimates[0] < 1:
             return
-        self._branch.add(member.item, choice.row, choice.cover)
-        self._scan.forget_prices(choice)
-        yield True
-        self._branch.undo()
-        self._scan.forget_prices(choice)
+        first_price = ranked.gang_prices[0]
+        other_prices = [price for price in dict.fromkeys(ranked.gang_prices.tolist()) if price not in (0, first_price)]
+        for price in other_prices[:_OTHER_OPENINGS]:
+            has_price = ranked.gang_prices == price
+            opening = RowEstimates(ranked.rows[has_price], ranked.estimates[has_price], ranked.gang_prices[has_price])
+            expected = self._branch.lower_bound(opening.estimates[0] * member.members_left)
+            if self._round.best.is_beaten_by(max(branch_bound, expected)):
+                self._scan = GreedyRowScan(self._round)  # the known prices were shared among fewer members
+                yield opening
 
 
 class _FullPass(_SearchPass):
@@ -327,7 +395,7 @@ class RowOption(NamedTuple):
 class GreedyRowScan:
     """For the greedy pass: finds one cheap row for a member.
 
-    The ranking of the rows comes from arithmetic that ignores budgets and the size of groups, so a row near the top may
+    The ranking of the rows comes from arithmetic that ignores budgets and estimates groups, so a row near the top may
     turn out to be expensive. Only its covers show a row's real cost. Listing covers is slow, so both scans do that
     for a few rows at a time.
 
@@ -339,16 +407,29 @@ class GreedyRowScan:
         self._problem = search_round.problem
         self._known_prices: dict[FilterSummary, Floats] = {}
 
-    async def find_cheapest(self, member: MemberStep) -> RowChoice | None:
+    async def find_paid_for(self, member: MemberStep) -> RowChoice | None:
+        """Return a row of the gang that was stopped last, if it adds no cost. That saves a ranking of all rows."""
+        idled_rows = self._round.branch.last_idled_rows
+        if not idled_rows:
+            return None
+        rows, _ = self._problem.ranking.places_on(member, idled_rows)
+        for row in rows[:ROWS_PER_BATCH].tolist():
+            cover, price = await self._price_row(member, row)
+            if price <= IDLE_PRICE:
+                return RowChoice(row, cover)
+        return None
+
+    async def find_cheapest(self, member: MemberStep, ranked: RowEstimates) -> RowChoice | None:
         """Return the cheapest row that a short scan finds, or None if no scanned row can take the member."""
-        rows, needs = self._problem.ranking.rank_rows(member)
+        rows = ranked.rows
         prices = self._prices_for(member)
-        estimates = np.maximum(needs, prices[rows])
+        estimates = np.maximum(ranked.estimates, prices[rows])
         positions = np.argsort(estimates, kind="stable")[:MAX_SCANNED_ROWS]
 
         best: RowChoice | None = None
         best_price = inf
-        for scanned, position in enumerate(positions.tolist()):
+        scanned = 0
+        for position in positions.tolist():
             # After one batch of rows, any cover that breaks no budget is good enough.
             is_good_enough = scanned >= ROWS_PER_BATCH and best_price < _VIOLATION_PRICE
             if best is not None and (best_price <= estimates[position] or is_good_enough):
@@ -356,6 +437,9 @@ class GreedyRowScan:
             row = rows.item(position)
             cover, price = await self._price_row(member, row)
             prices[row] = price
+            # The estimates do not know that the branch has used up a gang's spare members, so scan past all its rows.
+            if ranked.gang_prices[position] or not self._stops_gang(cover):
+                scanned += 1
             if price < best_price:
                 best = RowChoice(row, cover)
                 best_price = price
@@ -380,12 +464,30 @@ class GreedyRowScan:
             return (), inf
         cost = branch.cost_with(cover)
         added_violations = cost.violations - branch.violations
-        added_items = cost.items - branch.evicted_items
+        added_items: float = cost.stopped - branch.stoppage.count
+        if cover and not added_items:
+            added_items = IDLE_PRICE
+        elif member.members_left > 1 and self._stops_gang(cover):
+            added_items /= self._count_served(member, row, cover)
         return cover, added_violations * _VIOLATION_PRICE + added_items
 
+    def _stops_gang(self, cover: Cover) -> bool:
+        """Whether a cover stops a gang of several members that works in the current branch."""
+        branch = self._round.branch
+        stopping = branch.stoppage_with(cover).gangs[len(branch.stoppage.gangs) :]
+        return any(len(gang.members) > 1 for gang in stopping)
+
+    def _count_served(self, member: MemberStep, row: int, cover: Cover) -> float:
+        """Count this member, and the later ones that fit in the places of the gangs which its cover stops."""
+        branch = self._round.branch
+        branch.add(member.item, row, cover)
+        _, places = self._problem.ranking.places_on(member, branch.last_idled_rows)
+        branch.undo()
+        return min(1 + float(places.sum()), member.members_left)
+
     def forget_prices(self, choice: RowChoice) -> None:
-        """Drop the known prices of the rows whose capacity changes if a choice is made or taken back."""
-        changed_rows = [choice.row]
+        """Drop the known prices of the rows whose capacity the branch's last choice has changed."""
+        changed_rows = [choice.row, *self._round.branch.last_idled_rows]
         for unit in choice.cover:
             changed_rows.extend(self._problem.capacity.freed_by(unit).keys())
         for prices in self._known_prices.values():

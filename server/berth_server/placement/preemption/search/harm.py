@@ -24,7 +24,7 @@ from berth_server.placement.preemption.search.cost import (
     NO_PRIORITY,
     Cost,
     Solution,
-    count_broken_gangs,
+    rank_disruption,
     rank_whole_groups,
 )
 from berth_server.placement.preemption.search.item_arrays import Floats, ItemArrays
@@ -78,7 +78,7 @@ class BestSoFar:
         """Whether a cost is lower than the best one, or is equal and the tie is still worth deciding."""
         if self.solution is None or cost < self.solution.cost:
             return True
-        if cost.items == 0:
+        if cost.priority == NO_PRIORITY:
             return False  # a solution without victims does no harm, so no tie can beat it
         return cost == self.solution.cost and self.tie_work < MAX_TIE_WORK
 
@@ -103,8 +103,8 @@ class Harm(NamedTuple):
 
     Lower priorities count only later, so that sparing a group of low priority never shifts the loss to a higher one.
     """
-    broken_gangs: int
-    """The gangs that fall below their minimum, which wastes their other members."""
+    disruption: tuple[int, int]
+    """The gangs that stop, and then the evicted items."""
     pinned: int
     """The victims that can run on no other candidate, even after evictions there, such as a DaemonSet's Pods."""
     ready: int
@@ -145,7 +145,7 @@ class HarmMeter:
         oldest_start = min((unit.started for unit in victims), default=inf)
         harm = Harm(
             top_groups=rank_whole_groups(victims, highest_priority),
-            broken_gangs=count_broken_gangs(self._scenario.units, victims),
+            disruption=rank_disruption(victims),
             pinned=immobile.pinned,
             ready=sum(_count_ready(unit) for unit in victims),
             stranded=immobile.stranded,

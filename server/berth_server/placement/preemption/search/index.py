@@ -4,8 +4,8 @@ Reading all items of 5,000 Nodes for each preemption would be too slow. So the f
 index, and later ones read only the rows (candidates) that have changed. This module finds those rows, and writes each
 of their items to a position in the `ItemArrays`, with the item's priority and requests.
 
-The index ignores the size of groups, and the budgets that still allow an eviction, so it gives only bounds. The search
-reads the real victims of the candidates that it tries.
+The index ignores the budgets that still allow an eviction, and what a victim frees on other rows, so it gives only
+bounds. The search reads the real victims of the candidates that it tries.
 """
 
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping
@@ -16,6 +16,8 @@ from berth_server.objects.budget import Budget
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
+from berth_server.placement.preemption.search.gang_index import GangIndex
+from berth_server.placement.preemption.search.gangs import outermost_gang
 from berth_server.placement.preemption.search.item_arrays import ItemArrays
 from berth_server.placement.preemption.search.units import (
     ITEM_LEVEL,
@@ -42,6 +44,10 @@ class _GroupRank(NamedTuple):
     priority: int
     eviction_level: int
     """What goes when a member is evicted: that item (ITEM_LEVEL), the whole PodGroup, or a whole CompositePodGroup."""
+    gang: str
+    """The UID of its `outermost_gang`, or ""."""
+    minimums: tuple[int, int]
+    """Its own minimum, and that of that gang."""
 
 
 class _IndexedGroup(NamedTuple):
@@ -87,7 +93,7 @@ class OccupantIndex:
 
     - the pool's log of changes names it, such as after a bind;
     - one of its items has been chosen as a victim, or has stopped being a victim;
-    - a PodGroup with members there has changed its priority, or what is evicted with them;
+    - a PodGroup with members there has changed its priority, its minimum, or what is evicted with them;
     - the search needs a resource that the index lacks so far.
 
     The arrays also say whether each item is protected by a budget that allows no further eviction. That changes with
@@ -97,6 +103,7 @@ class OccupantIndex:
     def __init__(self, columns: Columns) -> None:
         self.columns = columns
         self.arrays = ItemArrays(len(columns))
+        self.gangs = GangIndex(len(columns))
         self.terminating: dict[int, list[Item]] = {}
         """The terminating items by row."""
 
@@ -132,6 +139,10 @@ class OccupantIndex:
                 await pause()
         self._forget_missing_groups()
 
+        for step, _ in enumerate(self.gangs.refresh(state, units.is_leaving), start=1):
+            if step % _ROWS_PER_PAUSE == 0:
+                await pause()
+
         while self._stale_protection:
             self._read_protection(state, self._stale_protection.pop())
             if len(self._stale_protection) % _ROWS_PER_PAUSE == 0:
@@ -140,7 +151,7 @@ class OccupantIndex:
     def refresh_at_once(
         self, state: ClusterState, evicting: AbstractSet[str], pool: Pool, resources: Iterable[str]
     ) -> bool:
-        """Like `refresh`, without the budgets. Return False if too many rows are stale."""
+        """Like `refresh`, without budgets and gangs. Return False if too many rows are stale."""
         self._mark_stale_rows(state, evicting, pool, resources)
         if len(self._stale_rows) > _ROWS_AT_ONCE:
             return False
@@ -176,6 +187,7 @@ class OccupantIndex:
         for resource in resources:
             if not self.arrays.has_resource(resource):
                 self.arrays.add_resource(resource)
+                self.gangs.add_resource(resource)
                 self._force_rewrite(range(len(self.columns)))
 
     def _mark_rows_of_changed_groups(self, state: ClusterState) -> None:
@@ -217,24 +229,26 @@ class OccupantIndex:
         if terminating:
             self.terminating[row] = terminating
 
-        eviction_levels = self._index_groups(state, row, items)
+        ranks = self._index_groups(state, row, items)
+        eviction_levels = {key: rank.eviction_level for key, rank in ranks.items() if rank.eviction_level != ITEM_LEVEL}
         staying = [item for item in items if not item.terminating and item.uid not in self._evicting_uids]
         entries = [(state.groups.priority_of(item), item) for item in staying]
         self.arrays.write_row(row, entries, eviction_levels)
+        self.gangs.set_row(row, staying, {key: rank.gang for key, rank in ranks.items() if rank.gang})
         self._read_protection(state, row)
 
-    def _index_groups(self, state: ClusterState, row: int, items: list[Item]) -> dict[_GroupKey, int]:
-        """Record the PodGroups that have members on a row. Return the eviction level of those that go whole."""
+    def _index_groups(self, state: ClusterState, row: int, items: list[Item]) -> dict[_GroupKey, _GroupRank]:
+        """Record the PodGroups that have members on a row. Return the ranks of those that exist."""
         keys = {(item.namespace, item.group) for item in items if item.group}
-        levels = {}
+        ranks = {}
         for key in keys:
-            rank = _rank_of(state, key)
             if key not in self._groups:
-                self._groups[key] = _IndexedGroup(rank, set())
-            self._groups[key].rows.add(row)
-            if rank is not None and rank.eviction_level != ITEM_LEVEL:
-                levels[key] = rank.eviction_level
-        return levels
+                self._groups[key] = _IndexedGroup(_rank_of(state, key), set())
+            group = self._groups[key]
+            group.rows.add(row)
+            if group.rank is not None:
+                ranks[key] = group.rank
+        return ranks
 
     def _read_protection(self, state: ClusterState, row: int) -> None:
         """Update which items of a row are protected by a budget that allows no further eviction."""
@@ -261,6 +275,7 @@ class OccupantIndex:
         new_row_of = {old_row: row_of[uid] for old_row, uid in enumerate(old.columns.uids) if uid in row_of}
 
         self.arrays.copy_from(old.arrays, new_row_of)
+        self.gangs = old.gangs.renumber(len(self.columns), new_row_of)
         for old_row, new_row in new_row_of.items():
             self._items_by_row[new_row] = old._items_by_row[old_row]
         for old_row, items in old.terminating.items():
@@ -281,7 +296,11 @@ def _rank_of(state: ClusterState, key: _GroupKey) -> _GroupRank | None:
     group = state.groups.named(POD_GROUP, *key)
     if group is None:
         return None
-    return _GroupRank(group.priority, level_of(highest_group_evicted_whole(state, group)))
+    level = level_of(highest_group_evicted_whole(state, group))
+    gang = outermost_gang(state, *key)
+    if gang is None:
+        return _GroupRank(group.priority, level, gang="", minimums=(1, 1))
+    return _GroupRank(group.priority, level, gang.uid, (group.minimum, gang.minimum))
 
 
 class SpentBudgets:

@@ -3,7 +3,7 @@
 A *unit* is a set of victims that can only go together: one Pod, or a gang that is evicted whole. A *cover* is a minimal
 set of units whose eviction makes an item fit on one row (candidate).
 
-A `Cost` is the tuple (evictions beyond a budget, highest priority of a victim, number of victims). The lowest is best.
+A `Cost` is the tuple (evictions beyond a budget, highest priority of a victim, stopped items). The lowest is best.
 
 1. `rank_by_least_cost` gives every row a lower *bound* on its cost, by arithmetic, and sorts the rows by that bound.
 2. On each row in turn, the search lists the covers (`RowDeficit`). The real filters check only a cover that would be
@@ -147,7 +147,7 @@ class ItemSearch:
             return
 
         for max_priority in await self._priorities_to_try(row, bound):
-            bound_at_priority = _bound_with_priority(bound, max_priority)
+            bound_at_priority = self._bound_with_priority(row, bound, max_priority)
             if not self._best.can_win(bound_at_priority):
                 break
             await self._scenario.context.pause()
@@ -170,6 +170,14 @@ class ItemSearch:
             units.extend(await self._scenario.blockers.find(self._item, candidate))
         higher = {unit.priority for unit in units if unit.priority > bound.priority}
         return sample_priorities([bound.priority, *sorted(higher)])
+
+    def _bound_with_priority(self, row: int, bound: Cost, max_priority: int) -> Cost:
+        """Return a row's bound if its most important victim has `max_priority`, which is at least that of `bound`."""
+        if max_priority <= bound.priority:
+            return bound
+        # Victims of a higher priority may be larger, so a single one may be enough. It may also be idle.
+        stops = [unit.stops for unit in self._units.on(self._candidate_of(row))]
+        return Cost(bound.violations, max_priority, stopped=min(bound.stopped, 1, *stops))
 
     async def _try_covers_with_blockers(self, row: int, max_priority: int) -> int:
         """Try the covers of a row on which more than capacity is in the way. Return the work that this took."""
@@ -194,18 +202,19 @@ class ItemSearch:
         if self._rows_since_first_solution >= MAX_SEARCHED:
             return reading_work  # only the first rows are worth listing all covers
 
-        covers = deficit.list_covers(units, self._max_useful_victims(bound))
+        idle_units = sum(1 for unit in units if not unit.stops)
+        covers = deficit.list_covers(units, self._max_useful_victims(bound) + idle_units)
         await self._offer_all(row, covers.minimal)
         return reading_work + covers.steps
 
     def _max_useful_victims(self, bound: Cost) -> float:
-        """Return how many victims a cover on a row with this bound may have, if it is to beat or tie the best."""
+        """Return how many working victims a cover on a row with this bound may have, to beat or tie the best."""
         if self.best is None:
             return inf
         best_cost = self.best.cost
         if (bound.violations, bound.priority) < (best_cost.violations, best_cost.priority):
             return inf  # the row may win by these fields, which count before the number of victims
-        return best_cost.items
+        return best_cost.stopped
 
     async def _try_upstream_victims(self, row: int) -> bool:
         """Try kube-scheduler's victims on a row. Return whether the item can fit there at all."""
@@ -306,14 +315,6 @@ def _rows_with_other_rejections(filter_summary: FilterSummary) -> NDArray[np.boo
     return has_other_rejection
 
 
-def _bound_with_priority(bound: Cost, max_priority: int) -> Cost:
-    """Return a row's bound if its most important victim has `max_priority`, which is at least that of `bound`."""
-    if max_priority <= bound.priority:
-        return bound
-    # Victims of a higher priority may be larger, so a single one may be enough.
-    return Cost(bound.violations, max_priority, items=min(bound.items, 1))
-
-
 def _bound_at(bounds: Int64s, position: int) -> Cost:
     return Cost(*bounds[:, position].tolist())
 
@@ -336,8 +337,8 @@ async def rank_by_least_cost(problem: Problem) -> tuple[Rows, Int64s]:
     For example, "two Pods of priority 0" on Node a ranks before "one Pod of priority 100" on Node b. These costs are
     lower bounds that come from the index of the pool, so no real victim is read.
 
-    Among equal bounds, a row that can lose single items goes before one that must lose a whole group. Then the row that
-    needs fewer victims goes first, by the estimate before it is rounded up.
+    Among equal bounds, a row that can lose single items goes before one that must lose a whole group. Then a row on
+    which no gang stops, and then the one that needs fewer victims, by the estimate before it is rounded up.
 
     `problem.capacity` estimates with the admitted items as possible victims: those up to a priority, which
     `switch_admitted_to` sets for all later estimates.
@@ -355,15 +356,22 @@ async def rank_by_least_cost(problem: Problem) -> tuple[Rows, Int64s]:
     has_capacity = least_victims == 0
     least_priority[has_capacity & ~is_rejected] = NO_PRIORITY
     least_victims[has_capacity & is_rejected] = 1
-    bounds = np.array([least_violations, least_priority, least_victims])
 
-    if capacity.has_whole_groups and len(rows):
+    if (capacity.has_whole_groups or capacity.has_gangs) and (least_priority != highest_victim_priority).any():
         # A single item of a higher priority than a row's bound is no alternative to evicting a group there.
         capacity.switch_admitted_to(_priority_of_every_row(capacity, rows, least_priority))
+    tie_breaks: list[NDArray[np.generic]] = [needs]
+    least_stopped = least_victims
+    if capacity.has_gangs:
+        stops = capacity.stops_of_rows(requests, rows)
+        working_victims = np.where(capacity.has_idle(rows), 0, least_victims)
+        least_stopped = np.maximum(working_victims, stops.least.astype(np.int64))
+        tie_breaks += [least_victims, stops.gangs > 0]
     unit_levels = capacity.unit_levels_of_rows(requests, rows)
+    bounds = np.array([least_violations, least_priority, least_stopped])
 
-    # `lexsort` sorts by its last key first: by cost, then single items before whole groups, then by need.
-    order = np.lexsort((needs, unit_levels, least_victims, least_priority, least_violations))
+    # `lexsort` sorts by its last key first: by cost, then single items before whole groups, then by the tie-breaks.
+    order = np.lexsort((*tie_breaks, unit_levels, least_stopped, least_priority, least_violations))
     return rows[order], bounds[:, order]
 
 

@@ -25,6 +25,7 @@ from berth_server.groups.model.tree import Tree
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.capacity import FreeCapacity, UnitLevels, round_up_items
 from berth_server.placement.preemption.search.cost import NO_PRIORITY
+from berth_server.placement.preemption.search.estimates import RowEstimates, estimate_domains, estimate_rows
 from berth_server.placement.preemption.search.filter_summaries import (
     FilterSummary,
     LayoutChangedError,
@@ -36,7 +37,7 @@ from berth_server.placement.preemption.search.item_arrays import Floats
 from berth_server.placement.preemption.search.row_covers import ConstraintChecker, CoverFinder
 from berth_server.placement.preemption.search.scenario import Scenario
 from berth_server.placement.preemption.search.steps import MemberStep, SearchScope, SearchStep, steps_of
-from berth_server.placement.preemption.search.units import Unit
+from berth_server.placement.preemption.search.units import ITEM_LEVEL, Unit
 from berth_server.state.view import Rows, View
 
 # A search limits its work instead of its time, so that results are repeatable. Reading one unit is a work of 1.
@@ -94,7 +95,7 @@ class Problem:
 
         items = [member.item for member in self.members]
         resources = resources_of(context, items, view)
-        self.capacity = FreeCapacity(context.profile_of(items[0]), view, occupants.arrays, resources)
+        self.capacity = FreeCapacity(context.profile_of(items[0]), view, occupants, resources)
         """What is free on each row. A search changes it as it places members and evicts victims."""
 
         items_in_domains = [member.item for member in self.members if member.scope.group is not None]
@@ -145,7 +146,7 @@ class _Domains(NamedTuple):
 class NeedRanking:
     """Ranks rows and topology domains by their needs, so that a search tries the best first.
 
-    A *need* is a lower bound on the number of evicted items. It comes from arithmetic on the index of the pool, so no
+    A *need* is a lower bound on the number of stopped items. It comes from arithmetic on the index of the pool, so no
     real victim is read. A need of infinity means that no evictions are enough. For example, a rack that lacks 8 cpu and
     runs only Pods of 1 cpu has a need of 8, and a rack with one Pod of 8 cpu has a need of 1.
 
@@ -218,8 +219,8 @@ class NeedRanking:
                 needs.append(self._need_in_region(scope, start=index_in_scope))
         return max(needs)
 
-    def rank_domains(self, scope: SearchScope) -> list[tuple[float, Region]]:
-        """Return (need, region) for each domain that could hold a group, the best first. Ties go to the fullest."""
+    def rank_domains(self, scope: SearchScope, *, by_estimate: bool = False) -> list[tuple[float, Region]]:
+        """Return (need or estimate, region) for each possible domain, the best first. Ties go to the fullest."""
         assert scope.parent is not None
         domains = self._domains_within(scope, scope.parent.region)
         if domains is None:
@@ -228,7 +229,14 @@ class NeedRanking:
         needs = self._needs_in_domains(scope, domains)
         unit_levels = self._capacity.unit_levels_of_domains(requests, domains.rows, domains.starts, len(scope.members))
 
-        order = _best_first(needs, unit_levels, domains.fullness)
+        tie_breaks = [-domains.fullness]
+        if by_estimate and self._capacity.has_gangs:
+            members = len(scope.members)
+            estimates, gang_counts = estimate_domains(self._capacity, requests, domains.rows, domains.starts, members)
+            needs = np.maximum(estimates, needs)
+            tie_breaks.append(gang_counts)
+
+        order = _best_first(needs, unit_levels, tie_breaks)
         ranked = []
         for position in order.tolist():
             need = needs.item(position)
@@ -238,21 +246,51 @@ class NeedRanking:
 
     def rank_rows(self, member: MemberStep) -> tuple[Rows, Floats]:
         """Return the rows that could take a member, and the need of each, the best first."""
+        requests = self._capacity.request_array(member.item)
         rows, needs = self.unrounded_needs(member)
-        unit_levels = self._capacity.unit_levels_of_rows(self._capacity.request_array(member.item), rows)
-        order = _best_first(needs, unit_levels)
+        order = _best_first(needs, self._capacity.unit_levels_of_rows(requests, rows))
         return rows[order], round_up_items(needs[order])
+
+    def estimate_rows(self, member: MemberStep) -> RowEstimates:
+        """Like `rank_rows`, by estimates. Without gangs, those are the needs."""
+        if not self._capacity.has_gangs:
+            rows, needs = self.rank_rows(member)
+            return RowEstimates(rows, needs, np.zeros(len(rows)))
+        requests = self._capacity.request_array(member.item)
+        return estimate_rows(self._capacity, requests, self._rows_for(member), member.members_left)
+
+    def rests_on_gangs(self) -> bool:
+        """Whether the lowest need of any row is too low, because a single victim there would stop a gang."""
+        *_, whole_pool = self._members[0].scope.outwards()
+        requests = self._smallest_requests(whole_pool, start=0)
+        rows = self._possible_rows_in(whole_pool.region)
+        needs = self._capacity.prospects(requests, rows, members=1).victims_per_member
+        cheapest = rows[needs == needs.min()]
+        stops_gang = self._capacity.stops_of_rows(requests, cheapest).gangs > 0
+        return bool(np.any(stops_gang & (self._capacity.unit_levels_of_rows(requests, cheapest) == ITEM_LEVEL)))
+
+    def places_on(self, member: MemberStep, given_rows: list[int]) -> tuple[Rows, Floats]:
+        """Return those of some rows that a member can take without stopping further work, and how many like it fit."""
+        is_given = np.zeros(len(self._capacity.columns), np.bool_)
+        is_given[given_rows] = True
+        is_given &= self._filter_summaries[member.item.uid].may_fit_after_evictions
+        region_rows = self._possible_rows_in(member.scope.region)
+        rows = region_rows[is_given[region_rows]]
+        places = self._capacity.prospects(self._capacity.request_array(member.item), rows, member.members_left).fit_now
+        return rows[places > 0], places[places > 0]
 
     def unrounded_needs(self, member: MemberStep) -> tuple[Rows, Floats]:
         """Return the rows that could take a member, and the need of each before it is rounded up to whole items."""
-        region_rows = self._possible_rows_in(member.scope.region)
-        is_possible = self._filter_summaries[member.item.uid].may_fit_after_evictions[region_rows]
-        rows = region_rows[is_possible]
-
+        rows = self._rows_for(member)
         prospects = self._capacity.prospects(self._capacity.request_array(member.item), rows, members=1)
         needs = np.where(prospects.fit_now > 0, 0.0, prospects.victims_per_member)
         can_fit = prospects.fit_at_most > 0
         return rows[can_fit], needs[can_fit]
+
+    def _rows_for(self, member: MemberStep) -> Rows:
+        region_rows = self._possible_rows_in(member.scope.region)
+        is_possible = self._filter_summaries[member.item.uid].may_fit_after_evictions[region_rows]
+        return region_rows[is_possible]
 
     def _need_in_region(self, scope: SearchScope, start: int) -> float:
         """Return the need of a scope's members from position `start` on, in the scope's current region."""
@@ -307,17 +345,16 @@ class NeedRanking:
         return self._cached_rows[region]
 
 
-def _best_first(needs: Floats, unit_levels: UnitLevels, fullness: Floats | None = None) -> Rows:
-    """Return the order in which to try rows or domains: by need, then by unit level, then the fullest if that is given.
+def _best_first(needs: Floats, unit_levels: UnitLevels, tie_breaks: Sequence[Floats] = ()) -> Rows:
+    """Return the order in which to try rows or domains: by need, by unit level, and by `tie_breaks`, the last first.
 
     `unit_levels` estimates what must be evicted there: 0 if single items free enough, 1 for a whole PodGroup, and 2 for
     a CompositePodGroup. Of two solutions that cost the same, the lower level wins. The search compares only a few such
     solutions before it stops, so the likely winners must come first.
     """
     # `lexsort` sorts by its last key first.
-    if fullness is None:
-        return np.lexsort((unit_levels, needs))
-    return np.lexsort((-fullness, unit_levels, needs))
+    keys: list[Floats | UnitLevels] = [*tie_breaks, unit_levels, needs]
+    return np.lexsort(keys)
 
 
 def _concatenate(rows_by_domain: Sequence[Rows]) -> tuple[Rows, Rows]:

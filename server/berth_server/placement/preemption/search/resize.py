@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.choice import budget_uses
-from berth_server.placement.preemption.search.cost import cost_of, count_broken_gangs, rank_whole_groups
+from berth_server.placement.preemption.search.cost import cost_of, rank_disruption, rank_whole_groups
 from berth_server.placement.preemption.search.covers import Cover, Covers
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.preemption.search.units import Unit, Units
@@ -105,7 +105,7 @@ def _cover_sort_key(units: Units, cover: Cover) -> tuple[object, ...]:
     return (
         cost,
         rank_whole_groups(cover, cost.priority),
-        count_broken_gangs(units, cover),
+        rank_disruption(cover),
         daemons,
         rank_whole_groups(cover),
         exempt,

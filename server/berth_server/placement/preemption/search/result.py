@@ -67,7 +67,8 @@ class Preemption(Frozen):
             if any(is_assigned):
                 items = tuple(compress(unit.items, is_assigned))
                 candidates = tuple(compress(unit.candidates, is_assigned))
-                victims.append(structs.replace(unit, items=items, candidates=candidates))
+                gangs = tuple(compress(unit.gangs, is_assigned))
+                victims.append(structs.replace(unit, items=items, candidates=candidates, gangs=gangs))
         return replace(self, victims=tuple(victims), awaited=(*self.awaited, *reserved))
 
 

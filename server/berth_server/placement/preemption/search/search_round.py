@@ -11,21 +11,31 @@ All work counts against two limits: the round's own, and the smaller one of `Bes
 *Work* counts steps in place of time. A *branch* is the members that are placed so far, with their victims.
 """
 
+from collections.abc import Iterable
 from math import inf
 from typing import Final, NamedTuple
 
 from berth_server.groups.model.outcome import Placed
+from berth_server.groups.model.seats import seat_of
 from berth_server.objects.item import Item
 from berth_server.placement.preemption.search.capacity import FreeCapacity
-from berth_server.placement.preemption.search.cost import NO_PRIORITY, Cost, Solution, rank_whole_groups
+from berth_server.placement.preemption.search.cost import (
+    NO_PRIORITY,
+    Cost,
+    Solution,
+    count_items,
+    rank_disruption,
+    rank_whole_groups,
+)
 from berth_server.placement.preemption.search.covers import Cover
+from berth_server.placement.preemption.search.gangs import NOTHING_STOPPED, Stoppage
 from berth_server.placement.preemption.search.harm import BestSoFar, Harm
 from berth_server.placement.preemption.search.problem import Problem
 from berth_server.placement.preemption.search.row_covers import CoverRequest, RowCovers
 from berth_server.placement.preemption.search.steps import MemberStep
-from berth_server.placement.preemption.search.units import BudgetAllowances, EvictionsByBudget, Unit
+from berth_server.placement.preemption.search.units import EvictionsByBudget, Unit, Units, count_stopped, stoppage_of
 
-HOPELESS: Final = Cost(violations=2**62, priority=0, items=0)
+HOPELESS: Final = Cost(violations=2**62, priority=0, stopped=0)
 """The lower bound of a branch that has no solution. It is above every real cost."""
 
 
@@ -39,7 +49,7 @@ class SearchRound:
         problem.ranking.switch_admitted_to(max_priority, only)
         self.problem = problem
         self.best = best
-        self.branch = SearchBranch(problem.capacity, problem.scenario.units.budgets, max_priority)
+        self.branch = SearchBranch(problem.capacity, problem.scenario.units, max_priority)
         self.is_exhaustive = True
         """False once a limit has made the round skip something that might be cheaper than the best solution."""
         self.is_out_of_work = False
@@ -52,6 +62,9 @@ class SearchRound:
 
         self._least_possible_cost = self.branch.lower_bound(problem.ranking.total_need())
         """No solution of this round costs less."""
+        if problem.capacity.has_gangs:
+            # Idle victims add nothing to a need. But a solution without any victim is for the round of NO_PRIORITY.
+            self._least_possible_cost = self._least_possible_cost._replace(priority=max_priority)
 
     def is_promising(self, bound: Cost) -> bool:
         """Whether a branch with this lower bound could beat the best solution, or is still worth a tie."""
@@ -112,8 +125,10 @@ class _Addition(NamedTuple):
     row: int
     cover: Cover
     violations: int
-    evicted_items: int
+    stoppage: Stoppage
     charged: EvictionsByBudget
+    idled: list[tuple[Item, int]]
+    """The members of the gangs that the cover has stopped, with their rows."""
 
 
 class SearchBranch:
@@ -123,29 +138,36 @@ class SearchBranch:
     back.
     """
 
-    def __init__(self, capacity: FreeCapacity, budgets: BudgetAllowances, max_priority: int) -> None:
+    def __init__(self, capacity: FreeCapacity, units: Units, max_priority: int) -> None:
         """`max_priority` is the highest priority that a victim may have. The costs count any victim at it."""
         self._capacity = capacity
-        self._budgets = budgets
+        self.counts_gangs = capacity.has_gangs
+        """If False, each victim costs one."""
+        self._units = units
+        self._budgets = units.budgets
         self._max_priority = max_priority
         self._additions: list[_Addition] = []
 
         self.placed: list[Placed] = []
         self.victims: dict[Unit, None] = {}
         """An ordered set."""
-        self.evicted_items = 0
+        self.stoppage = NOTHING_STOPPED
         self.violations = 0
         """The evictions beyond a budget."""
         self._charged: EvictionsByBudget = {}
 
     def add(self, item: Item, row: int, cover: Cover) -> None:
         """Place a member on a row, and evict the units of `cover` for it."""
-        self._additions.append(_Addition(item, row, cover, self.violations, self.evicted_items, self._charged))
+        stoppage = self.stoppage_with(cover)
+        idled = self._find_idled(stoppage)
+        self._additions.append(_Addition(item, row, cover, self.violations, self.stoppage, self._charged, idled))
+        self.stoppage = stoppage
+        self._capacity.add_idle(idled, sign=1)
+        self._capacity.add_idle(self._idle_among(cover), sign=-1)
         if any(unit.budgets for unit in cover):
             self._charged = dict(self._charged)  # `undo` needs the old counts
         for unit in cover:
             self.violations += self._budgets.charge(unit, self._charged)
-            self.evicted_items += len(unit.items)
             self.victims[unit] = None
         self.placed.append(Placed(item, self._capacity.columns.uids[row]))
         self._capacity.place(item, row, cover)
@@ -154,18 +176,57 @@ class SearchBranch:
         """Take back the last `add`."""
         last = self._additions.pop()
         self.violations = last.violations
-        self.evicted_items = last.evicted_items
+        self._capacity.add_idle(self._idle_among(last.cover), sign=1)
+        self._capacity.add_idle(last.idled, sign=-1)
+        self.stoppage = last.stoppage
         self._charged = last.charged
         for unit in last.cover:
             del self.victims[unit]
         self.placed.pop()
         self._capacity.unplace(last.item, last.row, last.cover)
 
+    def stoppage_with(self, cover: Cover) -> Stoppage:
+        """Return what stops if a cover is evicted too."""
+        if self.counts_gangs:
+            return stoppage_of(cover, self.stoppage)
+        return self.stoppage.after([None] * count_items(cover))
+
+    @property
+    def last_idled_rows(self) -> list[int]:
+        """The rows of the members of the gangs that were stopped last."""
+        if not self.stoppage.gangs:
+            return []
+        idled = next((addition.idled for addition in reversed(self._additions) if addition.idled), [])
+        return [row for _, row in idled]
+
+    def _find_idled(self, later: Stoppage) -> list[tuple[Item, int]]:
+        """Return the members that work in this branch, but whose gang stops in a later one."""
+        stopping = later.gangs[len(self.stoppage.gangs) :]
+        if not stopping:
+            return []
+        evicted = {item.uid for unit in self.victims for item in unit.items}
+        members = {item.uid: item for gang in stopping for item in gang.members}
+        staying = [item for item in members.values() if item.uid not in evicted]
+        working = [item for item in staying if not self.stoppage.is_idle(self._units.gang_of(item))]
+        return self._with_rows((item, seat_of(self._units.state, item) or "") for item in working)
+
+    def _idle_among(self, cover: Cover) -> list[tuple[Item, int]]:
+        idle = []
+        for unit in cover:
+            for item, candidate, gang in zip(unit.items, unit.candidates, unit.gangs, strict=True):
+                if self.stoppage.is_idle(gang):
+                    idle.append((item, candidate))
+        return self._with_rows(idle)
+
+    def _with_rows(self, placed: Iterable[tuple[Item, str]]) -> list[tuple[Item, int]]:
+        row_of = self._capacity.columns.row_of_uid
+        return [(item, row_of[candidate]) for item, candidate in placed if candidate in row_of]
+
     def lower_bound(self, further_items: float) -> Cost:
-        """Return the least cost of a solution that must evict at least `further_items` more. Infinity is HOPELESS."""
+        """Return the least cost of a solution that must stop at least `further_items` more. Infinity is HOPELESS."""
         if further_items == inf:
             return HOPELESS
-        return self._cost(self.violations, int(further_items))
+        return self._cost(self.violations, self.stoppage.count + int(further_items), evicts_more=further_items > 0)
 
     def cost_with(self, cover: Cover) -> Cost:
         """Return the cost so far, plus that of the victims for one more member."""
@@ -175,16 +236,17 @@ class SearchBranch:
             charged = dict(self._charged)
             for unit in units_with_budgets:
                 violations += self._budgets.charge(unit, charged)
-        return self._cost(violations, further_items=sum(len(unit.items) for unit in cover))
+        stopped = count_stopped(cover, self.stoppage) if self.counts_gangs else self.stoppage.count + count_items(cover)
+        return self._cost(violations, stopped, evicts_more=bool(cover))
 
-    def cover_sort_key(self, cover: Cover) -> tuple[Cost, object]:
-        """Order the covers of a row by cost, and then single items before whole groups.
+    def cover_sort_key(self, cover: Cover) -> tuple[Cost, object, object]:
+        """Order the covers of a row by cost, and then by the first criteria of `Harm`.
 
-        `Harm` would prefer single items too, but a large gang has no work left to correct each member's choice in ties.
+        A large gang has no work left to correct each member's choice in ties.
         """
-        return self.cost_with(cover), rank_whole_groups(cover, self._max_priority)
+        disruption = rank_disruption(cover) if self.counts_gangs else ()
+        return self.cost_with(cover), rank_whole_groups(cover, self._max_priority), disruption
 
-    def _cost(self, violations: int, further_items: int) -> Cost:
-        items = self.evicted_items + further_items
-        priority = self._max_priority if items else NO_PRIORITY
-        return Cost(violations, priority, items)
+    def _cost(self, violations: int, stopped: int, *, evicts_more: bool) -> Cost:
+        priority = self._max_priority if evicts_more or self.victims else NO_PRIORITY
+        return Cost(violations, priority, stopped)

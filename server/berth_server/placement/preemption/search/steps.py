@@ -40,6 +40,11 @@ class MemberStep(Frozen):
     positions: tuple[int, ...]
     """The member's index in the `members` of each scope of `scope.outwards()`."""
 
+    @property
+    def members_left(self) -> int:
+        """How many members of its scope are placed from this step on."""
+        return len(self.scope.members) - self.positions[0]
+
 
 SearchStep = SearchScope | MemberStep
 

@@ -16,7 +16,7 @@ there is no unit. Terminating items are never victims, because their capacity be
 `BudgetAllowances` says which PodDisruptionBudgets their eviction would break.
 """
 
-from collections.abc import Callable, Container, Hashable, Iterable, Mapping
+from collections.abc import Callable, Collection, Container, Hashable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from math import inf
@@ -34,6 +34,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related, RelatedKey
+from berth_server.placement.preemption.search.gangs import NOTHING_STOPPED, Gang, GangCount, Stoppage, outermost_gang
 from berth_server.state.cluster import ClusterState
 from berth_server.state.domains import WHOLE_POOL
 from berth_server.state.reservation_records import Reservation
@@ -66,6 +67,10 @@ class Unit(Struct, frozen=True, eq=False):
     """When its first item started. The creation time stands in for an unknown start."""
     exempt: int
     """How many items a budget selects but does not charge for, because they have not started or are not ready."""
+    gangs: tuple[Gang | None, ...]
+    """The gang of each item."""
+    stops: int
+    """How many items stop working if only this unit is evicted."""
 
 
 class Units:
@@ -82,6 +87,7 @@ class Units:
         self._by_uid: dict[str, Unit | None] = {}
         """The units so far, by the UID of their item or group. None means that it may not be evicted."""
         self._by_candidate: dict[str, list[Unit]] = {}
+        self._gang_counts: dict[str, GangCount] = {}
 
     def on(self, candidate: str) -> list[Unit]:
         """Return the units that have an item on a candidate, the most important first."""
@@ -111,9 +117,23 @@ class Units:
         """Whether an item is terminating, or has just been evicted."""
         return item.terminating or item.uid in self.rules.in_flight.evicting
 
+    def gang_of(self, item: Item) -> Gang | None:
+        """Return the gang of an assigned or reserved item, or None. Each gang is counted once, on first use."""
+        root = outermost_gang(self.state, item.namespace, item.group) if item.group else None
+        if root is None:
+            return None
+        if root.uid not in self._gang_counts:
+            self._gang_counts[root.uid] = GangCount(self.state, root, self.is_leaving)
+        return self._gang_counts[root.uid].gang_of.get(item.uid)
+
     def reprieve_order(self, units: Iterable[Unit]) -> list[Unit]:
-        """Sort units as kube-scheduler tries to spare them: those that break a budget first, then by importance."""
-        violations = self.budgets.violations_by_unit(sorted(units, key=importance))
+        """Sort units as kube-scheduler tries to spare them: those that break a budget first, then by importance.
+
+        Unlike there, a unit that would stop other members of its gang is the first of its priority, and an idle one the
+        last.
+        """
+        ordered = sorted(units, key=lambda unit: (-unit.priority, len(unit.items) - unit.stops, importance(unit)))
+        violations = self.budgets.violations_by_unit(ordered)
         breaking = [unit for unit, count in violations.items() if count]
         harmless = [unit for unit, count in violations.items() if not count]
         return breaking + harmless
@@ -164,6 +184,7 @@ class Units:
         if not items or priority >= self.priority:
             return None
 
+        gangs = tuple(map(self.gang_of, items))
         unit = Unit(
             items=tuple(items),
             candidates=tuple(candidates),
@@ -173,6 +194,8 @@ class Units:
             level=level_of(group),
             started=started,
             exempt=exempt_from_budgets,
+            gangs=gangs,
+            stops=NOTHING_STOPPED.after(gangs).count if any(gangs) else len(items),
         )
         if self.rules.hard_budgets and self.budgets.count_violations([unit]):
             return None
@@ -187,6 +210,21 @@ class Units:
 def importance(unit: Unit) -> tuple[int, int, int, float, str]:
     """Return a sort key that puts the unit most worth keeping first, as kube-scheduler does."""
     return -unit.priority, -unit.level, -len(unit.items), unit.started, unit.items[0].uid
+
+
+def stoppage_of(victims: Iterable[Unit], earlier: Stoppage = NOTHING_STOPPED) -> Stoppage:
+    """Return what stops working if these units are evicted, together with what `earlier` evictions stop."""
+    return earlier.after([gang for unit in victims for gang in unit.gangs])
+
+
+def count_stopped(victims: Collection[Unit], earlier: Stoppage = NOTHING_STOPPED) -> int:
+    """Return the `count` of `stoppage_of`. It is quicker where no gang is concerned."""
+    count = earlier.count
+    for unit in victims:
+        if any(unit.gangs):
+            return stoppage_of(victims, earlier).count
+        count += unit.stops
+    return count
 
 
 def items_on(state: ClusterState, candidate: str) -> list[Item]:

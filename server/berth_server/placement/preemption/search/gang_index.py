@@ -1,0 +1,245 @@
+"""Keeps an index of the gangs on each row (candidate), from which a search bounds the work that evictions stop there.
+
+A gang's members on one row are a *bundle*. Its *price* is the number of items that stop if any of them is evicted: 8
+for a gang of eight at its minimum, and 0 for a broken gang. Members that a gang can spare are in no bundle. Like items
+without a gang they are *loose*, and cost one each.
+
+A gang is counted again only if a row with one of its members has changed, or while it lacks members.
+"""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from math import inf
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from berth_server.objects.item import Item
+from berth_server.placement.preemption.search.gangs import BROKEN, NOTHING_STOPPED, Gang, GangCount
+from berth_server.placement.preemption.search.item_arrays import Floats
+from berth_server.state.cluster import ClusterState
+from berth_server.state.pool import Int64s
+from berth_server.state.view import Rows
+
+# The fields of a bundle in the table. Its requests follow, one field for each resource.
+_PRICE: Final = 0
+_PRIORITY: Final = 1
+_GANG: Final = 2
+_REQUESTS: Final = 3
+
+
+class Bundles(NamedTuple):
+    """The bundles that may be evicted from each row."""
+
+    idle: Floats
+    """What the members of broken gangs request, by [resource, row]. The other fields leave those members out."""
+    total: Floats
+    """What all bundles request, by [resource, row]."""
+    smallest: Floats
+    largest: Floats
+    largest_loose: Floats
+    """An upper bound on the request of a loose item, by [resource, row]."""
+    counts: Int64s
+    price_sums: Floats
+    """The entry [k, row] is the price of the row's k + 1 cheapest bundles. It is infinite if the row has fewer."""
+    gangs: Floats
+    """For each row, the number of the gang of its cheapest bundle."""
+
+    def fewest_to_free(self, resource_index: int, rows: Rows, amounts: Floats) -> Floats:
+        """Return a lower bound on the bundles that must go on each row to free an amount, before it is rounded up."""
+        if_largest_go = amounts / np.maximum(self.largest[resource_index].take(rows), 1.0)
+        surplus = self.total[resource_index].take(rows) - amounts
+        smallest = self.smallest[resource_index].take(rows)
+        most_that_stay = np.where(smallest > 0, surplus / np.maximum(smallest, 1.0), inf)
+        fewest: Floats = np.maximum(if_largest_go, self.counts.take(rows) - most_that_stay)
+        return fewest
+
+
+class _Terms(NamedTuple):
+    """A gang loses `loose` members for one each. The next eviction stops `price` items."""
+
+    loose: int
+    price: int
+
+
+class _IndexedGang(NamedTuple):
+    number: int
+    """Tells it from the other gangs in an array. It is never 0."""
+    priority: int
+    terms: dict[str, _Terms]
+    """By the member's UID."""
+
+
+class GangIndex:
+    """The bundles of a pool's rows. A gang is known by the UID of its `outermost_gang`."""
+
+    def __init__(self, row_count: int) -> None:
+        self._resources: list[str] = []
+        self._table = np.zeros((_REQUESTS, 1, row_count))
+        """Indexed by [field, position, row]. An unused position is all zeros."""
+        self._largest_loose = np.zeros((0, row_count))
+        self._items_by_row: dict[int, dict[str, list[Item]]] = {}
+        """The items of each row that has a gang, by their gang. Those without one are under ""."""
+        self._rows_by_gang: dict[str, set[int]] = {}
+        self._gangs: dict[str, _IndexedGang] = {}
+        self._last_number = 0
+        self._lacking_members: set[str] = set()
+        self._stale_gangs: set[str] = set()
+        self._stale_rows: set[int] = set()
+
+    def up_to(self, max_priority: int | Int64s, resources: Sequence[str]) -> Bundles | None:
+        """Return the bundles up to a priority, which is one for all rows or one for each. None if no gang runs."""
+        if not self._gangs:
+            return None
+        table = self._table
+        indexes = [self._resources.index(resource) for resource in resources]
+        is_admitted = table[_PRIORITY] <= max_priority
+        is_working = is_admitted & (table[_PRICE] > 0)
+        requests = table[_REQUESTS:][indexes]
+        working = requests * is_working
+        prices = np.where(is_working, table[_PRICE], inf)
+        return Bundles(
+            idle=(requests * (is_admitted & ~is_working)).sum(axis=1),
+            total=working.sum(axis=1),
+            smallest=np.where(is_working, requests, inf).min(axis=1),
+            largest=working.max(axis=1),
+            largest_loose=self._largest_loose[indexes],
+            counts=is_working.sum(axis=0),
+            price_sums=np.sort(prices, axis=0).cumsum(axis=0),
+            gangs=(table[_GANG] * (prices == prices.min(axis=0))).max(axis=0),
+        )
+
+    def add_resource(self, resource: str) -> None:
+        """Record a further resource. Every row must be set again."""
+        self._resources.append(resource)
+        self._table = np.pad(self._table, ((0, 1), (0, 0), (0, 0)))
+        self._largest_loose = np.pad(self._largest_loose, ((0, 1), (0, 0)), constant_values=inf)
+
+    def set_row(self, row: int, items: Sequence[Item], gang_by_group: Mapping[tuple[str, str], str]) -> None:
+        """Note the items of a row for the next `refresh`. `gang_by_group` is by a PodGroup's namespace and name."""
+        for uid in filter(None, self._items_by_row.pop(row, ())):
+            self._rows_by_gang[uid].remove(row)
+            self._stale_gangs.add(uid)
+            self._stale_rows.add(row)
+            if not self._rows_by_gang[uid]:
+                self._forget(uid)
+        if not gang_by_group:
+            return
+        by_gang: dict[str, list[Item]] = {}
+        for item in items:
+            uid = gang_by_group.get((item.namespace, item.group or ""), "")
+            by_gang.setdefault(uid, []).append(item)
+        self._items_by_row[row] = by_gang
+        for uid in filter(None, by_gang):
+            self._rows_by_gang.setdefault(uid, set()).add(row)
+            self._stale_gangs.add(uid)
+            self._stale_rows.add(row)
+
+    def _forget(self, uid: str) -> None:
+        del self._rows_by_gang[uid]
+        self._gangs.pop(uid, None)
+        self._lacking_members.discard(uid)
+        self._stale_gangs.discard(uid)
+
+    def refresh(self, state: ClusterState, is_leaving: Callable[[Item], bool]) -> Iterator[None]:
+        """Catch up with the rows that were set. Yield after each step, so that the caller can pause."""
+        self._stale_gangs |= self._lacking_members
+        while self._stale_gangs or self._stale_rows:
+            if self._stale_gangs:
+                self._count(state, self._stale_gangs.pop(), is_leaving)
+            else:
+                self._write_row(self._stale_rows.pop())
+            yield
+
+    def _count(self, state: ClusterState, uid: str, is_leaving: Callable[[Item], bool]) -> None:
+        self._lacking_members.discard(uid)
+        root = state.groups.get(uid)
+        if root is None:
+            return  # it was deleted during a pause, so its rows will be set again
+        count = GangCount(state, root, is_leaving)
+        if count.lacks_members:
+            self._lacking_members.add(uid)
+        terms_by_gang = {gang: _terms_of(gang) for gang in set(count.gang_of.values())}
+        terms = {member: terms_by_gang[gang] for member, gang in count.gang_of.items()}
+        known = self._gangs.get(uid)
+        if known is None or known.terms != terms or known.priority != root.priority:
+            self._last_number += 1
+            self._gangs[uid] = _IndexedGang(self._last_number, root.priority, terms)
+            self._stale_rows |= self._rows_by_gang[uid]
+
+    def _write_row(self, row: int) -> None:
+        bundles = []
+        loose = []
+        for uid, items in self._items_by_row.get(row, {}).items():
+            gang = self._gangs.get(uid)
+            if gang is None:
+                loose += items
+                continue
+            for price, members in _split_by_price(items, gang.terms):
+                if price == 1:
+                    loose += members
+                elif members:
+                    bundles.append([price, gang.priority, gang.number, *map(sum, self._requests_of(members))])
+
+        missing = len(bundles) - self._table.shape[1]
+        if missing > 0:
+            self._table = np.pad(self._table, ((0, 0), (0, missing), (0, 0)))
+        self._table[:, len(bundles) :, row] = 0
+        for position, bundle in enumerate(bundles):
+            self._table[:, position, row] = bundle
+        self._largest_loose[:, row] = list(map(max, self._requests_of(loose))) if loose else inf
+
+    def _requests_of(self, items: Sequence[Item]) -> list[list[int]]:
+        """Return the items' requests, as one list for each resource."""
+        requests = [dict(item.requests) for item in items]
+        return [[amounts.get(resource, 0) for amounts in requests] for resource in self._resources]
+
+    def renumber(self, row_count: int, new_row_of: Mapping[int, int]) -> "GangIndex":
+        """Return a copy for a pool whose rows were numbered anew. Rows not in `new_row_of` are dropped."""
+        old_rows = list(new_row_of)
+        new_rows = list(new_row_of.values())
+        new = GangIndex(row_count)
+        new._resources = self._resources.copy()
+        new._table = np.zeros((*self._table.shape[:2], row_count))
+        new._table[:, :, new_rows] = self._table[:, :, old_rows]
+        new._largest_loose = np.full((len(self._resources), row_count), inf)
+        new._largest_loose[:, new_rows] = self._largest_loose[:, old_rows]
+        new._items_by_row = {new_row_of[row]: items for row, items in self._items_by_row.items() if row in new_row_of}
+        new._gangs = self._gangs.copy()
+        new._last_number = self._last_number
+        new._stale_gangs = self._stale_gangs | self._lacking_members
+        new._stale_rows = {new_row_of[row] for row in self._stale_rows if row in new_row_of}
+        for uid, rows in self._rows_by_gang.items():
+            new._rows_by_gang[uid] = {new_row_of[row] for row in rows if row in new_row_of}
+            if not new._rows_by_gang[uid]:
+                new._forget(uid)
+            elif len(new._rows_by_gang[uid]) < len(rows):
+                new._stale_gangs.add(uid)
+        return new
+
+
+_IDLE: Final = _Terms(loose=0, price=0)
+_NOT_COUNTED: Final = _Terms(loose=0, price=1)
+
+
+def _terms_of(gang: Gang) -> _Terms:
+    if gang is BROKEN:
+        return _IDLE
+    loose = gang.spare
+    if gang.group is None and gang.parent is not None:
+        loose = min(loose, gang.parent.spare)  # the members of a task count for their PodGroup too
+    stoppage = NOTHING_STOPPED.after([gang] * (loose + 1))
+    return _Terms(loose, price=stoppage.count - loose)
+
+
+def _split_by_price(members: list[Item], terms: Mapping[str, _Terms]) -> Iterator[tuple[int, list[Item]]]:
+    """Split a gang's members on one row into bundles, and loose members at the price 1. No price is too high."""
+    distinct = {terms.get(member.uid, _NOT_COUNTED) for member in members}
+    are_alike = len(distinct) == 1 and len({(member.group, member.requests) for member in members}) == 1
+    if are_alike:
+        loose, price = distinct.pop()
+        yield 1, members[:loose]
+        yield price, members[loose:]
+        return
+    lowest_price = min((1 if each.loose else each.price for each in distinct - {_IDLE}), default=1)
+    yield 0, [member for member in members if terms.get(member.uid) == _IDLE]
+    yield lowest_price, [member for member in members if terms.get(member.uid) != _IDLE]

@@ -1,0 +1,143 @@
+"""A victim costs the Pods that stop working with it. Unless a case says otherwise, each Pod fills a Node."""
+
+from dataclasses import replace
+
+import pytest
+
+from berth_server.objects.declarations import Declaration
+from berth_server.placement.preemption.search.units import InFlight, stoppage_of
+from testkit.groups.group_objects import composite, member_pod, pod_group
+from testkit.pods import budget_json, node_json, pod_json
+from testkit.victims.preempting import ALL
+from testkit.victims.preemption import World
+
+
+def gang(name, size, minimum=0, *, rack="r", labels=None, **group):
+    objects = [pod_group(name, minimum or size, **group)]
+    for pod in (f"{name}-{number}" for number in range(size)):
+        objects += [
+            node_json(pod, cpu="8", labels={"rack": rack}),
+            member_pod(pod, name, cpu="8", on=pod, labels=labels or {}),
+        ]
+    return objects
+
+
+def lone(name, nodes=1, *, per_node=1, rack="r", **more):
+    objects = []
+    for node in (f"{name}-{number}" for number in range(nodes)):
+        objects.append(node_json(node, cpu="8", labels={"rack": rack}))
+        objects += [pod_json(f"{node}-{at}", cpu=str(8 // per_node), on=node, **more) for at in range(per_node)]
+    return objects
+
+
+def tree(name, minimum, *children):
+    """Each child is (its running members, its minimum)."""
+    gangs = [gang(f"{name}-c{number}", *child, parent=name) for number, child in enumerate(children)]
+    return [composite(name, minimum), *(each for objects in gangs for each in objects)]
+
+
+def urgent(size, key=""):
+    if size == 1:
+        return [pod_json("job", cpu="8", priority=9)]
+    members = [member_pod(f"job-{number}", "job", cpu="8", priority=9) for number in range(size)]
+    return [pod_group("job", size, priority=9, key=key), *members]
+
+
+async def outcome(world, size=1, **rules):
+    """Return the first letter of each victim's name, and the count of the Pods that stop."""
+    plan = await world.choose("Pod" if size == 1 else "PodGroup", "ns", "job", **rules)
+    return "".join(sorted(item.name[0] for item in plan.items)), plan.cost.stopped
+
+
+CROWD = gang("crowd", 150)
+"""Its Nodes come first by name, and are more than a search reads."""
+SUCCEEDED = member_pod("g-done", "g", on="g-0", phase="Succeeded")
+CASES = {
+    "two small Pods before a gang of three": ([*gang("g", 3), *lone("p", per_node=2)], 1, ("pp", 2)),
+    "a gang of three before four small Pods": ([*gang("g", 3), *lone("p", per_node=4)], 1, ("g", 3)),
+    "lone Pods before a gang of as many": ([*gang("g", 4), *lone("p", per_node=4)], 1, ("pppp", 4)),
+    "the smaller gang": ([*gang("g", 4), *gang("h", 3)], 1, ("h", 3)),
+    "a small gang that goes whole": ([*gang("g", 4), *gang("h", 2, disruptionMode=ALL)], 1, ("hh", 2)),
+    "the mode single among equals": ([*gang("g", 2, disruptionMode=ALL), *gang("h", 2)], 1, ("h", 2)),
+    "a spare member": ([*gang("g", 4, 3), *lone("p", per_node=2)], 1, ("g", 1)),
+    "only the spare members": ([*gang("g", 20, 18), *lone("p", 3, per_node=2)], 3, ("ggpp", 4)),
+    "a broken gang": ([*lone("p"), *gang("z", 3, 4)], 1, ("z", 0)),
+    "a broken gang and then lone Pods": ([*lone("p", 4), *gang("z", 3, 4)], 4, ("pzzz", 1)),
+    "a free Node before a broken gang": ([node_json("z", cpu="8"), *gang("g", 3, 4)], 2, ("g", 0)),
+    "a success breaks no gang": ([*gang("g", 3, 4), SUCCEEDED, *lone("p", per_node=2)], 1, ("pp", 2)),
+    "lone Pods for a gang": ([*gang("g", 4), *lone("p", 4)], 4, ("pppp", 4)),
+    "one gang where lone Pods are too few": ([*gang("g", 4), *gang("h", 6), *lone("p", 3)], 4, ("gggg", 4)),
+    "only the needed members": ([*gang("g", 5), *lone("p", 3)], 4, ("gggg", 5)),
+    "gangs that add up": ([*gang("g", 4), *gang("h", 3), *gang("i", 3)], 6, ("hhhiii", 6)),
+    "a composite stops with its child": ([*tree("g", 2, (1, 1), (2, 2)), *lone("p", per_node=2)], 1, ("pp", 2)),
+    "a spare child": ([*tree("g", 1, (2, 2), (3, 3)), *lone("p", per_node=4)], 1, ("g", 2)),
+    "a broken composite": ([*lone("p", 3), *tree("z", 2, (1, 2), (2, 2))], 3, ("zzz", 0)),
+    "the priority comes first": ([*gang("g", 3), *gang("h", 3, 4, priority=1)], 1, ("g", 3)),
+    "a budget comes first": ([*gang("g", 3), *gang("h", 3, 4, labels={"app": "h"}), budget_json(app="h")], 1, ("g", 3)),
+}
+
+
+@pytest.mark.parametrize("others", [[], CROWD], ids=["small pool", "large pool"])
+@pytest.mark.parametrize(("running", "size", "want"), CASES.values(), ids=CASES)
+async def test_the_fewest_pods_stop(running, size, want, others):
+    assert await outcome(World([*others, *running, *urgent(size)]), size) == want
+
+
+@pytest.mark.parametrize(
+    ("best", "want"),
+    [
+        pytest.param(gang("z", 3, rack="z"), ("zzz", 3), id="a gang of the right size"),
+        pytest.param(gang("z", 5, 6, rack="z"), ("zzz", 0), id="a broken gang"),
+        pytest.param([*gang("y", 2, rack="z"), *lone("z", rack="z")], ("yyz", 3), id="a gang and a Pod"),
+    ],
+)
+async def test_the_cheapest_of_many_racks_is_found(best, want):
+    pairs = [each for number in range(120) for each in gang(f"g{number}", 2, rack=f"r{number // 2}")]
+    assert await outcome(World([*pairs, *best, *urgent(3, "rack")]), 3) == want
+
+
+async def test_a_gang_that_is_being_bound_is_not_broken():
+    last = [node_json("n", cpu="8"), member_pod("g-last", "g", cpu="8")]
+    world = World([*CROWD, *gang("g", 2, 3), *last, *lone("p", per_node=2), *urgent(1)])
+    world.state.reserve(world.pod("ns", "g-last"), "node/n")
+    assert await outcome(world) == ("pp", 2)
+
+
+@pytest.mark.parametrize(("evicted", "want"), [("0", 4), ("1", 1), ("12", 2), ("123", 4)])
+def test_a_gang_stops_without_a_task(evicted, want):
+    """The minimum is 2, with the master g-0."""
+    world = World(gang("g", 4, 2))
+    world.state.put_group(replace(world.state.groups.named("PodGroup", "ns", "g"), tasks=(("master", 1),)))
+    world.state.put_item(replace(world.pod("ns", "g-0"), declaration=Declaration(task="master")))
+    units = world.units(9)
+    assert stoppage_of(units.unit_of(world.pod("ns", f"g-{number}")) for number in evicted).count == want
+
+
+def _lose_member(world):
+    world.state.remove_item("ns/z-0")
+
+
+def _lose_node(world):
+    world.state.remove_candidate("node/z-0")
+
+
+def _raise_minimum(world):
+    world.state.put_group(replace(world.state.groups.named("PodGroup", "ns", "z"), minimum=4))
+
+
+def _evict_member(_world):
+    return {"in_flight": InFlight(evicting={"ns/z-0"})}
+
+
+@pytest.mark.parametrize("change", [_lose_member, _lose_node, _raise_minimum, _evict_member])
+async def test_the_next_search_notices_that_a_gang_has_broken(change):
+    blocked = pod_json("blocker", on="z-0", priority=9)
+    world = World([*lone("p", 60), *gang("z", 3), blocked, *urgent(1)])
+    assert await outcome(world) == ("p", 1)
+    rules = change(world) or {}
+    assert await outcome(world, **rules) == ("z", 0)
+
+
+async def test_a_composite_is_named_for_its_children():
+    plan = await World([*tree("g", 2, (1, 1), (2, 2)), *urgent(1)]).choose("Pod", "ns", "job")
+    assert [(group.name, size) for group, size in stoppage_of(plan.victims).stopped_groups()] == [("g", 3)]
