@@ -5,4 +5,5 @@
 - `trace`: reads the jobs of a real cluster.
 - `replay`: plays the work on Berth.
 - `models`: plays it on plain schedulers, for comparison.
+- `preemption`: plays it with evictions, on Berth and on a model. `progress` counts the work that they cost.
 """

@@ -14,6 +14,8 @@ from statistics import fmean
 from typing import Final
 
 from benchmarks.waits.models import first_fit, keep_one
+from benchmarks.waits.preemption import preempt_on_berth, preempt_on_model
+from benchmarks.waits.progress import Progress
 from benchmarks.waits.replay import kinds_of, replay
 from benchmarks.waits.trace import TraceError, read_trace
 from benchmarks.waits.work import CASES, HOUR, Job, Starts, Work
@@ -25,6 +27,7 @@ from testkit.chart.values import config_of, has_values
 
 _VALUES: Final = Path(__file__).parents[2] / "examples/helm"
 TRAINING_VALUES: Final = _VALUES / "training.yaml"
+_CHECK_SECONDS_FOR_PODS: Final = 450
 _Scheduler = Callable[[Work], Starts]
 
 
@@ -38,6 +41,8 @@ def main(argv: Sequence[str] | None = None) -> None:
         sys.exit(f"error: {error}")
     for name, works in cases.items():
         _print_table(name, works, _schedulers(works[0], config, arguments.check_every))
+        if not works[0].is_of_runs and len({job.priority for job in works[0].jobs}) > 1:
+            _print_preemption(works, config, arguments.check_every or _CHECK_SECONDS_FOR_PODS)
 
 
 def _parse_arguments(argv: Sequence[str] | None) -> argparse.Namespace:
@@ -83,7 +88,7 @@ def _cases(arguments: argparse.Namespace) -> dict[str, list[Work]]:
 
 def _schedulers(work: Work, own_config: Config | None, check_seconds: int | None) -> dict[str, _Scheduler]:
     # A server checks every 5 s, which would make weeks of work take hours.
-    on_berth = partial(_play_on_berth, check_seconds or (30 if work.is_of_runs else 450))
+    on_berth = partial(_play_on_berth, check_seconds or (30 if work.is_of_runs else _CHECK_SECONDS_FOR_PODS))
     schedulers: dict[str, _Scheduler] = {"first fit": first_fit, "one reservation": keep_one}
     schedulers["Berth's defaults"] = partial(on_berth, Config())
     if own_config is not None:
@@ -132,6 +137,37 @@ def _print_table(name: str, works: Sequence[Work], schedulers: Mapping[str, _Sch
         use = fmean(share_in_use(work, starts) for work, starts in results)
         unstarted = jobs - sum(len(starts) for _work, starts in results)
         print(f"{scheduler:18}", *cells, f"{use:6.1%} {unstarted:10}", flush=True)
+
+
+def _print_preemption(works: Sequence[Work], own_config: Config | None, check_seconds: int) -> None:
+    def on_berth(config: Config, work: Work) -> Progress:
+        return asyncio.run(preempt_on_berth(work, config, check_seconds))
+
+    schedulers: dict[str, Callable[[Work], Progress]] = {
+        "kube's victims": preempt_on_model,
+        "Berth's defaults": partial(on_berth, Config()),
+    }
+    if own_config is not None:
+        schedulers["Berth with CONFIG"] = partial(on_berth, own_config)
+    print("\nWith preemption. Mean (and longest) hours without work. Lost, and held by broken gangs, in GPU-hours:")
+    columns = sorted({_column_of(job, work) for work in works for job in work.jobs})
+    titles = [f"{title:>18}" for _position, title in columns]
+    print(" " * 18, *titles, *(f"{title:>14}" for title in ("evicted Pods", "stopped gangs", "lost", "held")))
+
+    for scheduler, play in schedulers.items():
+        results = [play(work) for work in works]
+        waits = defaultdict(list)
+        for work, result in zip(works, results, strict=True):
+            for job in work.jobs:
+                waits[_column_of(job, work)].append(result.waits[job])
+        totals = [
+            sum(result.evicted_pods for result in results),
+            sum(result.stopped_gangs for result in results),
+            sum(result.lost for result in results) / HOUR,
+            sum(result.held_by_broken for result in results) / HOUR,
+        ]
+        cells = [f"{_format_waits(waits[column], works[0]):>18}" for column in columns]
+        print(f"{scheduler:18}", *cells, *(f"{total:14.0f}" for total in totals), flush=True)
 
 
 def _column_of(job: Job, work: Work) -> tuple[tuple[str, int, int], str]:

@@ -29,7 +29,7 @@ _LONGEST_BACKOFF: Final = 30
 async def replay(work: Work, config: Config, check_seconds: float) -> Starts:
     """Return when Berth starts each job. It checks its reservations every `check_seconds`, and evicts nothing."""
     kinds = kinds_of(config)
-    cluster = _runtime_pods_and_classes(work) if work.is_of_runs else _nodes(work)
+    cluster = _runtime_pods_and_classes(work) if work.is_of_runs else nodes_of(work)
     metrics = new_metrics(kinds, POD_PROFILE)
     harness = await Harness(*cluster, kinds=kinds, metrics=metrics, config=config, queue=config.queue).start()
     harness.service.queueing.work.has_driver = True
@@ -142,7 +142,8 @@ def _runtime_pods_and_classes(work: Work) -> Iterator[Json]:
         yield priority_class(f"p{value}", value)
 
 
-def _nodes(work: Work) -> Iterator[Json]:
+def nodes_of(work: Work) -> Iterator[Json]:
+    """Yield a Node for each host."""
     for number, node_pool in enumerate(work.hosts):
         # The label `dedicated` lets the configuration of the set-up "Dedicated Nodes" use every Node.
         node = node_json(f"n{number:03}", cpu="96", labels={_NODE_POOL: node_pool, "dedicated": "berth"})

@@ -11,7 +11,7 @@ from berth_server.kube.memory.edits import merge_patch
 from testkit.builders import ago
 from testkit.groups.group_objects import RACK, composite, pod_group
 from testkit.objects.devices import device_claim, device_slice, from_template
-from testkit.pods import node_json, pod_json
+from testkit.pods import OURS, node_json, pod_json
 
 GPU = "nvidia.com/gpu"
 HOST = "kubernetes.io/hostname"
@@ -101,6 +101,7 @@ class TrainingJob:
     """The disruption mode."""
     has_service: bool = False
     """Whether a headless Service selects the members, which gives them default spreading."""
+    scheduler: str = OURS
 
     @property
     def uid(self):
@@ -146,7 +147,7 @@ class TrainingJob:
     def _member(self, name, gpus, link):
         tolerations = [{"key": GPU, "operator": "Exists"}]
         spec = {"priority": self.priority, "tolerations": tolerations, **link, **self._rule()}
-        pod = pod_json(name, cpu=str(1 + gpus), labels={"job": self.name}, **spec)
+        pod = pod_json(name, cpu=str(1 + gpus), labels={"job": self.name}, scheduler=self.scheduler, **spec)
         (main,) = pod["spec"]["containers"]
         main["resources"]["requests"]["memory"] = f"{1024 + self.extra_memory}Mi"
         if self.rule == "port":
