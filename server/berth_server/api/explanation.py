@@ -14,7 +14,7 @@ import msgspec
 from berth_server.api.requests import ExistingItem, ItemRef, ReadOptions
 from berth_server.api.results import PendingItem, PlanResult, ReasonCount, Rejection, ScoredCandidate
 from berth_server.api.verdict import PLACED, Verdict, VerdictCode
-from berth_server.objects.advice import REFUSED, Cause, MissingReplicas, Remedy
+from berth_server.objects.advice import REFUSED, Cause, Mention, MissingReplicas, Remedy
 from berth_server.objects.candidate import CandidateRef
 from berth_server.objects.followed import Api
 from berth_server.objects.frozen import Frozen, read_only
@@ -136,6 +136,8 @@ class ExplainResult(Frozen):
     reports: Sequence[Report] = ()
     private_notes: Sequence[str] = ()
     """Those of `notes` that only a caller who may list candidates gets."""
+    mentions: Sequence[Mention] = ()
+    """The items and groups of other namespaces whose titles begin some of the notes."""
 
 
 class ExplainPendingRequest(Frozen):

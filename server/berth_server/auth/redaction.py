@@ -32,6 +32,7 @@ def redact_diagnosis(diagnosis: results.Diagnosis) -> results.Diagnosis:
 def redact_explanation(answer: ExplainResult) -> ExplainResult:
     """Return an explanation with only the reason and the counts."""
     plan = replace(answer.plan, diagnosis=redact_diagnosis(answer.plan.diagnosis), best=())
+    answer = _redact_notes(answer, visible=())
     return replace(
         answer,
         plan=plan,
@@ -153,7 +154,9 @@ class ItemRedactor:
         self._authorizer = authorizer
 
     async def redact_explanation(self, answer: ExplainResult) -> ExplainResult:
-        """Hide the other items in the cause and in the remedies."""
+        """Hide the other items in the notes, the cause and the remedies."""
+        named_namespaces = {other.namespace for other in answer.mentions}
+        answer = _redact_notes(answer, await self._visible_among(named_namespaces))
         cause = await self._redact_cause(answer.cause)
         if not answer.remedies:
             return replace(answer, cause=cause)
@@ -205,6 +208,15 @@ def _redact_awaited(remedies: Sequence[Remedy], visible: Container[str]) -> list
     return redacted
 
 
+def _redact_notes(answer: ExplainResult, visible: Container[str]) -> ExplainResult:
+    """Return an explanation whose notes name other work only in the `visible` namespaces."""
+    notes = answer.notes
+    for other in answer.mentions:
+        if other.namespace not in visible:
+            notes = [note.replace(f"{other.title} ", "Work of another namespace ") for note in notes]
+    return replace(answer, notes=notes, mentions=())
+
+
 def _redact_mentions(cause: Cause, visible: Container[str]) -> Cause:
     """Return a cause that names other items only in the `visible` namespaces."""
     # A fact about another item begins with that item's title, which is replaced.
@@ -223,11 +235,12 @@ def _namespaces_named_in(answer: PreviewResult) -> set[str]:
 def _redact_evictions(answer: PreviewResult, visible: Container[str]) -> PreviewResult:
     """Return a preview that names victims, gangs and budgets only in the `visible` namespaces, and counts all."""
     evictions = answer.evictions
+    stopped_gangs = [gang for gang in evictions.stopped_gangs if gang.namespace in visible]
     shown = replace(
         evictions,
         victims=[victim for victim in evictions.victims if victim.namespace in visible],
         awaited=[victim for victim in evictions.awaited if victim.namespace in visible],
-        stopped_gangs=[gang for gang in evictions.stopped_gangs if gang.namespace in visible],
+        stopped_gangs=stopped_gangs,
         budgets=[budget for budget in evictions.budgets if budget.namespace in visible],
     )
     return replace(answer, evictions=shown)

@@ -135,8 +135,7 @@ class StandingReservations(Alike):
         standings_on_row = [standing for standing in prepared.standings if candidate_uid in standing.kept]
         first_in_line = min(standings_on_row, key=lambda standing: standing.order)
         recipient = first_in_line.title_for(prepared.item.namespace)
-        claim = "a higher priority" if first_in_line.is_early else "waited long"
-        message = f"reserved for {recipient}, which has {claim}"
+        message = f"reserved for {recipient}, which has {first_in_line.claim}"
 
         backfill_seconds = int(min(standing.window for standing in standings_on_row))
         if backfill_seconds:

@@ -8,7 +8,9 @@ from collections.abc import Iterable, Iterator
 
 from berth_server.api import results
 from berth_server.framework.steering import steering_of
+from berth_server.groups.model.assembly import members_below
 from berth_server.objects.clock import SECOND
+from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.selectors import Selector
 from berth_server.objects.timestamps import instant
@@ -30,20 +32,28 @@ def standing_rows(state: ClusterState, namespace: str, selector: Selector) -> It
 
 
 def _has_matching_member(state: ClusterState, standing: Standing, selector: Selector) -> bool:
-    for uid in standing.members:
+    gang = _gang_of_vacated(state, standing)
+    members = standing.members if gang is None else members_below(state, gang)
+    for uid in members:
         member = state.items.get(uid)
         if member is not None and selector.matches(member.labels):
             return True
     return False
 
 
+def _gang_of_vacated(state: ClusterState, standing: Standing) -> Group | None:
+    """The record of a vacated place has only the name of its gang, but neither its UID nor its members."""
+    return state.groups.named(standing.kind, standing.namespace, standing.name) if standing.is_vacated else None
+
+
 def _row_of_candidate(state: ClusterState, standing: Standing, candidate_uid: str) -> results.ReservationInfo:
+    recipient = _gang_of_vacated(state, standing) or standing
     return results.ReservationInfo(
         id="",
         kind=standing.kind,
         namespace=standing.namespace,
         name=standing.name,
-        uid=standing.uid,
+        uid=recipient.uid,
         candidate=state.candidates[candidate_uid].ref,
         requests=dict(standing.kept[candidate_uid]),
         state=results.ReservationState.STANDING,

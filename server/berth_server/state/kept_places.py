@@ -134,6 +134,13 @@ class Standing(Frozen):
         return f"{self.kind} {self.namespace}/{self.name}"
 
     @property
+    def claim(self) -> str:
+        """Why the capacity is kept, as the end of a sentence that begins "the recipient has"."""
+        if self.is_vacated:
+            return "a lost member to replace"
+        return "a higher priority" if self.is_early else "waited long"
+
+    @property
     def steers(self) -> bool:
         """Whether the items that this reservation does not block should use its capacity last.
 

@@ -7,10 +7,10 @@ import pytest
 
 import berth
 from berth import whatif
+from berth.cli.wording import preemption_text
 from berth.v1 import preemption_pb2 as pb
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 from berth.v1.simulation_pb2 import SimulateRequest, SimulateResponse
-from berth.cli.wording import preemption_text
 from berth_server.auth.authorizing_inspection import AuthorizingInspection
 from berth_server.config.file import PreemptionConfig
 from berth_server.framework.kinds import Kinds

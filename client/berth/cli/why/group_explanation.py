@@ -65,12 +65,14 @@ class _PlanAdvice:
     json_fields: dict[str, Any] = field(default_factory=dict)
     verdict: Verdict | None = None
     """Set if the group's own scheduler does not try it. The plan, which follows Berth's rules, is then not shown."""
+    replaces_plan: bool = False
+    """Whether the plan would mislead, because this process does not know the capacity that the leader keeps."""
 
 
 def _assemble_lines(
     plan_lines: Iterable[str], advice: _PlanAdvice, preview: PreviewPreemptionResponse | None
 ) -> list[str]:
-    if advice.verdict is not None:
+    if advice.verdict is not None or advice.replaces_plan:
         return [*advice.before, *advice.after, *advice.footer]
     return [*advice.before, *plan_lines, *advice.after, *preview_lines(preview), *advice.footer]
 
@@ -186,6 +188,8 @@ def _advice_in_answer(answer: ExplainResponse, member: Item) -> _PlanAdvice:
     after += item_text.advice(answer, namespace_of_item(member), "The group")
     footer = [*map(as_line, answer.notes), *status_text.status_lines(answer)]
     after += item_text.caveats_of_scheduler(answer)
+    if answer.reason == "ReservedForWaiting" and answer.plan.HasField("fits"):
+        return _PlanAdvice(before or [answer.message], after, footer, replaces_plan=True)
     verdict = None
     if answer.cause.reason == "HeldByKubeScheduler":
         verdict = Verdict(code=VERDICT_CODE_INELIGIBLE, reason=answer.cause.reason, message=answer.cause.message)

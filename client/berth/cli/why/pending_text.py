@@ -312,7 +312,8 @@ def example_advice(cause: "pb.PendingCause", preemption: Sequence[str]) -> Itera
         shows_caveats = False
 
     yield from preemption
-    if cause.kind == "Run" and example.phase in ("Pending", "Scheduled"):
+    is_waiting_run = cause.kind == "Run" and example.phase in ("Pending", "Scheduled")
+    if is_waiting_run or example.cause.reason == "ReservedForWaiting":
         yield from example.notes  # such as its priority, and what it waits behind
     if shows_caveats:
         yield from map(caveat, example.plan.diagnosis.caveats)

@@ -3,7 +3,8 @@
 The `assembly` module builds these values, after it has validated the tree and selected the members that can be placed.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from dataclasses import replace
 
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
@@ -72,3 +73,10 @@ def seats(tree: Tree) -> list[str]:
 def pending_members(tree: Tree) -> list[Item]:
     """Return the members of a tree that are to be placed, in order."""
     return [item for leaf in leaves(tree) for item in leaf.pending]
+
+
+def map_pending_members(tree: Tree, change: Callable[[Item], Item]) -> Tree:
+    """Return the tree with a change applied to each pending member."""
+    if isinstance(tree, Leaf):
+        return replace(tree, pending=tuple(map(change, tree.pending)))
+    return replace(tree, children=tuple(map_pending_members(child, change) for child in tree.children))

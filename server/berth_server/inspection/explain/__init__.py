@@ -14,6 +14,7 @@ In reading order:
 - `causes`: finds that cause.
 - `kube_scheduler`: the causes and caveats that follow from the rules of kube-scheduler.
 - `reserved`: the causes that kubectl cannot show, which are reservations and nominations.
+- `kept_room`: who keeps free capacity from an item.
 - `advisor`: looks for a deeper cause, and adds the remedies.
 - `expected_start`: estimates from declared run times when an item will start.
 - `stalled`: finds workloads whose Pods were never created, and pending resizes.

@@ -35,7 +35,9 @@ from berth_server.framework.contracts import FEASIBLE, Codes, CustomPluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import AlreadyAssigned, Fate, Ineligible, IneligibleReason, Invalid
 from berth_server.framework.kind import Kind
+from berth_server.framework.standing import REASON as RESERVED_FOR_WAITING
 from berth_server.inspection.advice import stalls, unready
+from berth_server.inspection.explain.kept_room import REPORTED_AS_KEPT, is_reported_as_kept
 from berth_server.inspection.explain.kube_scheduler import (
     GroupDifferences,
     caveats_of_pod,
@@ -515,6 +517,8 @@ class FittingCauseFinder:
             cause = stalls.cause_without_listed_nodes(item, evaluation.cycle.view)
             return WaitCause((cause.reason,), cause.summary, verdict=verdict, cause=cause)
 
+        if self._queue_source is not QueueSource.OWN and is_reported_as_kept(item):
+            return WaitCause((RESERVED_FOR_WAITING,), REPORTED_AS_KEPT, verdict=verdict).with_clause(REPORTED_AS_KEPT)
         if isinstance(ineligibility, Ineligible):
             return _cause_of_ineligible(item, ineligibility, verdict)
         if unjudged_verdict is not None:

@@ -28,6 +28,14 @@ from berth_server.framework.steering import ranking
 from berth_server.groups.model.assembly import refusal_of
 from berth_server.inspection.explain.causes import CauseFinder
 from berth_server.inspection.explain.expected_start import expected_start
+from berth_server.inspection.explain.kept_room import (
+    HOW_TO_ASK,
+    REPORTED_AS_KEPT,
+    keepers_of_item,
+    keepers_of_tree,
+    mentions_of_keepers,
+    notes_on_keepers,
+)
 from berth_server.inspection.explain.queue_view import QueueView
 from berth_server.inspection.explain.reason import ItemStatus, ReasonText, reason_of, reason_of_fitting
 from berth_server.inspection.explain.reserved import RESERVED_FOR_ANOTHER
@@ -45,6 +53,7 @@ from berth_server.placement.cycle.dry_run import build_plan_result, dry_run
 from berth_server.placement.cycle.evaluation import RESERVED, Evaluation
 from berth_server.placement.cycle.left_to_callers import is_left_to_caller
 from berth_server.placement.cycle.rows import best_rows, candidate_at, rejection_at, with_details
+from berth_server.state.kept_places import Standing
 from berth_server.state.reservations import Reservations
 
 
@@ -112,14 +121,33 @@ class Explainer:
             notes=[] if has_other_scheduler else self._notes(evaluation, plan, wait_cause.cause, now),
         )
 
+        keepers = []
         if isinstance(plan.result, Unschedulable):
+            keepers = keepers_of_item(self._reader, cycle)
             nearest = _describe_nearest(evaluation.kind, cycle, wait_cause.nearest_row, now)
             on_pool = list(self._run_notes.on_pool(evaluation))
             answer = replace(answer, nearest=nearest, notes=[*on_pool, *answer.notes], private_notes=on_pool)
         if _waits_only_for_a_candidate(plan, status):
             start = await expected_start(self._reader, cycle, now, queued=is_stored)
             answer = replace(answer, expected_start=start)
+        answer = await self._with_kept_room(ExplainedItem(item, wait_cause, answer), request, keepers)
         return ExplainedItem(item, wait_cause, answer)
+
+    async def _with_kept_room(
+        self, explained: ExplainedItem, request: ExplainRequest, keepers_of_own_place: list[Standing]
+    ) -> ExplainResult:
+        """Return the answer with notes on the standing reservations that are in the way of the item, or of its tree."""
+        item, wait, answer = explained
+        if wait.summary == REPORTED_AS_KEPT:
+            message = f"{item.title} waits: {REPORTED_AS_KEPT}."
+            return replace(answer, reason=wait.reasons[0], message=message, notes=[HOW_TO_ASK, *answer.notes])
+        if not wait.unschedulable:
+            return answer
+        keepers = keepers_of_own_place
+        if isinstance(request.item, ExistingItem) and item.group and not wait.is_surplus:
+            keepers = await keepers_of_tree(self._reader, item, request.read.profile) or keepers
+        notes = [*notes_on_keepers(keepers), *answer.notes]
+        return replace(answer, notes=notes, mentions=mentions_of_keepers(keepers, item.namespace))
 
     async def _locate(self, request: ExplainRequest, causes: CauseFinder) -> tuple[Item, QueuePlace | None]:
         """Return the item and its position in the queue. This does all the slow work that precedes the evaluation."""

@@ -17,6 +17,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree, members_below
 from berth_server.inspection.advice import stalls
+from berth_server.inspection.explain.kept_room import cause_of_vacated_place
 from berth_server.inspection.hints import candidate_kept_for_nominees
 from berth_server.kinds.pod.model.objects import POD
 from berth_server.kinds.pod.model.spec import needs_of
@@ -34,8 +35,9 @@ RESERVED_FOR_ANOTHER: Final = "ReservedForAnother"
 
 
 def cause_of_kept_capacity(reader: Reader, reservations: Reservations, cycle: Cycle) -> Cause | None:
-    """Return the cause of an item that would fit but for unsent reservations, or but for nominations."""
-    return _cause_of_reservations(reader, reservations, cycle) or _cause_of_nominations(reader, cycle)
+    """Return the cause of an item that would fit but for unsent reservations, nominations or a vacated place."""
+    cause = _cause_of_reservations(reader, reservations, cycle) or _cause_of_nominations(reader, cycle)
+    return cause or cause_of_vacated_place(reader, cycle)
 
 
 def _cause_of_reservations(reader: Reader, reservations: Reservations, cycle: Cycle) -> Cause | None:

@@ -31,6 +31,7 @@ from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.quantity import MAX_UNITS
 from berth_server.placement.groups.trees import Trees
+from berth_server.state.kept_places import Standing
 from berth_server.state.wanted import requested_amounts
 
 if TYPE_CHECKING:
@@ -215,11 +216,17 @@ class _Queue:
         return not any(code and plugin.ROW_LOCAL for (plugin, _offset, _prepared), code in verdicts)
 
     async def try_all(self) -> list[Placed]:
-        """Place what fits without a further Node. That is the only try of the unsuited work."""
+        """Place what fits without a further Node. Only this tries the unsuited work."""
+        standings = self._fork.kept_places.standings
         placed = await self._place(await self._prover.pause.filtered(self.waiting, self._pool_has_room))
-        self.waiting = [work for work in self.waiting if work.entry.uid not in self._unsuited_uids]
+        if not standings:  # no capacity will be freed on the old Nodes
+            self.waiting = [work for work in self.waiting if work.entry.uid not in self._unsuited_uids]
         await self._remove(placed)
-        return placed
+        return [*placed, *await self.try_all()] if self._has_freed_room_of(standings) else placed
+
+    def _has_freed_room_of(self, standings: Sequence[Standing]) -> bool:
+        """Whether a recipient has started. What was kept for it on other Nodes is then free for all waiting work."""
+        return len(self._fork.kept_places.standings) < len(standings)
 
     async def try_with(self, node: Candidate) -> list[Placed]:
         """Let a Node arrive, and place what fits then."""
@@ -228,6 +235,7 @@ class _Queue:
         self._rejected_templates.clear()
         self._room_by_requests.clear()
 
+        standings = self._fork.kept_places.standings
         placed: list[Placed] = []
         batch: list[WaitingWork] = []  # Pods that the Node has room for together, and so need only one evaluation
         free = self._free_on(node)
@@ -235,6 +243,8 @@ class _Queue:
             if batch and (batch[-1].tree or not _has_room(free, work)):
                 placed += await self._place(batch)
                 batch = []
+                if self._has_freed_room_of(standings):
+                    break
                 free = self._free_on(node)
             if _has_room(free, work) and self._is_worth_trying(work):
                 batch.append(work)
@@ -242,9 +252,11 @@ class _Queue:
                 free = {resource: amount - requests.get(resource, 0) for resource, amount in free.items()}
         placed += await self._place(batch)
         await self._remove(placed)
-        return placed
+        return [*placed, *await self.try_all()] if self._has_freed_room_of(standings) else placed
 
     def _is_worth_trying(self, work: WaitingWork) -> bool:
+        if work.entry.uid in self._unsuited_uids:
+            return False
         if work.tree:
             return self._pool_has_room(work)
         return work.members[0].template not in self._rejected_templates

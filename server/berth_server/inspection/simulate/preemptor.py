@@ -34,7 +34,7 @@ from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.algorithm.filling import Explain
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Outcome, OutcomeCode, Placed
-from berth_server.groups.model.tree import Leaf, Tree, leaves
+from berth_server.groups.model.tree import Tree, leaves, map_pending_members
 from berth_server.inspection.simulate.limits import SimulationLimits
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
@@ -153,7 +153,7 @@ class Preemptor:
         def nominate(member: Item) -> Item:
             return replace(member, nominated=name_by_uid.get(member.uid, ""))
 
-        return _map_pending_members(tree, nominate)
+        return map_pending_members(tree, nominate)
 
     def with_preemptions(self, result: StepResult, snapshot: SnapshotInfo) -> StepResult:
         """Add the preemptions of a step to its result, if it needed any."""
@@ -211,9 +211,3 @@ def _evictions_may_help(tree: Tree, outcome: Outcome) -> bool:
         return False
     pending_count = sum(len(leaf.pending) for leaf in leaves(tree))
     return len(outcome.placed) != pending_count
-
-
-def _map_pending_members(tree: Tree, change: Callable[[Item], Item]) -> Tree:
-    if isinstance(tree, Leaf):
-        return replace(tree, pending=tuple(map(change, tree.pending)))
-    return replace(tree, children=tuple(_map_pending_members(child, change) for child in tree.children))

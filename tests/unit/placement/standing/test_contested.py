@@ -2,6 +2,8 @@
 
 import pytest
 
+from berth_server.api.explanation import ExplainRequest
+from berth_server.api.paging import ListQuery
 from berth_server.api.requests import ExistingItem, PlanRequest
 from berth_server.config.file import Config, PreemptionConfig, QueueConfig
 from testkit.builders import ago
@@ -221,6 +223,18 @@ async def test_a_vacated_place_is_not_kept_for_long(happen, seconds):
     await happen(h)
     await after(h, seconds=seconds)
     assert "b1" in {node_of(h, f"small{n}") for n in range(3)}
+
+
+async def test_a_vacated_place_is_shown_as_such():
+    h = await gathering()
+    await h.delete("Pod", "g-b1")
+    await after(h, pod_json("late", priority=EQUAL, nodeSelector={HOST: "b1"}))
+    answer = await h.inspector.explain(ExplainRequest(ExistingItem("Pod", "ns", "late")))
+    assert answer.cause.message == "a free place is kept for a running gang that has lost a member"
+    assert "PodGroup ns/g keeps free capacity, because it has a lost member to replace." in answer.notes
+    assert "reserved for PodGroup ns/g, which has a lost member to replace" in str(answer.plan.diagnosis)
+    rows = (await h.inspector.list_reservations(ListQuery(namespace="ns", page_size=10))).rows
+    assert [(row.candidate.name, row.uid) for row in rows if row.name == "g"] == [("b1", "PodGroup/ns/g")]
 
 
 def set_minimum(h, count):

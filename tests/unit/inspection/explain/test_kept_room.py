@@ -1,0 +1,121 @@
+"""`why` for work that waits behind a standing reservation."""
+
+import asyncio
+import json
+
+import pytest
+
+from berth_server.api.explanation import ExplainRequest
+from berth_server.api.requests import ExistingItem
+from berth_server.auth.authorizing_inspection import AuthorizingInspection
+from berth_server.config.file import QueueConfig
+from testkit.builders import ago, run
+from testkit.cli import berth
+from testkit.groups.group_objects import RACK, pod_group, stage
+from testkit.groups.members import KINDS
+from testkit.pods import node_json, pod_json
+
+RUNS, PODS = KINDS
+NAMED = "PodGroup ns/large keeps free capacity, because it has waited long."
+PASSES = "Work of a higher priority than 0 may use that capacity."
+any_kind = pytest.mark.parametrize("members", KINDS, ids=lambda members: members.kind)
+any_shape = pytest.mark.parametrize(
+    ("size", "key", "elsewhere"),
+    [
+        pytest.param(1, "", 0, id="alone"),
+        pytest.param(2, "", 0, id="a gang"),
+        pytest.param(2, RACK, 1, id="a gang in a rack, whose member fits alone"),
+    ],
+)
+
+
+def work(members, name, size, *, key="", on=""):
+    if size == 1 and members is PODS:
+        return [pod_json(f"{name}0", on=on)]
+    if size == 1:
+        return [run(f"{name}0")]
+    return [pod_group(name, size, key=key), *(members.member(f"{name}{at}", name, on=on) for at in range(size))]
+
+
+def half_free(members, elsewhere=0):
+    """A gang of 4 waits for a candidate of 4 with 2 in use."""
+    places = [*members.place("n", 4, rack="a"), *(members.place("o", elsewhere, rack="b") if elsewhere else ())]
+    return [*places, *work(members, "old", 2, on="n"), *work(members, "large", 4, key=RACK)]
+
+
+async def behind(cluster, later):
+    harness = await stage(*cluster)
+    await harness.drive()
+    await harness.service.standing.check(QueueConfig(reserve_after=30.0))
+    for thing in later:
+        thing["metadata"]["creationTimestamp"] = ago(0)
+        harness.put(thing)
+    harness.pump()
+    await harness.drive()
+    await harness.advance(6)
+    return harness
+
+
+def why(inspection, kind="Pod", name="small0"):
+    return inspection.explain(ExplainRequest(ExistingItem(kind, "ns", name)))
+
+
+@any_kind
+@any_shape
+async def test_the_keeper_is_named_and_one_more_candidate_starts_both(members, size, key, elsewhere):
+    harness = await behind(half_free(members, elsewhere), work(members, "small", size, key=key))
+    answer = await why(harness.inspector, members.kind)
+    assert answer.notes[:2] == [NAMED, PASSES]
+    assert [remedy.added for remedy in answer.remedies if remedy.added] == [1]
+    assert NAMED not in (await why(harness.inspector, members.kind, "large0")).notes
+
+
+async def test_no_keeper_is_blamed_for_a_pod_that_would_not_fit_anyway():
+    harness = await behind(half_free(PODS), [pod_json("small0", cpu="3")])
+    assert not (await why(harness.inspector)).notes
+
+
+class Denies:
+    """An authorizer that allows all but one resource."""
+
+    def __init__(self, resource):
+        self._resource = resource
+
+    async def check(self, _right):
+        pass
+
+    async def allows(self, right):
+        return right.resource != self._resource
+
+
+@pytest.mark.parametrize(
+    ("denied", "want"),
+    [("", "Pod other/secret"), ("items", "Work of another namespace"), ("candidates", "Work of another namespace")],
+)
+async def test_a_keeper_of_another_namespace_is_named_to_those_who_may_see_it(denied, want):
+    large = pod_json("secret", cpu="4", namespace="other")
+    harness = await behind([node_json("n", cpu="4"), pod_json("old", on="n"), large], [pod_json("small0")])
+    answer = await why(AuthorizingInspection(harness.inspector, Denies(denied)))
+    assert answer.notes == [f"{want} keeps free capacity, because it has waited long.", PASSES]
+    assert ("secret" in str(answer)) == (not denied)
+
+
+@pytest.mark.costly
+@any_kind
+@any_shape
+def test_without_a_server_the_status_shows_that_room_is_kept(members, size, key, elsewhere, tmp_path):
+    cluster = half_free(members, elsewhere)
+    later = work(members, "small", size, key=key)
+
+    async def rejected():
+        harness = await behind(cluster, later)
+        return [harness.api.get(harness.ref(each["kind"], each["metadata"]["name"])) for each in later]
+
+    path = tmp_path / "cluster.json"
+    path.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": [*cluster, *asyncio.run(rejected())]}))
+    subjects = [f"{members.kind.lower()}/small0", *(["group/small"] if size > 1 else [])]
+    for subject in subjects:
+        output = berth("why", subject, "-n", "ns", "--cluster", str(path)).output
+        assert "the free capacity is kept for other work" in output
+        assert "berth why --server" in output
+        assert "fits" not in output
