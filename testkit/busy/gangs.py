@@ -199,7 +199,7 @@ class World:
             assert not (is_resting and fits(job, self.room_for(job))), f"IDLE at {self.now}: {job} fits"
 
     async def pass_a_pod(self):
-        attempts = self.counts["attempts of gangs"]
+        before = self.attempts.copy()
         is_quiet = not any(map(self.is_preempting, self.jobs.members))
         self.counts["quiet passes"] += is_quiet
         for name in ("first", "second"):
@@ -208,7 +208,9 @@ class World:
             assert self.harness.get(name)["spec"].get("nodeName"), f"IDLE at {self.now}: a Pod without GPUs"
             await self.harness.delete("Pod", name)
             await self.drive()
-        wasted = self.counts["attempts of gangs"] - attempts
+        # The attempt of a gang that awaits a replacement evaluates nothing.
+        complete = (job for job, members in self.jobs.members.items() if len(members) == len(job.gpus))
+        wasted = sum(self.attempts[job.uid] - before[job.uid] for job in complete)
         assert not (is_quiet and wasted), f"COST at {self.now}: {wasted} attempts"
 
     def free(self, without=()):

@@ -11,6 +11,7 @@ place is kept until the replacement is tried, for at most `reserveAfter`.
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
+from itertools import chain
 from typing import Final
 
 from berth_server.groups.algorithm.context import Pause
@@ -20,7 +21,7 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.rank import rank_of
 from berth_server.groups.model.relatives import leaf_of_member, top_of
 from berth_server.groups.model.seats import counted_seat
-from berth_server.groups.model.tree import seats
+from berth_server.groups.model.tree import Tree, leaves, seats
 from berth_server.kinds.pod.model.neighbours import is_autoscaled
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.preemption import blocking_keys
@@ -117,14 +118,13 @@ class ContestedPlaces:
         return self._give_way(ready.tree.uid, ready)
 
     def _give_way(self, uid: str, ready: ReadyTree | None) -> bool:
-        gang = self._queue.entry(uid)
-        needed: frozenset[str] = frozenset()
-        if ready and gang and gang.rank is not Rank.FRESH and self._state.groups.get(uid):
-            needed = frozenset(member.uid for member in needed_members(ready.tree))
+        needed = _replacements_in(ready.tree) if ready else None
         has_more = False
         for standing in self._kept_places.standings:
-            members = needed if needed and gang and self._gives_way(standing, gang) else frozenset()
+            members = needed if needed and self._gives_way(standing, uid) else frozenset()
             before = standing.gives_way_to.get(uid, frozenset())
+            if ready and ready.runs:
+                members |= before & set(chain.from_iterable(ready.runs))  # each Job of the group is tried by itself
             if members != before:
                 gangs = {gang: each for gang, each in {**standing.gives_way_to, uid: members}.items() if each}
                 self._state.put_related(replace(standing, gives_way_to=gangs).related)
@@ -134,14 +134,17 @@ class ContestedPlaces:
             self._ingest.flush_events()
         return has_more
 
-    def _gives_way(self, standing: Standing, gang: QueueEntry) -> bool:
-        is_in_the_way = standing.blocks(gang.priority) and not set(standing.pools).isdisjoint(gang.all_pools)
-        if not is_in_the_way or standing.is_vacated or standing.uid == gang.uid:
+    def _gives_way(self, standing: Standing, uid: str) -> bool:
+        gang = self._queue.entry(uid)
+        root = self._state.groups.get(uid)
+        if gang is None or root is None or standing.is_vacated or standing.uid == uid:
             return False
-        placed = list(self._placed_members(self._state.groups.by_uid(gang.uid)))
+        if not standing.blocks(gang.priority) or set(standing.pools).isdisjoint(gang.all_pools):
+            return False
+        placed = list(self._placed_members(root))
         # Such a gang has won its places already, and its binds were interrupted.
         is_half_bound = all(self._reader.kind(each.item).eligibility.is_unstarted(each.item) for each in placed)
-        if self.is_broken(gang.uid) and (standing.priority == gang.priority or is_half_bound):
+        if self.is_broken(uid) and (standing.priority == gang.priority or is_half_bound):
             return True
         return self._waits_for(standing, placed)
 
@@ -165,10 +168,10 @@ class ContestedPlaces:
         if progress is None or progress.plan.is_blocker is None:
             return False
         blockers = [member for member in placed if progress.plan.is_blocker(member.item)]
-        seats = {member.candidate for member in blockers}
+        taken = {member.candidate for member in blockers}
         examples = [alike[0] for alike in classify_by_spec([each.item for each in progress.plan.members])]
         keys = {key for member in blockers for example in examples for key in blocking_keys(member.item, example)}
-        return not seats.isdisjoint(needed) or not self._domains(seats, keys).isdisjoint(self._domains(needed, keys))
+        return not taken.isdisjoint(needed) or not self._domains(taken, keys).isdisjoint(self._domains(needed, keys))
 
     def _domains(self, uids: Iterable[str], keys: set[str]) -> set[tuple[str, str]]:
         labels = (self._state.candidates[uid].labels or {} for uid in uids)
@@ -239,3 +242,9 @@ class ContestedPlaces:
         if vacated := self._kept_places.standing(uid + _VACATED):
             self._state.remove_related(vacated.related.key)
             self._ingest.flush_events()
+
+
+def _replacements_in(tree: Tree) -> frozenset[str]:
+    """A further Job of a running group lacks its whole minimum, and replaces nothing."""
+    has_begun = any(leaf.seats and leaf.needed < leaf.minimum for leaf in leaves(tree))
+    return frozenset(member.uid for member in needed_members(tree) if has_begun)

@@ -27,11 +27,7 @@ _TRIES_TO_PLAN: Final = 2
 class StandingCreator:
     """Makes new standing reservations for the entries that wait for capacity.
 
-    The hard form of a reservation blocks other items. It needs a plan: the candidates on which the whole recipient is
-    expected to fit soonest. The soft form only steers other items away, so it is enough that some members of the gang
-    fit right now. Planning is costly, so each check tries only a few entries.
-
-    A try has three possible results:
+    Planning is costly, so each check tries only a few entries. A try has three possible results:
 
     - The reservation is made.
     - The entry cannot have one, for example because it would not fit even on empty candidates. It is passed over for a

@@ -4,11 +4,8 @@ Each check updates a reservation's expected start, or gives the reservation up a
 Every REVIEW_SECONDS the check also plans again, and moves the reservation if other candidates are better. For example,
 the kept Node still runs a long Job, while another Node has become almost empty.
 
-Any `await` here may pause, and the reservation may end meanwhile because its recipient is placed.
-
-A reservation has two parts: its `Standing` in the state, which the filters read, and its `StandingProgress`, which has
-the plan and the timing. A new reservation of the same recipient gets a new progress object. So after a pause, the
-identity of that object tells whether the reservation is still the same.
+Any `await` here may pause, and the reservation may end meanwhile. A new reservation of the same recipient gets a new
+`StandingProgress`, so the identity of that object tells whether the reservation is still the same.
 """
 
 from collections.abc import Sequence

@@ -1,13 +1,8 @@
-"""Stores, updates and removes standing reservations, and counts those changes in a metric.
+"""Stores, updates and removes standing reservations, and counts the changes of the hard ones in a metric.
 
 A reservation has two parts. The state has its `Standing`, which the filters read. This module has its
 `StandingProgress`, which decides when the reservation moves or is given up. The state ends a `Standing` by itself when
 a member is placed or deleted, and `forget_ended` then drops the other part.
-
-The metric counts hard reservations.
-
-A reservation that makes no progress for too long is given up. The next check counts that time from `counted_until`. For
-the hard form, `Patience` sums the time for each candidate, over all recipients of a priority.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Decides which entries of the queue may get a standing reservation now, and which candidates they may keep.
 
-The hard form of a reservation blocks other items, and is for any entry that has waited for `reserveAfter`. The soft
-form only steers other items away, and is for gangs, and for entries whose start needs the Pod of a service to go.
 Earlier failures count against an entry, separately for each form:
 
 - An entry that could not get a reservation is passed over for a while.

@@ -6,7 +6,9 @@ from berth_server.api.explanation import ExplainRequest
 from berth_server.api.paging import ListQuery
 from berth_server.api.requests import ExistingItem, PlanRequest
 from berth_server.config.file import Config, PreemptionConfig, QueueConfig
+from berth_server.kube.memory.edits import merge_patch
 from testkit.builders import ago
+from testkit.groups.gang_owners import job_json, pods_of
 from testkit.groups.group_objects import member_pod, pod_group
 from testkit.groups.training import HOST, REQUIRED
 from testkit.pods import node_json, node_of, pod_json
@@ -190,6 +192,24 @@ async def test_a_replacement_may_evict_on_kept_room():
     await after(h, replacement(), seconds=30)
     await h.terminate("on-a1")
     assert (node_of(h, "new"), kept(h)) == ("a1", "a1 a2")
+
+
+@pytest.mark.parametrize(
+    ("lacks", "want"),
+    [pytest.param((1, 1), 2, id="both have lost a Pod"), pytest.param((0, 2), 0, id="the second is new")],
+)
+async def test_each_job_of_one_group_is_a_gang_of_its_own(lacks, want):
+    fields = {"minimum": 2, "way": None, "priority": EQUAL}
+    jobs = list(zip("xy", lacks, strict=True))
+    placed = [pod for job, count in jobs for pod in pods_of(job, 2 - count, on="b1", **fields)]
+    pending = [pod for job, count in jobs for pod in pods_of(job, count, **fields)]
+    owners = {"metadata": {"ownerReferences": [{"kind": "CronJob", "name": "c", "uid": "c", "controller": True}]}}
+    placed += [merge_patch(job_json(name, 2, 2, None, age=age), owners) for name, age in (("x", 900), ("y", 300))]
+    h = await cluster("a1 b1", busy("a1", cpu="2"), pod_group(priority=EQUAL), *placed, *waiting(4), cpu="2")
+    await after(h, *pending, seconds=10)
+    await h.delete("Pod", "on-a1")
+    await after(h, seconds=20)
+    assert [node_of(h, pod["metadata"]["name"]) for pod in pending].count("a1") == want
 
 
 async def test_a_gang_that_was_half_bound_passes_any_priority():
