@@ -492,11 +492,22 @@ class BlockingCalls(ABC):
         )
 
     def list_runtimes(
-        self, *, namespace: str = "", names: Sequence[str] = (), page_size: int = 0, page_token: str = ""
+        self,
+        *,
+        namespace: str = "",
+        names: Sequence[str] = (),
+        page_size: int = 0,
+        page_token: str = "",
+        include_pods: bool = False,
     ) -> inspection_pb.ListRuntimesResponse:
         """List one page of the pools of Runtime Pods, with their use and backlog. An empty filter selects all."""
         return self.ask(
-            Client.list_runtimes, namespace=namespace, names=names, page_size=page_size, page_token=page_token
+            Client.list_runtimes,
+            namespace=namespace,
+            names=names,
+            page_size=page_size,
+            page_token=page_token,
+            include_pods=include_pods,
         )
 
     def list_reservations(

@@ -1520,7 +1520,9 @@ type ListRuntimesRequest struct {
 	// Rows per page. Defaults to 100; at most 1000.
 	PageSize int32 `protobuf:"varint,3,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The `next_page_token` of the previous page, or empty for the first page.
-	PageToken     string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	// Also return `pod_uses`. Only the leader then answers, because no other replica knows the reservations.
+	IncludePods   bool `protobuf:"varint,5,opt,name=include_pods,json=includePods,proto3" json:"include_pods,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1583,6 +1585,13 @@ func (x *ListRuntimesRequest) GetPageToken() string {
 	return ""
 }
 
+func (x *ListRuntimesRequest) GetIncludePods() bool {
+	if x != nil {
+		return x.IncludePods
+	}
+	return false
+}
+
 // One pool: the Runtime Pods of a runtime in a namespace, and the Runs that name that runtime.
 type RuntimeSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1602,7 +1611,9 @@ type RuntimeSummary struct {
 	// caller who may not list items.
 	Shares []*RuntimeShare `protobuf:"bytes,7,rep,name=shares,proto3" json:"shares,omitempty"`
 	// The number of teams, including those that are left out.
-	ShareCount    int32 `protobuf:"varint,8,opt,name=share_count,json=shareCount,proto3" json:"share_count,omitempty"`
+	ShareCount int32 `protobuf:"varint,8,opt,name=share_count,json=shareCount,proto3" json:"share_count,omitempty"`
+	// The Runtime Pods, by name. Set only with `include_pods`.
+	PodUses       []*RuntimePodUse `protobuf:"bytes,9,rep,name=pod_uses,json=podUses,proto3" json:"pod_uses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1693,6 +1704,95 @@ func (x *RuntimeSummary) GetShareCount() int32 {
 	return 0
 }
 
+func (x *RuntimeSummary) GetPodUses() []*RuntimePodUse {
+	if x != nil {
+		return x.PodUses
+	}
+	return nil
+}
+
+// What an autoscaler must know about a Runtime Pod before it removes the Pod.
+type RuntimePodUse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The Pod's name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// As in CandidateSummary.
+	Available bool `protobuf:"varint,2,opt,name=available,proto3" json:"available,omitempty"`
+	// The `reason` or `state` of CandidateSummary. Drained means that the Pod has no Run, and takes none.
+	State string `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
+	// The number of Runs that are assigned or reserved there.
+	Runs int32 `protobuf:"varint,4,opt,name=runs,proto3" json:"runs,omitempty"`
+	// True if the Pod has a function, a session or a workspace, so that a drain alone would not empty it.
+	HasLastingWork bool `protobuf:"varint,5,opt,name=has_lasting_work,json=hasLastingWork,proto3" json:"has_lasting_work,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *RuntimePodUse) Reset() {
+	*x = RuntimePodUse{}
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RuntimePodUse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RuntimePodUse) ProtoMessage() {}
+
+func (x *RuntimePodUse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RuntimePodUse.ProtoReflect.Descriptor instead.
+func (*RuntimePodUse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *RuntimePodUse) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RuntimePodUse) GetAvailable() bool {
+	if x != nil {
+		return x.Available
+	}
+	return false
+}
+
+func (x *RuntimePodUse) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *RuntimePodUse) GetRuns() int32 {
+	if x != nil {
+		return x.Runs
+	}
+	return 0
+}
+
+func (x *RuntimePodUse) GetHasLastingWork() bool {
+	if x != nil {
+		return x.HasLastingWork
+	}
+	return false
+}
+
 // The Pending Runs of a pool, without those that are reserved or in a retry delay.
 type RuntimeBacklog struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1708,14 +1808,16 @@ type RuntimeBacklog struct {
 	PodCapacity map[string]int64 `protobuf:"bytes,5,rep,name=pod_capacity,json=podCapacity,proto3" json:"pod_capacity,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// The Runs that no further Pod would help, counted by reason, such as WorkspaceLost. Those that wait for
 	// a slot on the Pod of their workspace or affinity are in `waiting` too.
-	Blocked       map[string]int32 `protobuf:"bytes,6,rep,name=blocked,proto3" json:"blocked,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Blocked map[string]int32 `protobuf:"bytes,6,rep,name=blocked,proto3" json:"blocked,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// How many of the lacking Pods an autoscaler can add to the available ones now, without overshooting.
+	PodsToAdd     int32 `protobuf:"varint,7,opt,name=pods_to_add,json=podsToAdd,proto3" json:"pods_to_add,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RuntimeBacklog) Reset() {
 	*x = RuntimeBacklog{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[15]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1727,7 +1829,7 @@ func (x *RuntimeBacklog) String() string {
 func (*RuntimeBacklog) ProtoMessage() {}
 
 func (x *RuntimeBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[15]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1740,7 +1842,7 @@ func (x *RuntimeBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuntimeBacklog.ProtoReflect.Descriptor instead.
 func (*RuntimeBacklog) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RuntimeBacklog) GetWaiting() int32 {
@@ -1785,6 +1887,13 @@ func (x *RuntimeBacklog) GetBlocked() map[string]int32 {
 	return nil
 }
 
+func (x *RuntimeBacklog) GetPodsToAdd() int32 {
+	if x != nil {
+		return x.PodsToAdd
+	}
+	return 0
+}
+
 // What one team has and awaits in a pool.
 type RuntimeShare struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1806,7 +1915,7 @@ type RuntimeShare struct {
 
 func (x *RuntimeShare) Reset() {
 	*x = RuntimeShare{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[16]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1818,7 +1927,7 @@ func (x *RuntimeShare) String() string {
 func (*RuntimeShare) ProtoMessage() {}
 
 func (x *RuntimeShare) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[16]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1831,7 +1940,7 @@ func (x *RuntimeShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuntimeShare.ProtoReflect.Descriptor instead.
 func (*RuntimeShare) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RuntimeShare) GetName() string {
@@ -1889,7 +1998,7 @@ type ListRuntimesResponse struct {
 
 func (x *ListRuntimesResponse) Reset() {
 	*x = ListRuntimesResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[17]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1901,7 +2010,7 @@ func (x *ListRuntimesResponse) String() string {
 func (*ListRuntimesResponse) ProtoMessage() {}
 
 func (x *ListRuntimesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[17]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1914,7 +2023,7 @@ func (x *ListRuntimesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRuntimesResponse.ProtoReflect.Descriptor instead.
 func (*ListRuntimesResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListRuntimesResponse) GetRuntimes() []*RuntimeSummary {
@@ -1948,7 +2057,7 @@ type ListReservationsRequest struct {
 
 func (x *ListReservationsRequest) Reset() {
 	*x = ListReservationsRequest{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[18]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1960,7 +2069,7 @@ func (x *ListReservationsRequest) String() string {
 func (*ListReservationsRequest) ProtoMessage() {}
 
 func (x *ListReservationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[18]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1973,7 +2082,7 @@ func (x *ListReservationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReservationsRequest.ProtoReflect.Descriptor instead.
 func (*ListReservationsRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListReservationsRequest) GetNamespace() string {
@@ -2017,7 +2126,7 @@ type ListReservationsResponse struct {
 
 func (x *ListReservationsResponse) Reset() {
 	*x = ListReservationsResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[19]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2029,7 +2138,7 @@ func (x *ListReservationsResponse) String() string {
 func (*ListReservationsResponse) ProtoMessage() {}
 
 func (x *ListReservationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[19]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2042,7 +2151,7 @@ func (x *ListReservationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReservationsResponse.ProtoReflect.Descriptor instead.
 func (*ListReservationsResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListReservationsResponse) GetReservations() []*Reservation {
@@ -2079,7 +2188,7 @@ type ListPendingRequest struct {
 
 func (x *ListPendingRequest) Reset() {
 	*x = ListPendingRequest{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[20]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2091,7 +2200,7 @@ func (x *ListPendingRequest) String() string {
 func (*ListPendingRequest) ProtoMessage() {}
 
 func (x *ListPendingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[20]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2104,7 +2213,7 @@ func (x *ListPendingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPendingRequest.ProtoReflect.Descriptor instead.
 func (*ListPendingRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListPendingRequest) GetNamespace() string {
@@ -2184,7 +2293,7 @@ type PendingItem struct {
 
 func (x *PendingItem) Reset() {
 	*x = PendingItem{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[21]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2196,7 +2305,7 @@ func (x *PendingItem) String() string {
 func (*PendingItem) ProtoMessage() {}
 
 func (x *PendingItem) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[21]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2209,7 +2318,7 @@ func (x *PendingItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingItem.ProtoReflect.Descriptor instead.
 func (*PendingItem) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PendingItem) GetItem() *ObjectKey {
@@ -2337,7 +2446,7 @@ type ListPendingResponse struct {
 
 func (x *ListPendingResponse) Reset() {
 	*x = ListPendingResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[22]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2349,7 +2458,7 @@ func (x *ListPendingResponse) String() string {
 func (*ListPendingResponse) ProtoMessage() {}
 
 func (x *ListPendingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[22]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2362,7 +2471,7 @@ func (x *ListPendingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPendingResponse.ProtoReflect.Descriptor instead.
 func (*ListPendingResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListPendingResponse) GetItems() []*PendingItem {
@@ -2394,7 +2503,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[23]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2406,7 +2515,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[23]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2419,7 +2528,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ExplainRequest) GetItem() *Item {
@@ -2460,7 +2569,7 @@ type QueuePlace struct {
 
 func (x *QueuePlace) Reset() {
 	*x = QueuePlace{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[24]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2472,7 +2581,7 @@ func (x *QueuePlace) String() string {
 func (*QueuePlace) ProtoMessage() {}
 
 func (x *QueuePlace) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[24]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2485,7 +2594,7 @@ func (x *QueuePlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePlace.ProtoReflect.Descriptor instead.
 func (*QueuePlace) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *QueuePlace) GetItem() *PendingItem {
@@ -2533,7 +2642,7 @@ type MatrixRow struct {
 
 func (x *MatrixRow) Reset() {
 	*x = MatrixRow{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[25]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2545,7 +2654,7 @@ func (x *MatrixRow) String() string {
 func (*MatrixRow) ProtoMessage() {}
 
 func (x *MatrixRow) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[25]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2558,7 +2667,7 @@ func (x *MatrixRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MatrixRow.ProtoReflect.Descriptor instead.
 func (*MatrixRow) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *MatrixRow) GetCandidate() *CandidateRef {
@@ -2606,7 +2715,7 @@ type Matrix struct {
 
 func (x *Matrix) Reset() {
 	*x = Matrix{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[26]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2618,7 +2727,7 @@ func (x *Matrix) String() string {
 func (*Matrix) ProtoMessage() {}
 
 func (x *Matrix) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[26]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2631,7 +2740,7 @@ func (x *Matrix) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Matrix.ProtoReflect.Descriptor instead.
 func (*Matrix) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Matrix) GetFilters() []string {
@@ -2709,7 +2818,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2721,7 +2830,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[27]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2734,7 +2843,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ExplainResponse) GetReason() string {
@@ -2882,7 +2991,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2894,7 +3003,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[28]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2907,7 +3016,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Report) GetMeaning() ReportMeaning {
@@ -2979,7 +3088,7 @@ type NearestCandidate struct {
 
 func (x *NearestCandidate) Reset() {
 	*x = NearestCandidate{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2991,7 +3100,7 @@ func (x *NearestCandidate) String() string {
 func (*NearestCandidate) ProtoMessage() {}
 
 func (x *NearestCandidate) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[29]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3004,7 +3113,7 @@ func (x *NearestCandidate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NearestCandidate.ProtoReflect.Descriptor instead.
 func (*NearestCandidate) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *NearestCandidate) GetCandidate() *CandidateRef {
@@ -3041,7 +3150,7 @@ type ExplainPendingRequest struct {
 
 func (x *ExplainPendingRequest) Reset() {
 	*x = ExplainPendingRequest{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3053,7 +3162,7 @@ func (x *ExplainPendingRequest) String() string {
 func (*ExplainPendingRequest) ProtoMessage() {}
 
 func (x *ExplainPendingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[30]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3066,7 +3175,7 @@ func (x *ExplainPendingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainPendingRequest.ProtoReflect.Descriptor instead.
 func (*ExplainPendingRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{30}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ExplainPendingRequest) GetNamespace() string {
@@ -3121,7 +3230,7 @@ type PendingWorkload struct {
 
 func (x *PendingWorkload) Reset() {
 	*x = PendingWorkload{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3133,7 +3242,7 @@ func (x *PendingWorkload) String() string {
 func (*PendingWorkload) ProtoMessage() {}
 
 func (x *PendingWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[31]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3146,7 +3255,7 @@ func (x *PendingWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingWorkload.ProtoReflect.Descriptor instead.
 func (*PendingWorkload) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{31}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PendingWorkload) GetNamespace() string {
@@ -3203,7 +3312,7 @@ type PendingCause struct {
 
 func (x *PendingCause) Reset() {
 	*x = PendingCause{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3215,7 +3324,7 @@ func (x *PendingCause) String() string {
 func (*PendingCause) ProtoMessage() {}
 
 func (x *PendingCause) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[32]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3228,7 +3337,7 @@ func (x *PendingCause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingCause.ProtoReflect.Descriptor instead.
 func (*PendingCause) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{32}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PendingCause) GetKind() string {
@@ -3311,7 +3420,7 @@ type Stalled struct {
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3323,7 +3432,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[33]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3336,7 +3445,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{33}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Stalled) GetNamespace() string {
@@ -3428,7 +3537,7 @@ type ExplainPendingResponse struct {
 
 func (x *ExplainPendingResponse) Reset() {
 	*x = ExplainPendingResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3440,7 +3549,7 @@ func (x *ExplainPendingResponse) String() string {
 func (*ExplainPendingResponse) ProtoMessage() {}
 
 func (x *ExplainPendingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[34]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3453,7 +3562,7 @@ func (x *ExplainPendingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainPendingResponse.ProtoReflect.Descriptor instead.
 func (*ExplainPendingResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{34}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ExplainPendingResponse) GetCauses() []*PendingCause {
@@ -3569,7 +3678,7 @@ type WorkloadState struct {
 
 func (x *WorkloadState) Reset() {
 	*x = WorkloadState{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3581,7 +3690,7 @@ func (x *WorkloadState) String() string {
 func (*WorkloadState) ProtoMessage() {}
 
 func (x *WorkloadState) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[35]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3594,7 +3703,7 @@ func (x *WorkloadState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadState.ProtoReflect.Descriptor instead.
 func (*WorkloadState) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{35}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *WorkloadState) GetExists() bool {
@@ -3633,7 +3742,7 @@ type ExpectedStart struct {
 
 func (x *ExpectedStart) Reset() {
 	*x = ExpectedStart{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[36]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3645,7 +3754,7 @@ func (x *ExpectedStart) String() string {
 func (*ExpectedStart) ProtoMessage() {}
 
 func (x *ExpectedStart) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[36]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3658,7 +3767,7 @@ func (x *ExpectedStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectedStart.ProtoReflect.Descriptor instead.
 func (*ExpectedStart) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{36}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ExpectedStart) GetEarliest() *timestamppb.Timestamp {
@@ -3691,7 +3800,7 @@ type GetServerInfoRequest struct {
 
 func (x *GetServerInfoRequest) Reset() {
 	*x = GetServerInfoRequest{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[37]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3703,7 +3812,7 @@ func (x *GetServerInfoRequest) String() string {
 func (*GetServerInfoRequest) ProtoMessage() {}
 
 func (x *GetServerInfoRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[37]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3716,7 +3825,7 @@ func (x *GetServerInfoRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServerInfoRequest.ProtoReflect.Descriptor instead.
 func (*GetServerInfoRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{37}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{38}
 }
 
 // One plugin of a profile.
@@ -3734,7 +3843,7 @@ type PluginInfo struct {
 
 func (x *PluginInfo) Reset() {
 	*x = PluginInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[38]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3746,7 +3855,7 @@ func (x *PluginInfo) String() string {
 func (*PluginInfo) ProtoMessage() {}
 
 func (x *PluginInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[38]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3759,7 +3868,7 @@ func (x *PluginInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PluginInfo.ProtoReflect.Descriptor instead.
 func (*PluginInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{38}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PluginInfo) GetName() string {
@@ -3796,7 +3905,7 @@ type ProfileInfo struct {
 
 func (x *ProfileInfo) Reset() {
 	*x = ProfileInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[39]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3808,7 +3917,7 @@ func (x *ProfileInfo) String() string {
 func (*ProfileInfo) ProtoMessage() {}
 
 func (x *ProfileInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[39]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3821,7 +3930,7 @@ func (x *ProfileInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProfileInfo.ProtoReflect.Descriptor instead.
 func (*ProfileInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{39}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ProfileInfo) GetName() string {
@@ -3864,7 +3973,7 @@ type ViewInfo struct {
 
 func (x *ViewInfo) Reset() {
 	*x = ViewInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[40]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3876,7 +3985,7 @@ func (x *ViewInfo) String() string {
 func (*ViewInfo) ProtoMessage() {}
 
 func (x *ViewInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[40]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3889,7 +3998,7 @@ func (x *ViewInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewInfo.ProtoReflect.Descriptor instead.
 func (*ViewInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{40}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ViewInfo) GetKind() string {
@@ -3976,7 +4085,7 @@ type GetServerInfoResponse struct {
 
 func (x *GetServerInfoResponse) Reset() {
 	*x = GetServerInfoResponse{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[41]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3988,7 +4097,7 @@ func (x *GetServerInfoResponse) String() string {
 func (*GetServerInfoResponse) ProtoMessage() {}
 
 func (x *GetServerInfoResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[41]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4001,7 +4110,7 @@ func (x *GetServerInfoResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServerInfoResponse.ProtoReflect.Descriptor instead.
 func (*GetServerInfoResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{41}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *GetServerInfoResponse) GetVersion() string {
@@ -4110,7 +4219,7 @@ type ClusterInfo struct {
 
 func (x *ClusterInfo) Reset() {
 	*x = ClusterInfo{}
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[42]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4122,7 +4231,7 @@ func (x *ClusterInfo) String() string {
 func (*ClusterInfo) ProtoMessage() {}
 
 func (x *ClusterInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_inspection_service_proto_msgTypes[42]
+	mi := &file_berth_v1_inspection_service_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4135,7 +4244,7 @@ func (x *ClusterInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterInfo.ProtoReflect.Descriptor instead.
 func (*ClusterInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{42}
+	return file_berth_v1_inspection_service_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ClusterInfo) GetName() string {
@@ -4288,13 +4397,14 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\n" +
 	"candidates\x18\x01 \x03(\v2\x1a.berth.v1.CandidateSummaryR\n" +
 	"candidates\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x85\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xa8\x01\n" +
 	"\x13ListRuntimesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\x05R\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x04 \x01(\tR\tpageToken\"\xfd\x03\n" +
+	"page_token\x18\x04 \x01(\tR\tpageToken\x12!\n" +
+	"\finclude_pods\x18\x05 \x01(\bR\vincludePods\"\xb1\x04\n" +
 	"\x0eRuntimeSummary\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -4305,13 +4415,20 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\abacklog\x18\x06 \x01(\v2\x18.berth.v1.RuntimeBacklogR\abacklog\x12.\n" +
 	"\x06shares\x18\a \x03(\v2\x16.berth.v1.RuntimeShareR\x06shares\x12\x1f\n" +
 	"\vshare_count\x18\b \x01(\x05R\n" +
-	"shareCount\x1a<\n" +
+	"shareCount\x122\n" +
+	"\bpod_uses\x18\t \x03(\v2\x17.berth.v1.RuntimePodUseR\apodUses\x1a<\n" +
 	"\x0ePodStatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x05R\x05value:\x028\x01\x1aS\n" +
 	"\x0eResourcesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
-	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.ResourceUseR\x05value:\x028\x01\"\xb2\x03\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.ResourceUseR\x05value:\x028\x01\"\x95\x01\n" +
+	"\rRuntimePodUse\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
+	"\tavailable\x18\x02 \x01(\bR\tavailable\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\tR\x05state\x12\x12\n" +
+	"\x04runs\x18\x04 \x01(\x05R\x04runs\x12(\n" +
+	"\x10has_lasting_work\x18\x05 \x01(\bR\x0ehasLastingWork\"\xd2\x03\n" +
 	"\x0eRuntimeBacklog\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\x05R\awaiting\x12:\n" +
 	"\voldest_wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -4319,7 +4436,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\flacking_pods\x18\x03 \x01(\x05R\vlackingPods\x12\x1c\n" +
 	"\testimated\x18\x04 \x01(\bR\testimated\x12L\n" +
 	"\fpod_capacity\x18\x05 \x03(\v2).berth.v1.RuntimeBacklog.PodCapacityEntryR\vpodCapacity\x12?\n" +
-	"\ablocked\x18\x06 \x03(\v2%.berth.v1.RuntimeBacklog.BlockedEntryR\ablocked\x1a>\n" +
+	"\ablocked\x18\x06 \x03(\v2%.berth.v1.RuntimeBacklog.BlockedEntryR\ablocked\x12\x1e\n" +
+	"\vpods_to_add\x18\a \x01(\x05R\tpodsToAdd\x1a>\n" +
 	"\x10PodCapacityEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\x1a:\n" +
@@ -4602,7 +4720,7 @@ func file_berth_v1_inspection_service_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_inspection_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
+var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
 var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(GroupState)(0),                   // 0: berth.v1.GroupState
 	(PendingState)(0),                 // 1: berth.v1.PendingState
@@ -4622,184 +4740,186 @@ var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(*ListCandidatesResponse)(nil),    // 15: berth.v1.ListCandidatesResponse
 	(*ListRuntimesRequest)(nil),       // 16: berth.v1.ListRuntimesRequest
 	(*RuntimeSummary)(nil),            // 17: berth.v1.RuntimeSummary
-	(*RuntimeBacklog)(nil),            // 18: berth.v1.RuntimeBacklog
-	(*RuntimeShare)(nil),              // 19: berth.v1.RuntimeShare
-	(*ListRuntimesResponse)(nil),      // 20: berth.v1.ListRuntimesResponse
-	(*ListReservationsRequest)(nil),   // 21: berth.v1.ListReservationsRequest
-	(*ListReservationsResponse)(nil),  // 22: berth.v1.ListReservationsResponse
-	(*ListPendingRequest)(nil),        // 23: berth.v1.ListPendingRequest
-	(*PendingItem)(nil),               // 24: berth.v1.PendingItem
-	(*ListPendingResponse)(nil),       // 25: berth.v1.ListPendingResponse
-	(*ExplainRequest)(nil),            // 26: berth.v1.ExplainRequest
-	(*QueuePlace)(nil),                // 27: berth.v1.QueuePlace
-	(*MatrixRow)(nil),                 // 28: berth.v1.MatrixRow
-	(*Matrix)(nil),                    // 29: berth.v1.Matrix
-	(*ExplainResponse)(nil),           // 30: berth.v1.ExplainResponse
-	(*Report)(nil),                    // 31: berth.v1.Report
-	(*NearestCandidate)(nil),          // 32: berth.v1.NearestCandidate
-	(*ExplainPendingRequest)(nil),     // 33: berth.v1.ExplainPendingRequest
-	(*PendingWorkload)(nil),           // 34: berth.v1.PendingWorkload
-	(*PendingCause)(nil),              // 35: berth.v1.PendingCause
-	(*Stalled)(nil),                   // 36: berth.v1.Stalled
-	(*ExplainPendingResponse)(nil),    // 37: berth.v1.ExplainPendingResponse
-	(*WorkloadState)(nil),             // 38: berth.v1.WorkloadState
-	(*ExpectedStart)(nil),             // 39: berth.v1.ExpectedStart
-	(*GetServerInfoRequest)(nil),      // 40: berth.v1.GetServerInfoRequest
-	(*PluginInfo)(nil),                // 41: berth.v1.PluginInfo
-	(*ProfileInfo)(nil),               // 42: berth.v1.ProfileInfo
-	(*ViewInfo)(nil),                  // 43: berth.v1.ViewInfo
-	(*GetServerInfoResponse)(nil),     // 44: berth.v1.GetServerInfoResponse
-	(*ClusterInfo)(nil),               // 45: berth.v1.ClusterInfo
-	nil,                               // 46: berth.v1.RunSummary.RequestsEntry
-	nil,                               // 47: berth.v1.PodSummary.RequestsEntry
-	nil,                               // 48: berth.v1.CandidateSummary.ResourcesEntry
-	nil,                               // 49: berth.v1.CandidateSummary.LabelsEntry
-	nil,                               // 50: berth.v1.RuntimeSummary.PodStatesEntry
-	nil,                               // 51: berth.v1.RuntimeSummary.ResourcesEntry
-	nil,                               // 52: berth.v1.RuntimeBacklog.PodCapacityEntry
-	nil,                               // 53: berth.v1.RuntimeBacklog.BlockedEntry
-	nil,                               // 54: berth.v1.RuntimeShare.UsedEntry
-	nil,                               // 55: berth.v1.PluginInfo.ArgumentsEntry
-	nil,                               // 56: berth.v1.GetServerInfoResponse.CountsEntry
-	(*ObjectKey)(nil),                 // 57: berth.v1.ObjectKey
-	(*CandidateRef)(nil),              // 58: berth.v1.CandidateRef
-	(*timestamppb.Timestamp)(nil),     // 59: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 60: google.protobuf.Duration
-	(*Reservation)(nil),               // 61: berth.v1.Reservation
-	(*Item)(nil),                      // 62: berth.v1.Item
-	(*ReadOptions)(nil),               // 63: berth.v1.ReadOptions
-	(*Rejection)(nil),                 // 64: berth.v1.Rejection
-	(*PluginScore)(nil),               // 65: berth.v1.PluginScore
-	(*PlanResponse)(nil),              // 66: berth.v1.PlanResponse
-	(*Verdict)(nil),                   // 67: berth.v1.Verdict
-	(*Cause)(nil),                     // 68: berth.v1.Cause
-	(*Remedy)(nil),                    // 69: berth.v1.Remedy
-	(*ReasonCount)(nil),               // 70: berth.v1.ReasonCount
-	(*SimulateRequest)(nil),           // 71: berth.v1.SimulateRequest
-	(*PreviewPreemptionRequest)(nil),  // 72: berth.v1.PreviewPreemptionRequest
-	(*WatchDecisionsRequest)(nil),     // 73: berth.v1.WatchDecisionsRequest
-	(*DumpRequest)(nil),               // 74: berth.v1.DumpRequest
-	(*SimulateResponse)(nil),          // 75: berth.v1.SimulateResponse
-	(*PreviewPreemptionResponse)(nil), // 76: berth.v1.PreviewPreemptionResponse
-	(*WatchDecisionsResponse)(nil),    // 77: berth.v1.WatchDecisionsResponse
-	(*DumpResponse)(nil),              // 78: berth.v1.DumpResponse
+	(*RuntimePodUse)(nil),             // 18: berth.v1.RuntimePodUse
+	(*RuntimeBacklog)(nil),            // 19: berth.v1.RuntimeBacklog
+	(*RuntimeShare)(nil),              // 20: berth.v1.RuntimeShare
+	(*ListRuntimesResponse)(nil),      // 21: berth.v1.ListRuntimesResponse
+	(*ListReservationsRequest)(nil),   // 22: berth.v1.ListReservationsRequest
+	(*ListReservationsResponse)(nil),  // 23: berth.v1.ListReservationsResponse
+	(*ListPendingRequest)(nil),        // 24: berth.v1.ListPendingRequest
+	(*PendingItem)(nil),               // 25: berth.v1.PendingItem
+	(*ListPendingResponse)(nil),       // 26: berth.v1.ListPendingResponse
+	(*ExplainRequest)(nil),            // 27: berth.v1.ExplainRequest
+	(*QueuePlace)(nil),                // 28: berth.v1.QueuePlace
+	(*MatrixRow)(nil),                 // 29: berth.v1.MatrixRow
+	(*Matrix)(nil),                    // 30: berth.v1.Matrix
+	(*ExplainResponse)(nil),           // 31: berth.v1.ExplainResponse
+	(*Report)(nil),                    // 32: berth.v1.Report
+	(*NearestCandidate)(nil),          // 33: berth.v1.NearestCandidate
+	(*ExplainPendingRequest)(nil),     // 34: berth.v1.ExplainPendingRequest
+	(*PendingWorkload)(nil),           // 35: berth.v1.PendingWorkload
+	(*PendingCause)(nil),              // 36: berth.v1.PendingCause
+	(*Stalled)(nil),                   // 37: berth.v1.Stalled
+	(*ExplainPendingResponse)(nil),    // 38: berth.v1.ExplainPendingResponse
+	(*WorkloadState)(nil),             // 39: berth.v1.WorkloadState
+	(*ExpectedStart)(nil),             // 40: berth.v1.ExpectedStart
+	(*GetServerInfoRequest)(nil),      // 41: berth.v1.GetServerInfoRequest
+	(*PluginInfo)(nil),                // 42: berth.v1.PluginInfo
+	(*ProfileInfo)(nil),               // 43: berth.v1.ProfileInfo
+	(*ViewInfo)(nil),                  // 44: berth.v1.ViewInfo
+	(*GetServerInfoResponse)(nil),     // 45: berth.v1.GetServerInfoResponse
+	(*ClusterInfo)(nil),               // 46: berth.v1.ClusterInfo
+	nil,                               // 47: berth.v1.RunSummary.RequestsEntry
+	nil,                               // 48: berth.v1.PodSummary.RequestsEntry
+	nil,                               // 49: berth.v1.CandidateSummary.ResourcesEntry
+	nil,                               // 50: berth.v1.CandidateSummary.LabelsEntry
+	nil,                               // 51: berth.v1.RuntimeSummary.PodStatesEntry
+	nil,                               // 52: berth.v1.RuntimeSummary.ResourcesEntry
+	nil,                               // 53: berth.v1.RuntimeBacklog.PodCapacityEntry
+	nil,                               // 54: berth.v1.RuntimeBacklog.BlockedEntry
+	nil,                               // 55: berth.v1.RuntimeShare.UsedEntry
+	nil,                               // 56: berth.v1.PluginInfo.ArgumentsEntry
+	nil,                               // 57: berth.v1.GetServerInfoResponse.CountsEntry
+	(*ObjectKey)(nil),                 // 58: berth.v1.ObjectKey
+	(*CandidateRef)(nil),              // 59: berth.v1.CandidateRef
+	(*timestamppb.Timestamp)(nil),     // 60: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 61: google.protobuf.Duration
+	(*Reservation)(nil),               // 62: berth.v1.Reservation
+	(*Item)(nil),                      // 63: berth.v1.Item
+	(*ReadOptions)(nil),               // 64: berth.v1.ReadOptions
+	(*Rejection)(nil),                 // 65: berth.v1.Rejection
+	(*PluginScore)(nil),               // 66: berth.v1.PluginScore
+	(*PlanResponse)(nil),              // 67: berth.v1.PlanResponse
+	(*Verdict)(nil),                   // 68: berth.v1.Verdict
+	(*Cause)(nil),                     // 69: berth.v1.Cause
+	(*Remedy)(nil),                    // 70: berth.v1.Remedy
+	(*ReasonCount)(nil),               // 71: berth.v1.ReasonCount
+	(*SimulateRequest)(nil),           // 72: berth.v1.SimulateRequest
+	(*PreviewPreemptionRequest)(nil),  // 73: berth.v1.PreviewPreemptionRequest
+	(*WatchDecisionsRequest)(nil),     // 74: berth.v1.WatchDecisionsRequest
+	(*DumpRequest)(nil),               // 75: berth.v1.DumpRequest
+	(*SimulateResponse)(nil),          // 76: berth.v1.SimulateResponse
+	(*PreviewPreemptionResponse)(nil), // 77: berth.v1.PreviewPreemptionResponse
+	(*WatchDecisionsResponse)(nil),    // 78: berth.v1.WatchDecisionsResponse
+	(*DumpResponse)(nil),              // 79: berth.v1.DumpResponse
 }
 var file_berth_v1_inspection_service_proto_depIdxs = []int32{
-	57, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
-	58, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
-	46, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
-	59, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
+	58, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
+	59, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
+	47, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
+	60, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
 	4,  // 4: berth.v1.ListRunsResponse.runs:type_name -> berth.v1.RunSummary
-	57, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
-	58, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
-	47, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
-	59, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
+	58, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
+	59, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
+	48, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
+	60, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
 	7,  // 9: berth.v1.ListPodsResponse.pods:type_name -> berth.v1.PodSummary
-	57, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
+	58, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
 	0,  // 11: berth.v1.GroupSummary.state:type_name -> berth.v1.GroupState
-	60, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
-	59, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
+	61, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
+	60, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
 	10, // 14: berth.v1.ListGroupsResponse.groups:type_name -> berth.v1.GroupSummary
-	58, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
-	48, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
-	49, // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
+	59, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
+	49, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
+	50, // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
 	14, // 18: berth.v1.ListCandidatesResponse.candidates:type_name -> berth.v1.CandidateSummary
-	50, // 19: berth.v1.RuntimeSummary.pod_states:type_name -> berth.v1.RuntimeSummary.PodStatesEntry
-	51, // 20: berth.v1.RuntimeSummary.resources:type_name -> berth.v1.RuntimeSummary.ResourcesEntry
-	18, // 21: berth.v1.RuntimeSummary.backlog:type_name -> berth.v1.RuntimeBacklog
-	19, // 22: berth.v1.RuntimeSummary.shares:type_name -> berth.v1.RuntimeShare
-	60, // 23: berth.v1.RuntimeBacklog.oldest_wait:type_name -> google.protobuf.Duration
-	52, // 24: berth.v1.RuntimeBacklog.pod_capacity:type_name -> berth.v1.RuntimeBacklog.PodCapacityEntry
-	53, // 25: berth.v1.RuntimeBacklog.blocked:type_name -> berth.v1.RuntimeBacklog.BlockedEntry
-	54, // 26: berth.v1.RuntimeShare.used:type_name -> berth.v1.RuntimeShare.UsedEntry
-	60, // 27: berth.v1.RuntimeShare.oldest_wait:type_name -> google.protobuf.Duration
-	17, // 28: berth.v1.ListRuntimesResponse.runtimes:type_name -> berth.v1.RuntimeSummary
-	61, // 29: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
-	57, // 30: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
-	1,  // 31: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
-	59, // 32: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
-	60, // 33: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
-	59, // 34: berth.v1.PendingItem.wait_until:type_name -> google.protobuf.Timestamp
-	24, // 35: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
-	62, // 36: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
-	63, // 37: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
-	24, // 38: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
-	58, // 39: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
-	64, // 40: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
-	65, // 41: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
-	28, // 42: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
-	66, // 43: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
-	59, // 44: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
-	59, // 45: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
-	27, // 46: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
-	29, // 47: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
-	39, // 48: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
-	32, // 49: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
-	67, // 50: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
-	68, // 51: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
-	69, // 52: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
-	31, // 53: berth.v1.ExplainResponse.reports:type_name -> berth.v1.Report
-	2,  // 54: berth.v1.Report.meaning:type_name -> berth.v1.ReportMeaning
-	60, // 55: berth.v1.Report.age:type_name -> google.protobuf.Duration
-	58, // 56: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
-	70, // 57: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
-	63, // 58: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
-	57, // 59: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
-	34, // 60: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
-	30, // 61: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
-	68, // 62: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
-	31, // 63: berth.v1.Stalled.reports:type_name -> berth.v1.Report
-	35, // 64: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
-	67, // 65: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
-	36, // 66: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
-	35, // 67: berth.v1.ExplainPendingResponse.unready_causes:type_name -> berth.v1.PendingCause
-	38, // 68: berth.v1.ExplainPendingResponse.workload:type_name -> berth.v1.WorkloadState
-	35, // 69: berth.v1.ExplainPendingResponse.restarted_causes:type_name -> berth.v1.PendingCause
-	59, // 70: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
-	59, // 71: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
-	55, // 72: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
-	41, // 73: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
-	60, // 74: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
-	43, // 75: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
-	42, // 76: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
-	56, // 77: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
-	59, // 78: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
-	45, // 79: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
-	13, // 80: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	13, // 81: berth.v1.RuntimeSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	3,  // 82: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
-	6,  // 83: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
-	9,  // 84: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
-	12, // 85: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
-	16, // 86: berth.v1.InspectionService.ListRuntimes:input_type -> berth.v1.ListRuntimesRequest
-	21, // 87: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
-	23, // 88: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
-	26, // 89: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
-	33, // 90: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
-	71, // 91: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
-	72, // 92: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
-	40, // 93: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
-	73, // 94: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
-	74, // 95: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
-	5,  // 96: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
-	8,  // 97: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
-	11, // 98: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
-	15, // 99: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
-	20, // 100: berth.v1.InspectionService.ListRuntimes:output_type -> berth.v1.ListRuntimesResponse
-	22, // 101: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
-	25, // 102: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
-	30, // 103: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
-	37, // 104: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
-	75, // 105: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
-	76, // 106: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
-	44, // 107: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
-	77, // 108: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
-	78, // 109: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
-	96, // [96:110] is the sub-list for method output_type
-	82, // [82:96] is the sub-list for method input_type
-	82, // [82:82] is the sub-list for extension type_name
-	82, // [82:82] is the sub-list for extension extendee
-	0,  // [0:82] is the sub-list for field type_name
+	51, // 19: berth.v1.RuntimeSummary.pod_states:type_name -> berth.v1.RuntimeSummary.PodStatesEntry
+	52, // 20: berth.v1.RuntimeSummary.resources:type_name -> berth.v1.RuntimeSummary.ResourcesEntry
+	19, // 21: berth.v1.RuntimeSummary.backlog:type_name -> berth.v1.RuntimeBacklog
+	20, // 22: berth.v1.RuntimeSummary.shares:type_name -> berth.v1.RuntimeShare
+	18, // 23: berth.v1.RuntimeSummary.pod_uses:type_name -> berth.v1.RuntimePodUse
+	61, // 24: berth.v1.RuntimeBacklog.oldest_wait:type_name -> google.protobuf.Duration
+	53, // 25: berth.v1.RuntimeBacklog.pod_capacity:type_name -> berth.v1.RuntimeBacklog.PodCapacityEntry
+	54, // 26: berth.v1.RuntimeBacklog.blocked:type_name -> berth.v1.RuntimeBacklog.BlockedEntry
+	55, // 27: berth.v1.RuntimeShare.used:type_name -> berth.v1.RuntimeShare.UsedEntry
+	61, // 28: berth.v1.RuntimeShare.oldest_wait:type_name -> google.protobuf.Duration
+	17, // 29: berth.v1.ListRuntimesResponse.runtimes:type_name -> berth.v1.RuntimeSummary
+	62, // 30: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
+	58, // 31: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
+	1,  // 32: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
+	60, // 33: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
+	61, // 34: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
+	60, // 35: berth.v1.PendingItem.wait_until:type_name -> google.protobuf.Timestamp
+	25, // 36: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
+	63, // 37: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
+	64, // 38: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
+	25, // 39: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
+	59, // 40: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
+	65, // 41: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
+	66, // 42: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
+	29, // 43: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
+	67, // 44: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
+	60, // 45: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
+	60, // 46: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
+	28, // 47: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
+	30, // 48: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
+	40, // 49: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
+	33, // 50: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
+	68, // 51: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
+	69, // 52: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
+	70, // 53: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
+	32, // 54: berth.v1.ExplainResponse.reports:type_name -> berth.v1.Report
+	2,  // 55: berth.v1.Report.meaning:type_name -> berth.v1.ReportMeaning
+	61, // 56: berth.v1.Report.age:type_name -> google.protobuf.Duration
+	59, // 57: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
+	71, // 58: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
+	64, // 59: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
+	58, // 60: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
+	35, // 61: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
+	31, // 62: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
+	69, // 63: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
+	32, // 64: berth.v1.Stalled.reports:type_name -> berth.v1.Report
+	36, // 65: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
+	68, // 66: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
+	37, // 67: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
+	36, // 68: berth.v1.ExplainPendingResponse.unready_causes:type_name -> berth.v1.PendingCause
+	39, // 69: berth.v1.ExplainPendingResponse.workload:type_name -> berth.v1.WorkloadState
+	36, // 70: berth.v1.ExplainPendingResponse.restarted_causes:type_name -> berth.v1.PendingCause
+	60, // 71: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
+	60, // 72: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
+	56, // 73: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
+	42, // 74: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
+	61, // 75: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
+	44, // 76: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
+	43, // 77: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
+	57, // 78: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
+	60, // 79: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
+	46, // 80: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
+	13, // 81: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	13, // 82: berth.v1.RuntimeSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	3,  // 83: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
+	6,  // 84: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
+	9,  // 85: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
+	12, // 86: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
+	16, // 87: berth.v1.InspectionService.ListRuntimes:input_type -> berth.v1.ListRuntimesRequest
+	22, // 88: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
+	24, // 89: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
+	27, // 90: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
+	34, // 91: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
+	72, // 92: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
+	73, // 93: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
+	41, // 94: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
+	74, // 95: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
+	75, // 96: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
+	5,  // 97: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
+	8,  // 98: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
+	11, // 99: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
+	15, // 100: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
+	21, // 101: berth.v1.InspectionService.ListRuntimes:output_type -> berth.v1.ListRuntimesResponse
+	23, // 102: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
+	26, // 103: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
+	31, // 104: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
+	38, // 105: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
+	76, // 106: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
+	77, // 107: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
+	45, // 108: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
+	78, // 109: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
+	79, // 110: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
+	97, // [97:111] is the sub-list for method output_type
+	83, // [83:97] is the sub-list for method input_type
+	83, // [83:83] is the sub-list for extension type_name
+	83, // [83:83] is the sub-list for extension extendee
+	0,  // [0:83] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_inspection_service_proto_init() }
@@ -4818,7 +4938,7 @@ func file_berth_v1_inspection_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_inspection_service_proto_rawDesc), len(file_berth_v1_inspection_service_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   54,
+			NumMessages:   55,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,6 +1,5 @@
 """Lets promtool evaluate the chart's alerts and the manual's queries, on made-up series or on real scrapes."""
 
-import re
 import subprocess
 from pathlib import Path
 from typing import Final
@@ -8,7 +7,7 @@ from urllib.request import ProxyHandler, build_opener
 
 import yaml
 
-from testkit.chart.rendering import CHART, Chart, Json
+from testkit.chart.rendering import Chart, Json
 from testkit.programs.needs import tool
 
 RELEASE: Final = 'job="berth-metrics",namespace="placing"'
@@ -48,12 +47,6 @@ def judged(
     ]
     _promtool(folder, "check", "rules", "rules.yaml")
     assert_result(folder, series, f'ALERTS{{alertstate="firing",{among}}}', want, "rules.yaml")
-
-
-def scaling_queries() -> list[str]:
-    """Return the manual's query for growing a pool, and that for idle pools."""
-    page = (CHART.parents[1] / "docs/reference/observability.md").read_text()
-    return re.findall(r"```promql\n(.*?)\n```", page.partition("### Scale a Runtime")[2], re.DOTALL)[:2]
 
 
 def assert_result(folder: Path, series: Json, query: str, want: list[Json], *rule_files: str) -> None:

@@ -11,9 +11,9 @@ PATIENT_LEASE = ("--lease-duration", "300s", "--renew-deadline", "240s")
 """A busy machine must not cost the leader its Lease."""
 
 
-def account_token(cluster, account, *audiences):
-    """Return a new token of a ServiceAccount in the release's namespace."""
-    path = f"/api/v1/namespaces/{NAMESPACE}/serviceaccounts/{account}/token"
+def account_token(cluster, account, *audiences, namespace=NAMESPACE):
+    """Return a new token of a ServiceAccount, by default in the release's namespace."""
+    path = f"/api/v1/namespaces/{namespace}/serviceaccounts/{account}/token"
     return cluster.call("POST", path, {"spec": {"audiences": audiences}})["status"]["token"]
 
 

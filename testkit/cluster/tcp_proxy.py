@@ -48,11 +48,15 @@ class BaseProxy(ABC):
 
 
 class TcpProxy(BaseProxy):
-    """`leads_to` returns the port for each new connection, or raises OSError to close it."""
+    """`leads_to` returns the port for each new connection, or raises OSError to close it.
 
-    def __init__(self, leads_to: Callable[[], int]) -> None:
+    `delay` is the least time of a round trip, in seconds.
+    """
+
+    def __init__(self, leads_to: Callable[[], int], delay: float = 0.0) -> None:
         super().__init__()
         self._leads_to = leads_to
+        self._delay = delay
         self._is_cut = False
 
     def cut(self) -> None:
@@ -72,6 +76,8 @@ class TcpProxy(BaseProxy):
 
     async def _pump(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while (chunk := await reader.read(65536)) and not self._is_cut:
+            if self._delay:
+                await asyncio.sleep(self._delay / 2)
             writer.write(chunk)
             await writer.drain()
         if self._is_cut:

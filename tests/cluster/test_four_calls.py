@@ -6,6 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from berth_server.kinds.run.objects import PRIORITY_LABEL
 from testkit.chart.installed import NAMESPACE, PATIENT_LEASE, account_token, server_kubeconfig, write_server_files
 from testkit.cluster.api import admin
 from testkit.cluster.gangs import create_gang, create_rack
@@ -13,8 +14,10 @@ from testkit.cluster.gates import workload_flags
 from testkit.cluster.kruntimes import beating, in_parallel, run_manifest
 from testkit.cluster.observer import observing, until_phase
 from testkit.cluster.processes import CRDS, running
+from testkit.cluster.tcp_proxy import TcpProxy, running_proxy
 from testkit.e2e.process import ANY_PORT, process
 from testkit.programs.ports import free_port
+from testkit.queueing.shares import priority_class
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 VALUES = {
@@ -47,9 +50,9 @@ def start(chart, cluster, tmp_path):
 
     with ExitStack() as stack:
 
-        def server():
+        def server(advertised=""):
             address = f"127.0.0.1:{free_port()}"
-            ports = ("--listen", address, "--advertise", address, "--health-listen", ANY_PORT)
+            ports = ("--listen", address, "--advertise", advertised or address, "--health-listen", ANY_PORT)
             started = stack.enter_context(process(*source, *ports, "--metrics-listen", "off", *PATIENT_LEASE))
             started.until_serving()
             return started
@@ -84,3 +87,26 @@ async def test_a_burst_a_backlog_a_failover_and_a_gang(cluster, start):
             await until_phase(observer, "Scheduled", BACKLOG + GANG)
         assert list(observer.judge().values()) == [1] * (SLOTS + BACKLOG + GANG)
     assert not [line for line in driver.warnings() if line.get("reason") == "PERMISSION_DENIED"]
+
+
+async def test_two_distant_drivers_keep_the_order_across_a_failover(cluster, start):
+    start_server, start_driver = start
+    service = TcpProxy(lambda: int(leader.listen[0].rpartition(":")[2]), delay=0.02)
+    async with admin(cluster) as api, observing(cluster) as observer, running_proxy(service):
+        namespace = await api.new_namespace()
+        await api.create(priority_class("urgent", 10))
+        for name, labels in (("batch", {}), ("urgent", {PRIORITY_LABEL: "urgent"})):
+            await in_parallel(api.create(run_manifest(namespace, f"{name}-{n}", labels=labels)) for n in range(SLOTS))
+        address = f"127.0.0.1:{service.port}"
+        leader = await asyncio.to_thread(start_server, address)
+        await asyncio.to_thread(leader.until, "leading")
+        standby = await asyncio.to_thread(start_server, address)
+        async with beating(api, await create_rack(api, namespace, 1, SLOTS)):
+            start_driver(address)
+            start_driver(address)
+            await until_phase(observer, "Scheduled", 1)
+            leader.signal(signal.SIGTERM)
+            leader = standby
+            await until_phase(observer, "Scheduled", SLOTS)
+        placed = [run.metadata.name for run in observer.runs().values() if run.status and run.status.assigned_pod]
+        assert set(placed) == {f"urgent-{number}" for number in range(SLOTS)}

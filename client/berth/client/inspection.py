@@ -232,11 +232,17 @@ class InspectionCalls(Transport):
         return await self._call(lambda stubs: stubs.inspection.ListCandidates, request)
 
     async def list_runtimes(
-        self, *, namespace: str = "", names: Sequence[str] = (), page_size: int = 0, page_token: str = ""
+        self,
+        *,
+        namespace: str = "",
+        names: Sequence[str] = (),
+        page_size: int = 0,
+        page_token: str = "",
+        include_pods: bool = False,
     ) -> inspection_pb.ListRuntimesResponse:
         """List one page of the pools of Runtime Pods, with their use and backlog. An empty filter selects all."""
         request = inspection_pb.ListRuntimesRequest(
-            namespace=namespace, names=names, page_size=page_size, page_token=page_token
+            namespace=namespace, names=names, page_size=page_size, page_token=page_token, include_pods=include_pods
         )
         return await self._call(lambda stubs: stubs.inspection.ListRuntimes, request)
 

@@ -884,12 +884,15 @@ class ListRuntimesRequest(_message.Message):
     NAMES_FIELD_NUMBER: _builtins.int
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
+    INCLUDE_PODS_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """The namespace to list, or empty for all namespaces."""
     page_size: _builtins.int
     """Rows per page. Defaults to 100; at most 1000."""
     page_token: _builtins.str
     """The `next_page_token` of the previous page, or empty for the first page."""
+    include_pods: _builtins.bool
+    """Also return `pod_uses`. Only the leader then answers, because no other replica knows the reservations."""
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """If set, list only the runtimes with these names. At most 1000."""
@@ -901,10 +904,11 @@ class ListRuntimesRequest(_message.Message):
         names: _abc.Iterable[_builtins.str] | None = ...,
         page_size: _builtins.int = ...,
         page_token: _builtins.str = ...,
+        include_pods: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["include_pods", b"include_pods", "names", b"names", "namespace", b"namespace", "page_size", b"page_size", "page_token", b"page_token"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -965,6 +969,7 @@ class RuntimeSummary(_message.Message):
     BACKLOG_FIELD_NUMBER: _builtins.int
     SHARES_FIELD_NUMBER: _builtins.int
     SHARE_COUNT_FIELD_NUMBER: _builtins.int
+    POD_USES_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """The runtime's namespace."""
     name: _builtins.str
@@ -991,6 +996,10 @@ class RuntimeSummary(_message.Message):
         caller who may not list items.
         """
 
+    @_builtins.property
+    def pod_uses(self) -> _containers.RepeatedCompositeFieldContainer[Global___RuntimePodUse]:
+        """The Runtime Pods, by name. Set only with `include_pods`."""
+
     def __init__(
         self,
         *,
@@ -1002,14 +1011,53 @@ class RuntimeSummary(_message.Message):
         backlog: Global___RuntimeBacklog | None = ...,
         shares: _abc.Iterable[Global___RuntimeShare] | None = ...,
         share_count: _builtins.int = ...,
+        pod_uses: _abc.Iterable[Global___RuntimePodUse] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["backlog", b"backlog"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backlog", b"backlog", "name", b"name", "namespace", b"namespace", "pod_states", b"pod_states", "pods", b"pods", "resources", b"resources", "share_count", b"share_count", "shares", b"shares"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backlog", b"backlog", "name", b"name", "namespace", b"namespace", "pod_states", b"pod_states", "pod_uses", b"pod_uses", "pods", b"pods", "resources", b"resources", "share_count", b"share_count", "shares", b"shares"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RuntimeSummary: _TypeAlias = RuntimeSummary  # noqa: Y015
+
+@_typing.final
+class RuntimePodUse(_message.Message):
+    """What an autoscaler must know about a Runtime Pod before it removes the Pod."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    AVAILABLE_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    RUNS_FIELD_NUMBER: _builtins.int
+    HAS_LASTING_WORK_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """The Pod's name."""
+    available: _builtins.bool
+    """As in CandidateSummary."""
+    state: _builtins.str
+    """The `reason` or `state` of CandidateSummary. Drained means that the Pod has no Run, and takes none."""
+    runs: _builtins.int
+    """The number of Runs that are assigned or reserved there."""
+    has_lasting_work: _builtins.bool
+    """True if the Pod has a function, a session or a workspace, so that a drain alone would not empty it."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        available: _builtins.bool = ...,
+        state: _builtins.str = ...,
+        runs: _builtins.int = ...,
+        has_lasting_work: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "has_lasting_work", b"has_lasting_work", "name", b"name", "runs", b"runs", "state", b"state"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RuntimePodUse: _TypeAlias = RuntimePodUse  # noqa: Y015
 
 @_typing.final
 class RuntimeBacklog(_message.Message):
@@ -1063,12 +1111,15 @@ class RuntimeBacklog(_message.Message):
     ESTIMATED_FIELD_NUMBER: _builtins.int
     POD_CAPACITY_FIELD_NUMBER: _builtins.int
     BLOCKED_FIELD_NUMBER: _builtins.int
+    PODS_TO_ADD_FIELD_NUMBER: _builtins.int
     waiting: _builtins.int
     """The Runs that wait for a Runtime Pod, or for a slot on the Pod of their workspace or affinity."""
     lacking_pods: _builtins.int
     """How many more Pods would start all of them that are not blocked."""
     estimated: _builtins.bool
     """True if `lacking_pods` comes from a quick packing of the requests, and not from a simulation."""
+    pods_to_add: _builtins.int
+    """How many of the lacking Pods an autoscaler can add to the available ones now, without overshooting."""
     @_builtins.property
     def oldest_wait(self) -> _duration_pb2.Duration:
         """The age of the oldest of them, or 0."""
@@ -1092,10 +1143,11 @@ class RuntimeBacklog(_message.Message):
         estimated: _builtins.bool = ...,
         pod_capacity: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         blocked: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        pods_to_add: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["oldest_wait", b"oldest_wait"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocked", b"blocked", "estimated", b"estimated", "lacking_pods", b"lacking_pods", "oldest_wait", b"oldest_wait", "pod_capacity", b"pod_capacity", "waiting", b"waiting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocked", b"blocked", "estimated", b"estimated", "lacking_pods", b"lacking_pods", "oldest_wait", b"oldest_wait", "pod_capacity", b"pod_capacity", "pods_to_add", b"pods_to_add", "waiting", b"waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -43,6 +43,7 @@ class ListQuery(Frozen, kw_only=True):
     """For the list of pending items: whether the items that wait outside the queue are appended."""
     include_backlog: bool = True
     """For the list of runtimes: whether it may show anything about Pending Runs."""
+    include_pods: bool = False
     group: str = ""
     """The name of the group in `namespace` whose members are listed, with those of its descendants."""
 

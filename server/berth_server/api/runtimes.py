@@ -15,7 +15,16 @@ class RuntimeBacklog(Frozen):
     pod_capacity: Mapping[str, int]
     blocked: Mapping[str, int]
     pods_to_add: int = 0
-    """Only for the gauges: those of the lacking Pods that an autoscaler can add without overshooting."""
+
+
+class RuntimePodUse(Frozen):
+    """The work on one Runtime Pod."""
+
+    name: str
+    available: bool
+    state: str
+    runs: int
+    has_lasting_work: bool
 
 
 class RuntimeShare(Frozen):
@@ -41,6 +50,7 @@ class RuntimeSummary(Frozen):
     backlog: RuntimeBacklog | None = None
     shares: Sequence[RuntimeShare] = ()
     share_count: int = 0
+    pod_uses: Sequence[RuntimePodUse] = ()
     available_pods: int = 0
     """Only for the gauges, as is `busy_pods`."""
     busy_pods: int = 0

@@ -119,6 +119,10 @@ class PoolGrowth(Protocol):
         """Whether the pool has a candidate to copy. If not, `model` is a guess."""
         ...
 
+    def lasts(self, item: Item) -> bool:
+        """Whether the item stays on its candidate until somebody ends it."""
+        ...
+
     def keeps_data(self, candidate: Candidate) -> bool:
         """Whether something would be lost with the candidate even if no item is on it."""
         ...

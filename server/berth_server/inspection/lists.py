@@ -139,14 +139,21 @@ class StateLister:
     async def list_runtimes(self, query: ListQuery) -> results.Page[RuntimeSummary]:
         """Return a page of the pools that have a Runtime Pod or a Pending Run, by namespace and name."""
         self._service.reader.check_kind("Run", "kind")
-        survey = PoolSurvey(self._service, self._now(), include_backlog=query.include_backlog)
+        if query.include_pods:
+            self._service.reader.require_leader()
+        survey = PoolSurvey(
+            self._service, self._now(), include_backlog=query.include_backlog, include_pods=query.include_pods
+        )
 
         def is_wanted(pool: PoolKey) -> bool:
             return query.selects(pool.namespace, pool.name, None)
 
         pools = self._scan(await survey.find_pools())
         page, next_token = await paging.page_of_unsorted(pools, _by_name, is_wanted, query, "runtimes")
-        return results.Page(await survey.summarize(page), next_token)
+        summaries = await survey.summarize(page)
+        if query.include_pods:
+            self._service.reader.require_leader()  # the Lease may have ended during the survey
+        return results.Page(summaries, next_token)
 
     async def list_reservations(self, query: ListQuery) -> results.Page[results.ReservationInfo]:
         """Return a page of reservations, oldest first, and after them the standing reservations."""

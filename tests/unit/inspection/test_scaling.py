@@ -1,16 +1,11 @@
-"""An autoscaler that follows "Scale a Runtime" in the manual starts every Run, and orders at most one spare Pod.
+"""An autoscaler that follows `berth_pool_wanted_pods` starts every Run, and orders at most one spare Pod."""
 
-tests/chart/test_scaling_queries.py has Prometheus evaluate the queries.
-"""
-
-import re
 from math import inf
 
 import pytest
 
 from berth_server.inspection.pools import gauges, survey
 from testkit.builders import run, runtime_pod, workspace
-from testkit.chart.alerts import scaling_queries
 from testkit.harness import Harness
 
 CAPACITY = {"runs": 8, "gpu": 2, "memory": 8000}
@@ -36,13 +31,11 @@ async def read(harness, gauge):
 
 async def scale(specs, replicas, start_rounds, unready, at_once=None):
     """Return the replicas and the number of started Runs. `at_once` Pods get ready each time."""
-    growth_query, _idle_query = scaling_queries()
-    gauge = re.fullmatch(r"max by \(runtime_namespace, runtime\) \((\w+)\)", growth_query)[1]
     pods = [runtime_pod(f"p{number}", capacity=CAPACITY) for number in range(replicas)]
     harness = await Harness(*pods, *(run(f"r{number:02}", **spec) for number, spec in enumerate(specs))).start()
     ready_at = {}
     for now in range(4 if start_rounds == inf else 24):
-        wanted = await read(harness, gauge)
+        wanted = await read(harness, "berth_pool_wanted_pods")
         while replicas < wanted:
             harness.put(runtime_pod(f"p{replicas}", capacity=CAPACITY, **unready))
             ready_at[f"p{replicas}"] = now + start_rounds

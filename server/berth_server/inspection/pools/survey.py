@@ -10,7 +10,7 @@ from operator import attrgetter
 from typing import Final
 
 from berth_server.api.requests import ReadOptions
-from berth_server.api.runtimes import RuntimeBacklog, RuntimeShare, RuntimeSummary
+from berth_server.api.runtimes import RuntimeBacklog, RuntimePodUse, RuntimeShare, RuntimeSummary
 from berth_server.framework.eligibility import Fate
 from berth_server.inspection.pools.demand import PoolDemand
 from berth_server.inspection.pools.packing import estimate_lacking_pods, without_late_large_runs
@@ -36,11 +36,14 @@ _MAX_RESOURCES_OF_NEW_POD: Final = 100
 class PoolSurvey:
     """Serves one call, or one update of the gauges. Call `find_pools` first."""
 
-    def __init__(self, service: PlacementService, now: int, *, include_backlog: bool = True) -> None:
+    def __init__(
+        self, service: PlacementService, now: int, *, include_backlog: bool = True, include_pods: bool = False
+    ) -> None:
         self._reader = service.reader
         self._state = service.state
         self._now = now
         self._include_backlog = include_backlog
+        self._include_pods = include_pods
         self._pause = ShortSteps(service.clock)
         self._backlogs = Backlogs(service.reader, service.queue, "", self._pause)
         self._sizer = RunRemedyFinder(service.reader, self._backlogs, ReadOptions(), _WORK_FOR_SIMULATIONS)
@@ -76,9 +79,12 @@ class PoolSurvey:
     async def _summarize(self, pool: PoolKey, *, simulate: bool) -> RuntimeSummary:
         demand = PoolDemand(self._reader, pool, self._pending[pool])
         use = _PoolUse()
+        pod_uses = []
         async for listed in self._pause.each(demand.pods):
             if pod := self._state.candidates.get(listed.uid):
                 self._count_pod(use, pod, keeps_data=demand.growth.keeps_data(pod))
+                if self._include_pods:
+                    pod_uses.append(self._use_of(pod, demand))
 
         await demand.sort(self._backlogs, self._pause)
         backlog = await self._backlog_of(demand, simulate=simulate) if self._include_backlog else None
@@ -92,8 +98,19 @@ class PoolSurvey:
             backlog=backlog,
             shares=shares[:_MAX_SHARES],
             share_count=len(shares),
+            pod_uses=sorted(pod_uses, key=attrgetter("name")),
             available_pods=use.available_pods,
             busy_pods=use.busy_pods,
+        )
+
+    def _use_of(self, pod: Candidate, demand: PoolDemand) -> RuntimePodUse:
+        runs = self._state.items_placed_on(pod.uid)
+        return RuntimePodUse(
+            name=pod.name,
+            available=not self._state.availability(pod),
+            state=state_of(self._reader, pod, self._now).name,
+            runs=len(runs),
+            has_lasting_work=demand.growth.keeps_data(pod) or any(map(demand.growth.lasts, runs)),
         )
 
     def _count_pod(self, use: "_PoolUse", pod: Candidate, *, keeps_data: bool) -> None:

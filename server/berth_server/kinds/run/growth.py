@@ -97,6 +97,10 @@ class RunPoolGrowth(PoolGrowth):
         return bool(self._models)
 
     @override
+    def lasts(self, item: Item) -> bool:
+        return parsed(item).mode in ("function", "session")
+
+    @override
     def keeps_data(self, candidate: Candidate) -> bool:
         workspaces = self._state.indexes.get(BoundWorkspaces).on_pod
         return any(workspaces[candidate.namespace, candidate.name, uid] for uid in ("", candidate.uid))

@@ -85,6 +85,7 @@ def list_query(request: ListRequest, default_kind: str = "") -> ListQuery:
         page_token=parts.page_token(request.page_token, check),
         selector=parse_label_selector(getattr(request, "label_selector", ""), check),
         include_labels=getattr(request, "include_labels", False),
+        include_pods=getattr(request, "include_pods", False),
         include_unqueued=getattr(request, "include_unqueued", False),
     )
     if query.group and not query.namespace:
