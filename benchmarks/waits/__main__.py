@@ -20,8 +20,9 @@ from benchmarks.waits.replay import kinds_of, replay
 from benchmarks.waits.trace import TraceError, read_trace
 from benchmarks.waits.work import CASES, HOUR, Job, Starts, Work
 from berth_server.app.components import profiles_of
+from berth_server.config.faults import ConfigError
 from berth_server.config.file import Config
-from berth_server.config.loading import ConfigError, load_config
+from berth_server.config.loading import load_config
 from berth_server.framework.enabled_plugins import ProfileError
 from testkit.chart.values import config_of, has_values
 

@@ -313,7 +313,8 @@ def _title(record: Path) -> str:
 
 
 def test_the_chart_of_waits_shows_the_means_of_the_table():
-    rows = re.findall(r"^\| (?:first fit|Berth).*", _read(DOCS / "reference" / "waits.md"), re.MULTILINE)
+    on_jobs, _rest = _read(DOCS / "reference" / "waits.md").split("## The values for training")
+    rows = re.findall(r"^\| (?:first fit|Berth).*", on_jobs, re.MULTILINE)
     drawn = re.findall(r'class="bar .*?" width="(.*?)"', _read(DOCS / "images" / "waits.svg"))
     assert len(drawn) == 9
     assert drawn == re.findall(r"([\d.]+) \(", "".join(rows))
