@@ -80,7 +80,7 @@ async def hold(h, priority, **more):
 @at_each_priority("", "a1", "a1")
 async def test_a_replacement_and_kept_room(priority, want):
     h = await cluster("a1 a2 b1", busy("a2"), *running("b1", priority, lacks=1), *waiting(2, **RACK_A))
-    await after(h, replacement(priority=priority), seconds=60)
+    await after(h, replacement(priority=priority), seconds=35)
     assert (node_of(h, "new"), kept(h)) == (want, "a1 a2")
 
 
