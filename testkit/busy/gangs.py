@@ -200,18 +200,21 @@ class World:
 
     async def pass_a_pod(self):
         before = self.attempts.copy()
-        is_quiet = not any(map(self.is_preempting, self.jobs.members))
-        self.counts["quiet passes"] += is_quiet
+        unrelated = list(filter(self.is_unrelated_to_cpu_nodes, self.jobs.members))
+        was_preempting = any(map(self.is_preempting, self.jobs.members))
         for name in ("first", "second"):
             self.harness.put(pod_json(name, uid=f"{name}{self.now}", cpu="10m"))
             await self.drive()
             assert self.harness.get(name)["spec"].get("nodeName"), f"IDLE at {self.now}: a Pod without GPUs"
             await self.harness.delete("Pod", name)
             await self.drive()
-        # The attempt of a gang that awaits a replacement evaluates nothing.
-        complete = (job for job, members in self.jobs.members.items() if len(members) == len(job.gpus))
-        wasted = sum(self.attempts[job.uid] - before[job.uid] for job in complete)
+        is_quiet = not was_preempting and not any(map(self.is_preempting, self.jobs.members))
+        self.counts["quiet passes"] += is_quiet
+        wasted = sum(self.attempts[job.uid] - before[job.uid] for job in unrelated)
         assert not (is_quiet and wasted), f"COST at {self.now}: {wasted} attempts"
+
+    def is_unrelated_to_cpu_nodes(self, job):
+        return True
 
     def free(self, without=()):
         free = {node: GPUS_A_NODE for node in NODES if node not in self.jobs.failed_nodes}

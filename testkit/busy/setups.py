@@ -51,7 +51,9 @@ class SetUp(World):
 
     async def start(self):
         self.evictions_seen = 0
-        self.gathered.clear()  # a new leader makes its own plans
+        # A new leader tries every entry, and makes its own plans.
+        self.attempts.clear()
+        self.gathered.clear()
         await super().start()
 
     def draw_job(self):
@@ -93,6 +95,13 @@ class SetUp(World):
                 self.counts["replacements on kept room"] += is_replacement and node in gathered
         super().judge(pod, node)
 
+    def is_unrelated_to_cpu_nodes(self, job):
+        """A launcher could use them, and no count spares a woken or partly placed gang its attempt."""
+        if len(self.jobs.members[job]) < len(job.gpus):
+            return False  # its attempt evaluates nothing
+        is_counted = self.harness.service.queue.waits_for_event(job.uid) and not self.jobs.placed(job)
+        return is_counted or all(pod.gpus for pod in self.jobs.pending(job))
+
     # --- FREED and BOUNDED ------------------------------------------------------------------------------------------
 
     def check_preemptors(self):
@@ -130,7 +139,7 @@ class SetUp(World):
         standings = {standing.uid: standing for standing in self.state.kept_places.standings}
         waiting = self.waiting()
         kept = {job: self.kept_by(standings[self.uid_of(job)]) for job in waiting if self.uid_of(job) in standings}
-        now = {job: {node: min(gpus, free.get(node, 0)) for node, gpus in kept[job].items()} for job in kept}
+        now = {job: {node: self.usable(gpus, free.get(node, 0)) for node, gpus in kept[job].items()} for job in kept}
         # Such a Node may cost the gang its rack. The Pods of a LeaderWorkerSet never end.
         lasting = {pod.node for pod in self.jobs.pods.values() if pod.job.controller == "LeaderWorkerSet"}
         lost_for_good = self.jobs.failed_nodes | lasting
@@ -143,6 +152,10 @@ class SetUp(World):
                 assert lost <= self.taken[job], f"GATHERED at {self.now}: {job} had {before}, and has {now.get(job)}"
         self.gathered = now
         self.taken.clear()
+
+    def usable(self, kept, free):
+        """Berth compares Nodes with claims by the Pods in the way, so only a complete place counts there."""
+        return 0 if self.claims and free < kept else min(kept, free)
 
     def kept_by(self, standing):
         kept = Counter()

@@ -201,7 +201,10 @@ class ContestedPlaces:
             return
         has_left = change.after is None or not change.after.uses_capacity
         if has_left and member.pool == NODES and (leaf := leaf_of_member(self._state, member)):
-            self._lost.setdefault(top_of(self._state, leaf).uid, []).append(member)
+            root = top_of(self._state, leaf)
+            self._lost.setdefault(root.uid, []).append(member)
+            if self._kept_places.standing(root.uid + _VACATED) and not any(self._placed_members(root)):
+                self.release_vacated(root.uid)  # the whole gang has ended
 
     def keep_vacated(self, seconds: float, *, has_autoscaler: bool) -> None:
         """Keep the places of lost members for their gangs, where kept room would have to give way otherwise."""

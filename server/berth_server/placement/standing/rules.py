@@ -89,6 +89,8 @@ class StandingRules:
 
     async def is_entitled(self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool) -> bool:
         """Whether the recipient qualifies for this form, if there is a place for it. Raises OutdatedError."""
+        if any(member.nominated for member in recipient.members):
+            return False  # it has its places, perhaps from the last leader
         is_due = self.seconds_until_due(recipient) == 0
         if not is_soft:
             return is_due or recipient.is_early

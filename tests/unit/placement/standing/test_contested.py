@@ -257,6 +257,24 @@ async def test_a_vacated_place_is_shown_as_such():
     assert [(row.candidate.name, row.uid) for row in rows if row.name == "g"] == [("b1", "PodGroup/ns/g")]
 
 
+async def test_a_vacated_place_ends_with_its_gang_without_an_attempt_or_a_check():
+    h = await gathering()
+    await h.delete("Pod", "g-b1")
+    await after(h)
+    await h.delete("Pod", "g-b2")
+    h.pump()
+    assert [each.name for each in h.service.state.kept_places.standings] == ["w"]
+
+
+async def test_a_new_leader_does_not_give_the_only_reservation_to_a_preemptor():
+    urgent = pod_json("urgent", priority=HIGHER)
+    h = await cluster("a1 a2 b1", busy("a1"), busy("a2"), busy("b1", 0), urgent, *waiting(2))
+    h = await Preempting(after=h, config=CONFIG).start()
+    h.service.run_due_timers()
+    await h.service.standing.take_over()
+    assert kept(h) == "a1 a2"
+
+
 def set_minimum(h, count):
     return h.change("PodGroup", "g", {"spec": {"schedulingPolicy": {"gang": {"minCount": count}}}})
 
