@@ -199,22 +199,21 @@ class World:
             assert not (is_resting and fits(job, self.room_for(job))), f"IDLE at {self.now}: {job} fits"
 
     async def pass_a_pod(self):
-        before = self.attempts.copy()
-        unrelated = list(filter(self.is_unrelated_to_cpu_nodes, self.jobs.members))
-        was_preempting = any(map(self.is_preempting, self.jobs.members))
+        attempts = self.counts["attempts of gangs"]
+        was_quiet = self.is_quiet()
         for name in ("first", "second"):
             self.harness.put(pod_json(name, uid=f"{name}{self.now}", cpu="10m"))
             await self.drive()
             assert self.harness.get(name)["spec"].get("nodeName"), f"IDLE at {self.now}: a Pod without GPUs"
             await self.harness.delete("Pod", name)
             await self.drive()
-        is_quiet = not was_preempting and not any(map(self.is_preempting, self.jobs.members))
+        is_quiet = was_quiet and self.is_quiet()
         self.counts["quiet passes"] += is_quiet
-        wasted = sum(self.attempts[job.uid] - before[job.uid] for job in unrelated)
+        wasted = self.counts["attempts of gangs"] - attempts
         assert not (is_quiet and wasted), f"COST at {self.now}: {wasted} attempts"
 
-    def is_unrelated_to_cpu_nodes(self, job):
-        return True
+    def is_quiet(self):
+        return not any(map(self.is_preempting, self.jobs.members))
 
     def free(self, without=()):
         free = {node: GPUS_A_NODE for node in NODES if node not in self.jobs.failed_nodes}

@@ -91,16 +91,20 @@ class SetUp(World):
         self.excuse_lower_preemptors(job, node)
         for other, gathered in self.gathered.items():
             if is_replacement or job.priority > other.priority:
-                self.taken[other] += pod.gpus
+                self.taken[other] += max(pod.gpus, gathered.get(node, 0) if self.claims else 0)
                 self.counts["replacements on kept room"] += is_replacement and node in gathered
         super().judge(pod, node)
 
-    def is_unrelated_to_cpu_nodes(self, job):
-        """A launcher could use them, and no count spares a woken or partly placed gang its attempt."""
+    def is_quiet(self):
+        return super().is_quiet() and not any(map(self.may_want_cpu_node, self.jobs.members))
+
+    def may_want_cpu_node(self, job):
+        """A launcher does, and a member that is yet to come might. No count rules out a woken or partly placed gang."""
+        pending = self.jobs.pending(job)
+        is_woken = pending and not self.harness.service.queue.waits_for_event(self.uid_of(job))
         if len(self.jobs.members[job]) < len(job.gpus):
-            return False  # its attempt evaluates nothing
-        is_counted = self.harness.service.queue.waits_for_event(job.uid) and not self.jobs.placed(job)
-        return is_counted or all(pod.gpus for pod in self.jobs.pending(job))
+            return is_woken
+        return any(not pod.gpus for pod in pending) and (is_woken or self.jobs.placed(job))
 
     # --- FREED and BOUNDED ------------------------------------------------------------------------------------------
 
