@@ -1607,8 +1607,8 @@ type RuntimeSummary struct {
 	Resources map[string]*ResourceUse `protobuf:"bytes,5,rep,name=resources,proto3" json:"resources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Unset for a caller who may list neither items nor the queue.
 	Backlog *RuntimeBacklog `protobuf:"bytes,6,opt,name=backlog,proto3" json:"backlog,omitempty"`
-	// Up to 100 teams, the largest use first. Empty if no Run of the pool has the label of `kinds.run.shareBy`, or for a
-	// caller who may not list items.
+	// Up to 100 teams, the largest use first. Empty without `kinds.run.shareBy`, for a caller who may not list items, and
+	// if that setting is `berth.dev/team` and no Run of the pool has this label.
 	Shares []*RuntimeShare `protobuf:"bytes,7,rep,name=shares,proto3" json:"shares,omitempty"`
 	// The number of teams, including those that are left out.
 	ShareCount int32 `protobuf:"varint,8,opt,name=share_count,json=shareCount,proto3" json:"share_count,omitempty"`

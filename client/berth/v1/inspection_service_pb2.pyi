@@ -992,8 +992,8 @@ class RuntimeSummary(_message.Message):
 
     @_builtins.property
     def shares(self) -> _containers.RepeatedCompositeFieldContainer[Global___RuntimeShare]:
-        """Up to 100 teams, the largest use first. Empty if no Run of the pool has the label of `kinds.run.shareBy`, or for a
-        caller who may not list items.
+        """Up to 100 teams, the largest use first. Empty without `kinds.run.shareBy`, for a caller who may not list items, and
+        if that setting is `berth.dev/team` and no Run of the pool has this label.
         """
 
     @_builtins.property

@@ -88,7 +88,7 @@ class Inspector(Inspection):
         )
         self._reports = ReportStep(reader, lookup, self._as_of_micros)
         self._pending_explainer = PendingExplainer(service, self._explainer, self._reports)
-        self._lister = StateLister(service, self._pending_explainer, self._explainer.now)
+        self._lister = StateLister(service, self._pending_explainer, self._explainer.now, config.share_by)
 
     @override
     async def explain(self, request: ExplainRequest) -> ExplainResult:

@@ -31,6 +31,7 @@ from berth_server.inspection.pools.pod_state import state_of
 from berth_server.inspection.pools.survey import PoolSurvey
 from berth_server.inspection.standing import standing_rows
 from berth_server.kinds.pod.model.node import NODES, facts_of
+from berth_server.kinds.run.objects import TEAM_LABEL
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.clock import SECOND
 from berth_server.objects.conditions import FALSE, TRUE, OwnCondition, read_conditions, transition_time
@@ -57,7 +58,10 @@ _NO_CONDITION: Final = OwnCondition("", "", "")
 class StateLister:
     """Serves the List calls of one server."""
 
-    def __init__(self, service: PlacementService, pending_explainer: PendingExplainer, now: Callable[[], int]) -> None:
+    def __init__(
+        self, service: PlacementService, pending_explainer: PendingExplainer, now: Callable[[], int], share_by: str
+    ) -> None:
+        self._share_by = share_by
         self._now = now
         self._service = service
         self._pending_explainer = pending_explainer
@@ -153,7 +157,12 @@ class StateLister:
         summaries = await survey.summarize(page)
         if query.include_pods:
             self._service.reader.require_leader()  # the Lease may have ended during the survey
-        return results.Page(summaries, next_token)
+        return results.Page(list(map(self._without_needless_share, summaries)), next_token)
+
+    def _without_needless_share(self, pool: RuntimeSummary) -> RuntimeSummary:
+        """A set-up turns shares on for users without teams too. An operator's own label always shows its shares."""
+        has_teams = self._share_by != TEAM_LABEL or any(share.name for share in pool.shares)
+        return pool if has_teams else replace(pool, shares=(), share_count=0)
 
     async def list_reservations(self, query: ListQuery) -> results.Page[results.ReservationInfo]:
         """Return a page of reservations, oldest first, and after them the standing reservations."""

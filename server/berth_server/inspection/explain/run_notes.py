@@ -10,6 +10,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.inspection.explain.causes import trouble_with_runtime_pod
 from berth_server.inspection.explain.queue_view import QueueView
 from berth_server.inspection.pools.pod_state import is_long_unclaimed, step_for_unclaimed
+from berth_server.kinds.run.objects import TEAM_LABEL
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import SLOTS, Item, is_waiting
@@ -47,7 +48,7 @@ class RunNotes:
         keys = {key.lower().rpartition("/")[2]: key for key in run.labels if key != self._share_by}
         similar = get_close_matches(self._share_by.lower().rpartition("/")[2], keys, 1)
         # An operator may have misspelled the setting. Berth's own label comes with a set-up, even without teams.
-        may_be_misspelled = bool(similar) and not self._share_by.startswith("berth.dev/")
+        may_be_misspelled = bool(similar) and self._share_by != TEAM_LABEL
         if may_be_misspelled or self._queue.has_teams(run):
             yield f"{note} It has the label {keys[similar[0]]}: correct one of the two." if similar else note
 

@@ -192,12 +192,8 @@ class PoolSurvey:
                 waiting[run.share].append(run)
         blocked = Counter(run.share for run, _reason in demand.blocked if run.share is not None)
 
-        names = {*use.placed_by_share, *waiting, *blocked}
-        if not any(names):
-            return []  # no Run has the label, so the pool has no teams
-
         shares = []
-        async for name in self._pause.each(names):
+        async for name in self._pause.each({*use.placed_by_share, *waiting, *blocked}):
             used = {resource: min(units, MAX_UNITS) for resource, units in use.used_by_share[name].items()}
             runs = waiting[name]
             placed = use.placed_by_share[name]
