@@ -149,13 +149,18 @@ class SetUp(World):
         lost_for_good = self.jobs.failed_nodes | lasting
         for job, before in self.gathered.items():
             # An earlier entry may take its room, or the only reservation.
-            is_outranked = any(self.order_of(other) < self.order_of(job) for other in {*kept, *self.gathered})
+            is_outranked = any(self.may_outrank(other, job) for other in {*kept, *self.gathered} - {job})
             is_excused = is_outranked or before.keys() & lost_for_good
             if job in waiting and len(job.gpus) > 1 and not is_excused and not self.is_preempting(job):
                 lost = sum(before.values()) - sum(now.get(job, {}).values())
                 assert lost <= self.taken[job], f"GATHERED at {self.now}: {job} had {before}, and has {now.get(job)}"
         self.gathered = now
         self.taken.clear()
+
+    def may_outrank(self, other, job):
+        """The reservation of a restarted gang may rank by the age of its new members."""
+        created = min((pod.created for pod in self.jobs.members.get(job, {}).values()), default=-job.age)
+        return self.order_of(other) <= (-job.priority, created)
 
     def usable(self, kept, free):
         """Berth compares Nodes with claims by the Pods in the way, so only a complete place counts there."""
@@ -197,10 +202,14 @@ class SetUp(World):
     def must_give_way(self, standing, job):
         if not standing.members:
             return standing.name == job.name  # the place of a lost member
-        needed = self.kept_by(standing)
+        kept = self.kept_by(standing)
+        needed = kept.copy()
         for pod in self.jobs.placed(job):
             needed[pod.node] += pod.gpus
-        return standing.priority <= job.priority or max(needed.values()) > GPUS_A_NODE
+        awaits_own_place = any(
+            pod.job is job and pod.is_leaving and pod.node not in kept for pod in self.jobs.pods.values()
+        )
+        return (standing.priority <= job.priority and not awaits_own_place) or max(needed.values()) > GPUS_A_NODE
 
 
 def _beside(placed, room, key):

@@ -172,6 +172,11 @@ class Item:
         return bool(self.owners) and self.owners[-1].startswith(_SERVICE_CONTROLLERS)
 
     @property
+    def ends_by_itself(self) -> bool:
+        """False for the Pod of a DaemonSet or a service, unless it is terminating or has a deadline."""
+        return self.terminating or self.max_run_time is not None or not (self.is_of_service or self.is_daemon)
+
+    @property
     def passes_kept_capacity(self) -> bool:
         """Whether the item may use the capacity that a standing reservation keeps for another item.
 

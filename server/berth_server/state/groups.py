@@ -107,6 +107,15 @@ class Groups:
         group = self.named(POD_GROUP, item.namespace, item.group) if item.group else None
         return item.priority if group is None else group.priority
 
+    def is_below(self, item: Item, kind: str, namespace: str, name: str) -> bool:
+        """Whether an item is a member of the named group, or of one of its descendants."""
+        seen = set()  # the parents of an invalid tree may form a cycle
+        group = self.named(POD_GROUP, item.namespace, item.group or "")
+        while group is not None and group.uid not in seen:
+            seen.add(group.uid)
+            group = self.parent(group)
+        return self._by_name.get((kind, namespace, name)) in seen
+
     def size(self, group: Group) -> int:
         """Count a PodGroup's members, in any phase."""
         return len(self._members.get((group.namespace, group.name), ()))

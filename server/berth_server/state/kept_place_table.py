@@ -219,9 +219,14 @@ class KeptPlaceTable:
         run_seconds = item.max_run_time or inf
         priority = self._groups.priority_of(item)
         own = self.standing_of(item.uid) if self.is_recipient(item.uid) else None
-        passed = self._passed_by.get(item.uid, ())
-        ahead = (each for each in self.standings_in(item.pool) if _is_ahead(each, item, own) and each.uid not in passed)
+        in_pool = self.standings_in(item.pool)
+        ahead = (each for each in in_pool if _is_ahead(each, item, own) and not self._lets_pass(each, item))
         return tuple(standing for standing in ahead if standing.blocks(priority) and run_seconds > standing.window)
+
+    def _lets_pass(self, standing: Standing, item: Item) -> bool:
+        if standing.is_vacated:
+            return self._groups.is_below(item, standing.kind, standing.namespace, standing.name)
+        return standing.uid in self._passed_by.get(item.uid, ())
 
     def wanted_by_others(self, item: Item, pool: Pool, profile: str, find_new_rows: FindNewRows) -> Wanted | None:
         """Return the capacity that the item should use last, whatever its priority. None if there is no such capacity.

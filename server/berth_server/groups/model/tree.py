@@ -5,6 +5,7 @@ The `assembly` module builds these values, after it has validated the tree and s
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from itertools import islice
 
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
@@ -80,3 +81,36 @@ def map_pending_members(tree: Tree, change: Callable[[Item], Item]) -> Tree:
     if isinstance(tree, Leaf):
         return replace(tree, pending=tuple(map(change, tree.pending)))
     return replace(tree, children=tuple(map_pending_members(child, change) for child in tree.children))
+
+
+def replacements_in(tree: Tree, could_fit: Callable[[str], object]) -> frozenset[str]:
+    """Return the UIDs of the fewest pending members that complete a partly placed tree. `could_fit` takes a UID."""
+    # A further Job of a running group lacks its whole minimum, and replaces nothing.
+    has_begun = any(leaf.seats and leaf.needed < leaf.minimum for leaf in leaves(tree))
+    return frozenset(_needed_members(tree, could_fit) if has_begun else ())
+
+
+def _needed_members(tree: Tree, could_fit: Callable[[str], object]) -> Iterator[str]:
+    if isinstance(tree, Composite):
+        for child in sorted(tree.children, key=_fewest_needed)[: tree.minimum]:
+            yield from _needed_members(child, could_fit)
+        return
+    has_choice = len(tree.pending) > tree.needed
+    uids = (item.uid for item in tree.pending if not has_choice or could_fit(item.uid))
+    yield from islice(uids, _fewest_needed(tree))
+
+
+def needs_several(tree: Tree) -> bool:
+    """Whether the tree, or any group in it, needs more than one further member to reach its minimum."""
+    if _fewest_needed(tree) > 1:
+        return True
+    return isinstance(tree, Composite) and any(needs_several(child) for child in tree.children)
+
+
+def _fewest_needed(tree: Tree) -> int:
+    """Count the members that the tree lacks for its minimum."""
+    if isinstance(tree, Leaf):
+        return max(tree.needed, 0)
+    # A composite's minimum counts children, so take the children that need the fewest members.
+    needs_of_children = sorted(_fewest_needed(child) for child in tree.children)
+    return sum(needs_of_children[: tree.minimum])

@@ -5,7 +5,7 @@
 - A gang below its minimum may take the places that it lacks, and the reservation keeps the rest: see `_gives_way`.
 
 The waiting gang would pay for each failure if a younger Pod could take the failed member's place. So that *vacated*
-place is kept until the replacement is tried, for at most `reserveAfter`.
+place is kept for the gang until a replacement is bound, and for at most `reserveAfter`.
 """
 
 from collections import Counter
@@ -21,7 +21,7 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.rank import rank_of
 from berth_server.groups.model.relatives import leaf_of_member, top_of
 from berth_server.groups.model.seats import counted_seat
-from berth_server.groups.model.tree import Tree, leaves, seats
+from berth_server.groups.model.tree import replacements_in, seats
 from berth_server.kinds.pod.model.neighbours import is_autoscaled
 from berth_server.kinds.pod.model.node import NODES
 from berth_server.kinds.pod.preemption import blocking_keys
@@ -33,7 +33,8 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.placement.queueing.reach import uses_dra
 from berth_server.placement.standing.planner import StandingPlan
 from berth_server.placement.standing.progress import StandingProgress
-from berth_server.placement.standing.recipients import Recipient, needed_members
+from berth_server.placement.standing.recipients import Recipient
+from berth_server.placement.standing.rivals import Reaches
 from berth_server.queue.entry import QueueEntry, Rank
 from berth_server.state.kept_places import Standing
 
@@ -69,7 +70,7 @@ class ContestedPlaces:
         promised = {node.uid for node in nodes}
         for other in self._kept_places.standings_in(NODES):
             is_for_gang = other.is_vacated or self.is_broken(other.uid)
-            if is_for_gang and other.uid != uid and other.blocks(recipient.entry.priority):
+            if is_for_gang and other.uid.removesuffix(_VACATED) != uid and other.blocks(recipient.entry.priority):
                 promised.update(other.kept)
         return frozenset(promised)
 
@@ -86,14 +87,17 @@ class ContestedPlaces:
         entry = self._queue.entry(uid)
         return entry is not None and entry.rank is not Rank.FRESH and uid not in self._grown
 
-    def as_new_if_growing(self, entry: QueueEntry) -> QueueEntry:
-        """Rank the further members of a running tree as new work. By its age, the tree would pass all that wait."""
-        root = self._state.groups.get(entry.uid)
-        members = [self._state.items[uid] for uid in members_below(self._state, root)] if root else []
-        if self.is_broken(entry.uid) or not any(item.uses_capacity and not item.terminating for item in members):
-            return entry
+    def ranked(self, entry: QueueEntry) -> QueueEntry:
+        """Rank a tree's own reservation. By its age, a tree that grows or restarts would take what others gathered."""
+        members = self._members_of(entry.uid)
+        if self.is_broken(entry.uid):
+            return entry if self._is_half_bound(entry.uid) else replace(entry, rank=Rank.DEGRADED)
         arrival = min((item.arrival for item in members if is_waiting(item)), default=entry.arrival)
-        return replace(entry, rank=Rank.FRESH, arrival=arrival)
+        of_equals = (each for each in self._kept_places.standings_in(entry.pool) if each.priority == entry.priority)
+        is_running = any(item.uses_capacity and not item.terminating for item in members)
+        if is_running or any(each.created_at <= arrival for each in of_equals):
+            return replace(entry, rank=Rank.FRESH, arrival=max(arrival, entry.arrival))
+        return entry
 
     # --- replacements -----------------------------------------------------------------------------------------------
 
@@ -105,8 +109,6 @@ class ContestedPlaces:
         for uid in sorted(passing.union(entry.uid for entry in entries if entry.rank is not Rank.FRESH)):
             root = self._state.groups.get(uid)
             ready = root and await Trees(self._reader).assembled_in_steps(root, pause)
-            if isinstance(ready, ReadyTree):
-                self.release_vacated(uid)
             self._give_way(uid, ready if isinstance(ready, ReadyTree) else None)
         for vacated in (each for each in self._kept_places.standings if each.is_vacated):
             self._lost.setdefault(vacated.uid.removesuffix(_VACATED), [])  # its gang may need it no longer
@@ -118,7 +120,7 @@ class ContestedPlaces:
         return self._give_way(ready.tree.uid, ready)
 
     def _give_way(self, uid: str, ready: ReadyTree | None) -> bool:
-        needed = _replacements_in(ready.tree) if ready else None
+        needed = replacements_in(ready.tree, Reaches(self._reader).of_entry) if ready else None
         has_more = False
         for standing in self._kept_places.standings:
             members = needed if needed and self._gives_way(standing, uid) else frozenset()
@@ -136,42 +138,55 @@ class ContestedPlaces:
 
     def _gives_way(self, standing: Standing, uid: str) -> bool:
         gang = self._queue.entry(uid)
-        root = self._state.groups.get(uid)
-        if gang is None or root is None or standing.is_vacated or standing.uid == uid:
+        if gang is None or standing.is_vacated or standing.uid == uid:
             return False
         if not standing.blocks(gang.priority) or set(standing.pools).isdisjoint(gang.all_pools):
             return False
-        placed = list(self._placed_members(root))
-        # Such a gang has won its places already, and its binds were interrupted.
-        is_half_bound = all(self._reader.kind(each.item).eligibility.is_unstarted(each.item) for each in placed)
-        if self.is_broken(uid) and (standing.priority == gang.priority or is_half_bound):
+        goes_first = self.is_broken(uid) and (standing.priority == gang.priority or self._is_half_bound(uid))
+        if goes_first and not any(self._frees_other_place(member, standing) for member in self._members_of(uid)):
             return True
-        return self._waits_for(standing, placed)
+        return self._waits_for(standing, list(self._placed_members(uid)))
 
-    def _placed_members(self, root: Group) -> Iterator[Placed]:
-        for member in map(self._state.items.__getitem__, members_below(self._state, root)):
-            if seat := counted_seat(self._state, member):
-                yield Placed(member, seat)
+    def _is_half_bound(self, uid: str) -> bool:
+        """Such a gang has won its places already, and its binds were interrupted."""
+        return all(
+            self._reader.kind(each.item).eligibility.is_unstarted(each.item) for each in self._placed_members(uid)
+        )
+
+    def _frees_other_place(self, member: Item, standing: Standing) -> bool:
+        """Whether a member is in its grace period, on a Node that its replacement can have at no cost to others."""
+        node = self._state.candidate_named(member.pool, member.assigned_name) if member.uses_capacity else None
+        if node is None or (member.gone_by or 0) <= self._reader.clock.wall() or node.uid in standing.kept:
+            return False
+        return not self._kept_places.nominees_on(node) and node.uid in Reaches(self._reader).of_items([member])
+
+    def _members_of(self, uid: str) -> list[Item]:
+        root = self._state.groups.get(uid)
+        return [self._state.items[member] for member in members_below(self._state, root)] if root else []
+
+    def _placed_members(self, uid: str) -> Iterator[Placed]:
+        return (Placed(item, seat) for item in self._members_of(uid) if (seat := counted_seat(self._state, item)))
 
     def _waits_for(self, standing: Standing, placed: list[Placed]) -> bool:
         """Whether the recipient cannot start on its planned candidates before one of these items has ended."""
-        candidates = self._state.candidates
-        needed = {uid: Counter(dict(requests)) for uid, requests in standing.kept.items() if uid in candidates}
-        for member in (each for each in placed if each.candidate in needed):
-            needed[member.candidate].update(dict(member.item.requests))
-            capacity = candidates[member.candidate].capacity or {}
-            if any(needed[member.candidate][resource] > amount for resource, amount in capacity.items()):
+        planned = standing.kept.keys() & self._state.candidates.keys()
+        uids = {member.item.uid for member in placed}
+        for uid in planned.intersection(member.candidate for member in placed):
+            staying = (item for item in self._state.items_placed_on(uid) if item.uid in uids or not item.ends_by_itself)
+            needed = sum((Counter(dict(item.requests)) for item in staying), Counter(dict(standing.kept[uid])))
+            if any(needed[name] > amount for name, amount in (self._state.candidates[uid].capacity or {}).items()):
                 return True
+        return self._is_blocked_by(self._progress_of(standing.uid), planned, placed)
 
-        # Devices and host ports block on the same candidate, and anti-affinity in a whole topology domain.
-        progress = self._progress_of(standing.uid)
+    def _is_blocked_by(self, progress: StandingProgress | None, planned: set[str], placed: list[Placed]) -> bool:
+        """Devices and host ports block on the same candidate, and anti-affinity in a whole topology domain."""
         if progress is None or progress.plan.is_blocker is None:
             return False
         blockers = [member for member in placed if progress.plan.is_blocker(member.item)]
         taken = {member.candidate for member in blockers}
         examples = [alike[0] for alike in classify_by_spec([each.item for each in progress.plan.members])]
         keys = {key for member in blockers for example in examples for key in blocking_keys(member.item, example)}
-        return not taken.isdisjoint(needed) or not self._domains(taken, keys).isdisjoint(self._domains(needed, keys))
+        return not taken.isdisjoint(planned) or not self._domains(taken, keys).isdisjoint(self._domains(planned, keys))
 
     def _domains(self, uids: Iterable[str], keys: set[str]) -> set[tuple[str, str]]:
         labels = (self._state.candidates[uid].labels or {} for uid in uids)
@@ -181,7 +196,7 @@ class ContestedPlaces:
         """A gang that raises its minimum again and again would otherwise take each Node that was drained."""
         minimums = {}
         self._grown.clear()
-        for group in self._state.groups if self._kept_places.standings else ():
+        for group in self._state.groups:
             minimums[group.uid] = group.minimum
             if group.minimum > self._minimums.get(group.uid, group.minimum):
                 root = top_of(self._state, group)
@@ -197,25 +212,26 @@ class ContestedPlaces:
 
     def _updated(self, change: Update) -> None:
         member = change.before
-        if member is None or not member.group or not member.uses_capacity or not self._kept_places.standings_in(NODES):
+        if member is None or not member.group or member.pool != NODES or not self._kept_places.standings:
             return
-        has_left = change.after is None or not change.after.uses_capacity
-        if has_left and member.pool == NODES and (leaf := leaf_of_member(self._state, member)):
-            root = top_of(self._state, leaf)
-            self._lost.setdefault(root.uid, []).append(member)
-            if self._kept_places.standing(root.uid + _VACATED) and not any(self._placed_members(root)):
-                self.release_vacated(root.uid)  # the whole gang has ended
+        is_placed = change.after is not None and change.after.uses_capacity
+        if is_placed != member.uses_capacity and (leaf := leaf_of_member(self._state, member)):
+            uid = top_of(self._state, leaf).uid
+            if not is_placed and self._reader.kind(member).eligibility.is_ours(member):
+                self._lost.setdefault(uid, []).append(member)
+            if self._kept_places.standing(uid + _VACATED) and (is_placed or not any(self._placed_members(uid))):
+                self._release_vacated(uid)  # the replacements have their places, or the whole gang has ended
 
-    def keep_vacated(self, seconds: float, *, has_autoscaler: bool) -> None:
+    def keep_vacated(self, seconds: float, *, has_autoscaler: bool | None) -> None:
         """Keep the places of lost members for their gangs, where kept room would have to give way otherwise."""
         while self._lost:
             uid, members = self._lost.popitem()
             root = self._state.groups.get(uid)
             if root is None or not self._is_below_minimum(root):
-                self.release_vacated(uid)
-            elif uid not in self._queue or not self._queue.competes(uid):  # or else its replacements are first in line
+                self._release_vacated(uid)
+            else:
                 for member in members:
-                    self._keep_place_of(member, root, seconds, has_autoscaler=has_autoscaler)
+                    self._keep_place_of(member, root, seconds, has_autoscaler=bool(has_autoscaler))
             self._ingest.flush_events()
 
     def _keep_place_of(self, member: Item, root: Group, seconds: float, *, has_autoscaler: bool) -> None:
@@ -240,14 +256,6 @@ class ContestedPlaces:
         now = self._reader.clock.wall()
         return Standing(uid, root.kind, root.namespace, root.name, root.priority, order, (NODES,), frozenset(), {}, now)
 
-    def release_vacated(self, uid: str) -> None:
-        """Open a gang's vacated places, as just before its attempt."""
+    def _release_vacated(self, uid: str) -> None:
         if vacated := self._kept_places.standing(uid + _VACATED):
             self._state.remove_related(vacated.related.key)
-            self._ingest.flush_events()
-
-
-def _replacements_in(tree: Tree) -> frozenset[str]:
-    """A further Job of a running group lacks its whole minimum, and replaces nothing."""
-    has_begun = any(leaf.seats and leaf.needed < leaf.minimum for leaf in leaves(tree))
-    return frozenset(member.uid for member in needed_members(tree) if has_begun)

@@ -66,6 +66,8 @@ class StandingCreator:
             if not has_qualified:
                 # A recipient that is too young for the hard form is passed over only until it is due.
                 seconds = seconds_until_due if seconds_until_due > 0 else hopeless_seconds
+                if not (is_soft or seconds_until_due) and self._rules.contested.promised_to_others(recipient):
+                    seconds = PERIOD_SECONDS * (1 + checks_for_all)  # those Nodes open again soon
                 self._rules.pass_over(entry, seconds, is_soft=is_soft)
             elif not is_soft and self._reader.state.kept_places.is_recipient(recipient.members[0].uid):
                 return  # the hard reservation was made

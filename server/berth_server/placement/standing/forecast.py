@@ -200,7 +200,7 @@ class Forecast:
                 ending_items.append(item)
                 rows.append(row)
                 seconds.append(seconds_left)
-                ends_by_itself.append(item.terminating or item.max_run_time is not None or not item.is_of_service)
+                ends_by_itself.append(item.ends_by_itself)
                 requests = ledger.own(candidate_uid, item.uid)
                 request_numbers.append(number_of_requests.setdefault(requests, len(number_of_requests)))
 

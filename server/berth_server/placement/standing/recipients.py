@@ -7,7 +7,7 @@ evaluate.
 
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.assembly import ReadyTree
-from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
+from berth_server.groups.model.tree import Leaf, Tree, leaves, needs_several
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
@@ -41,7 +41,7 @@ class Recipient(Frozen):
         Such a recipient may still wait when there is room for some of its members. An elastic job that runs with its
         minimum is no gang in this sense, because each further member starts on its own.
         """
-        return _needs_several(self.tree)
+        return needs_several(self.tree)
 
 
 class Recipients:
@@ -107,27 +107,3 @@ class Recipients:
         """Whether the recipient is not left to a caller, or that caller is waiting in line."""
         groups = self._trees.below(recipient.subject) if isinstance(recipient.subject, Group) else ()
         return why_left_to_caller(self._reader, [*groups, *recipient.members]) is None
-
-
-def needed_members(tree: Tree) -> list[Item]:
-    """Return the fewest pending members with which the tree reaches its minimum."""
-    if isinstance(tree, Leaf):
-        return list(tree.pending[: _fewest_needed(tree)])
-    nearest_first = sorted(tree.children, key=_fewest_needed)
-    return [member for child in nearest_first[: tree.minimum] for member in needed_members(child)]
-
-
-def _needs_several(tree: Tree) -> bool:
-    """Whether the tree, or any group in it, needs more than one further member to reach its minimum."""
-    if _fewest_needed(tree) > 1:
-        return True
-    return isinstance(tree, Composite) and any(_needs_several(child) for child in tree.children)
-
-
-def _fewest_needed(tree: Tree) -> int:
-    """Count the members that the tree lacks for its minimum."""
-    if isinstance(tree, Leaf):
-        return max(tree.needed, 0)
-    # A composite's minimum counts children, so take the children that need the fewest members.
-    needs_of_children = sorted(_fewest_needed(child) for child in tree.children)
-    return sum(needs_of_children[: tree.minimum])

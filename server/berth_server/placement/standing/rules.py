@@ -118,7 +118,7 @@ class StandingRules:
         A reservation's order cannot follow the shares. So a due entry counts from when it became the oldest of its
         share, and any other entry with a share comes after all due ones, as in the queue.
         """
-        entry = self.contested.as_new_if_growing(entry) if entry.is_group else entry
+        entry = self.contested.ranked(entry) if entry.is_group else entry
         arrival = self._given_up_at.get((entry.uid, is_soft), self.oldest_since.get(entry.uid))
         ranked = entry if arrival is None else replace(entry, arrival=arrival)
         return ranked.last_of_level() if entry.share is not None and not self.has_waited_enough(entry) else ranked

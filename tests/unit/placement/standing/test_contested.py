@@ -4,7 +4,7 @@ import pytest
 
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.paging import ListQuery
-from berth_server.api.requests import ExistingItem, PlanRequest
+from berth_server.api.requests import ExistingItem, PlanRequest, ReserveGroupRequest
 from berth_server.config.file import Config, PreemptionConfig, QueueConfig
 from berth_server.kube.memory.edits import merge_patch
 from testkit.builders import ago
@@ -273,6 +273,74 @@ async def test_a_new_leader_does_not_give_the_only_reservation_to_a_preemptor():
     h.service.run_due_timers()
     await h.service.standing.take_over()
     assert kept(h) == "a1 a2"
+
+
+@pytest.mark.parametrize(
+    ("is_cordoned", "seconds", "want"),
+    [
+        pytest.param(False, 20, "b1", id="it goes in time"),
+        pytest.param(False, 35, "a1", id="it outlasts its grace period"),
+        pytest.param(True, 0, "a1", id="its Node is drained"),
+    ],
+)
+async def test_a_replacement_waits_for_the_place_of_a_member_that_terminates(is_cordoned, seconds, want):
+    h = await gathering()
+    await h.change("Node", "b1", {"spec": {"unschedulable": is_cordoned}}, "")
+    await h.change("Pod", "g-b1", {"metadata": {"deletionTimestamp": ago(-30)}})
+    await after(h, replacement(), seconds=seconds)
+    assert bool(node_of(h, "new")) == (want == "a1")
+    await h.terminate("g-b1")
+    assert node_of(await after(h, seconds=5), "new") == want
+
+
+async def test_a_caller_gets_the_vacated_place_of_its_gang_at_once():
+    h = await gathering()
+    await h.delete("Pod", "g-b1")
+    await after(await after(h), replacement(labels={"berth.dev/placed-by": "me"}), seconds=10)
+    await h.service.reserve_group(ReserveGroupRequest(ExistingItem("Pod", "ns", "new", "ns/new"), "me"))
+    assert h.service.state.reserved == {"ns/new": "node/b1"}
+
+
+async def test_no_place_is_kept_for_the_gang_of_another_scheduler():
+    h = await cluster("a1 a2 b1 b2", busy("a2"), *running("b1 b2", scheduler="other"), *waiting(2, **RACK_A))
+    await h.delete("Pod", "g-b1")
+    assert node_of(await after(h, pod_json("small")), "small") == "b1"
+
+
+@pytest.mark.parametrize("kind", ["DaemonSet", "ReplicaSet"])
+async def test_a_higher_priority_needs_a_gang_to_end_if_the_other_pods_never_do(kind):
+    owner = {"apiVersion": "apps/v1", "kind": kind, "name": "s", "uid": "s", "controller": True}
+    lasting = [merge_patch(busy(node), {"metadata": {"ownerReferences": [owner]}}) for node in ("a1", "a2")]
+    h = await cluster("a1 a2 a3", *lasting, busy("a3", cpu="2"), *running("a1 a2", LOWER), *waiting(4), cpu="2")
+    await h.delete("Pod", "g-a1")
+    assert node_of(await after(h, replacement(priority=LOWER)), "new") == "a1"
+
+
+async def test_a_spare_member_that_fits_nowhere_does_not_count_as_the_replacement():
+    h = await after(await cluster("a1 a2", *running("a1 a2"), *waiting(2)), replacement("extra", cpu="2"), seconds=5)
+    await h.delete("Pod", "g-a1")
+    assert node_of(await after(h, replacement(), seconds=10), "new") == "a1"
+
+
+async def test_a_gang_gets_its_reservation_soon_after_a_nomination_on_its_nodes():
+    h = await cluster("a1 a2", busy("a2", EQUAL), pod_json("urgent", priority=TOP, nodeSelector={HOST: "a2"}))
+    h.api.load(waiting(2))
+    await (await after(h, seconds=5)).terminate("on-a2")
+    assert not node_of(await after(await after(h, seconds=10), pod_json("small")), "small")
+
+
+async def test_one_unstarted_member_does_not_put_a_running_gang_before_a_higher_priority():
+    starting = member_pod("starts", on="b2", priority=LOWER, phase="Pending")
+    h = await cluster("a1 a2 b1 b2", busy("a2"), *running("b1", LOWER, lacks=2), starting, *waiting(2, **RACK_A))
+    assert not node_of(await after(h, replacement(priority=LOWER), seconds=70), "new")
+
+
+async def test_a_gang_that_restarts_whole_does_not_take_what_was_gathered_meanwhile():
+    h = await gathering()
+    for member in ("g-b1", "g-b2"):
+        await h.delete("Pod", member)
+    await after(await after(h, seconds=5), *map(replacement, "xy"), seconds=70)
+    assert await starts_with_its_last_node(h)
 
 
 def set_minimum(h, count):
