@@ -125,6 +125,8 @@ _ResourceName = Annotated[
     ),
 ]
 PARTIAL_TIMEOUT: Final = 300.0
+TEAM_LABEL: Final = "berth.dev/team"
+"""The `shareBy` of the set-up for kruntimes."""
 
 
 Count = Annotated[int, Meta(ge=1, le=1_000_000)]

@@ -14,6 +14,7 @@ from berth_server.api import group_results, paging, results
 from berth_server.api.group_results import GroupState, GroupSummary
 from berth_server.api.paging import ListQuery
 from berth_server.api.runtimes import RuntimeSummary
+from berth_server.config.file import TEAM_LABEL
 from berth_server.groups.model.assembly import (
     IncompleteTree,
     InvalidTree,
@@ -31,7 +32,6 @@ from berth_server.inspection.pools.pod_state import state_of
 from berth_server.inspection.pools.survey import PoolSurvey
 from berth_server.inspection.standing import standing_rows
 from berth_server.kinds.pod.model.node import NODES, facts_of
-from berth_server.kinds.run.objects import TEAM_LABEL
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.clock import SECOND
 from berth_server.objects.conditions import FALSE, TRUE, OwnCondition, read_conditions, transition_time

@@ -5,12 +5,12 @@ from difflib import get_close_matches
 from typing import Final
 
 from berth.durations import span
+from berth_server.config.file import TEAM_LABEL
 from berth_server.framework.advice import joined
 from berth_server.framework.cycle import Cycle
 from berth_server.inspection.explain.causes import trouble_with_runtime_pod
 from berth_server.inspection.explain.queue_view import QueueView
 from berth_server.inspection.pools.pod_state import is_long_unclaimed, step_for_unclaimed
-from berth_server.kinds.run.objects import TEAM_LABEL
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import SLOTS, Item, is_waiting

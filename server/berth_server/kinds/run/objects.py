@@ -21,8 +21,6 @@ RUNTIME_LABEL: Final = "runtime"
 CAPACITY_PREFIX: Final = "kruntimes.io/capacity."
 RUNTIMED_READY: Final = "kruntimes.io/RuntimedReady"
 GROUP_ANNOTATION: Final = "berth.dev/pod-group-name"
-TEAM_LABEL: Final = "berth.dev/team"
-"""The `shareBy` of the set-up for kruntimes."""
 PRIORITY_LABEL: Final = "berth.dev/priority-class"
 RUNS: Final = SLOTS
 """The resource that every Run requests. The default amount is 1."""
