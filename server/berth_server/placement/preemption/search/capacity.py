@@ -116,6 +116,7 @@ class FreeCapacity:
         self._cached_amounts: dict[int, list[float]] = {}
         """The results of `amounts`, by the `id` of an item's requests."""
         self._cached_freed: dict[Unit, dict[int, list[float]]] = {}
+        self._cached_bundles: dict[int, Bundles | None] = {}
 
     @property
     def has_whole_groups(self) -> bool:
@@ -138,8 +139,15 @@ class FreeCapacity:
         self._largest_victim = totals.largest
         evictable = totals.sums if only is None else self._freed_by_all(only)
         self._free_at_most = self._free + evictable
-        self._bundles = self._gangs.up_to(max_priority, self._resources) if only is None else None
+        self._bundles = self._bundles_up_to(max_priority) if only is None else None
         self._idle = np.zeros(self._free.shape) if self._bundles is None else self._bundles.idle.copy()
+
+    def _bundles_up_to(self, max_priority: int | Int64s) -> "Bundles | None":
+        if not isinstance(max_priority, int):
+            return self._gangs.up_to(max_priority, self._resources)
+        if max_priority not in self._cached_bundles:
+            self._cached_bundles[max_priority] = self._gangs.up_to(max_priority, self._resources)
+        return self._cached_bundles[max_priority]
 
     def _freed_by_all(self, units: Iterable[Unit]) -> Floats:
         total = np.zeros(self._free.shape)

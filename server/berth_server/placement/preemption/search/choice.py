@@ -20,7 +20,7 @@ from berth_server.groups.model.tree import Leaf, Tree, leaves
 from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
 from berth_server.placement.preemption.search import upstream
-from berth_server.placement.preemption.search.cost import Solution, by_evictions, cost_of
+from berth_server.placement.preemption.search.cost import Solution, by_evictions, cost_of, count_items
 from berth_server.placement.preemption.search.filter_summaries import LayoutChangedError
 from berth_server.placement.preemption.search.group_search import VictimSearch
 from berth_server.placement.preemption.search.harm import scored_resources
@@ -220,9 +220,7 @@ async def _try_fewer_victims(problem: Problem, result: _SearchResult) -> Solutio
     best = result.best
     if best is None or not best.victims:
         return best
-    # A further member of a stopped gang costs nothing, so even the lowest cost can have a victim too many.
-    has_members_of_gangs = len(best.victims) > 1 and any(any(unit.gangs) for unit in best.victims)
-    if result.is_final and not has_members_of_gangs:
+    if result.is_final and not _may_have_needless_victim(problem, best):
         return best
     search = VictimSearch(problem, by_evictions(best), only=frozenset(best.victims))
     if result.is_final:
@@ -230,6 +228,15 @@ async def _try_fewer_victims(problem: Problem, result: _SearchResult) -> Solutio
     await search.run()
     assert search.best is not None
     return replace(search.best, cost=cost_of(problem.scenario.units, search.best.victims))
+
+
+def _may_have_needless_victim(problem: Problem, cheapest: Solution) -> bool:
+    """A further member of a stopped gang costs nothing, so even the lowest cost can have a victim too many."""
+    victims = cheapest.victims
+    if len(victims) == 1 or not any(any(unit.gangs) for unit in victims):
+        return False
+    problem.ranking.switch_admitted_to(cheapest.cost.priority, frozenset(victims))
+    return problem.ranking.total_need() < count_items(victims)
 
 
 def _members_for_minimum(tree: Tree, placeable: Container[str] = ()) -> list[Item]:

@@ -121,6 +121,6 @@ def _rows_with_curable_rejections(profile: Profile, verdicts: NDArray[np.uint8],
         sibling_may_help = has_siblings and any(hint.kind is ChangeKind.TARGET_ADDED for hint in profile.hints[reason])
         is_curable_by_code.append(code in profile.resolvable or sibling_may_help)
 
-    is_curable = np.array(is_curable_by_code)[verdicts]  # indexed by [filter, row]
+    is_curable = np.take(is_curable_by_code, verdicts)  # indexed by [filter, row]
     may_fit_after_evictions: Mask = np.logical_and.reduce(is_curable)  # true where all filters agree
     return may_fit_after_evictions

@@ -7,7 +7,7 @@ without a gang they are *loose*, and cost one each.
 A gang is counted again only if a row with one of its members has changed, or while it lacks members.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from math import inf
 from typing import Final, NamedTuple
 
@@ -178,7 +178,7 @@ class GangIndex:
                 if price == 1:
                     loose += members
                 elif members:
-                    bundles.append([price, gang.priority, gang.number, *map(sum, self._requests_of(members))])
+                    bundles.append([price, gang.priority, gang.number, *self._total_requests(members)])
 
         missing = len(bundles) - self._table.shape[1]
         if missing > 0:
@@ -186,12 +186,19 @@ class GangIndex:
         self._table[:, len(bundles) :, row] = 0
         for position, bundle in enumerate(bundles):
             self._table[:, position, row] = bundle
-        self._largest_loose[:, row] = list(map(max, self._requests_of(loose))) if loose else inf
+        self._largest_loose[:, row] = self._largest_requests(loose) if loose else inf
 
-    def _requests_of(self, items: Sequence[Item]) -> list[list[int]]:
-        """Return the items' requests, as one list for each resource."""
+    def _total_requests(self, items: Sequence[Item]) -> Iterable[int]:
+        totals = dict.fromkeys(self._resources, 0)
+        for item in items:
+            for resource, amount in item.requests:
+                if resource in totals:
+                    totals[resource] += amount
+        return totals.values()
+
+    def _largest_requests(self, items: Sequence[Item]) -> list[int]:
         requests = [dict(item.requests) for item in items]
-        return [[amounts.get(resource, 0) for amounts in requests] for resource in self._resources]
+        return [max(amounts.get(resource, 0) for amounts in requests) for resource in self._resources]
 
     def renumber(self, row_count: int, new_row_of: Mapping[int, int]) -> "GangIndex":
         """Return a copy for a pool whose rows were numbered anew. Rows not in `new_row_of` are dropped."""
@@ -225,6 +232,8 @@ def _terms_of(gang: Gang) -> _Terms:
     if gang is BROKEN:
         return _IDLE
     loose = gang.spare
+    if gang.parent is None and loose < len(gang.members):
+        return _Terms(loose, price=len(gang.members) - loose)
     if gang.group is None and gang.parent is not None:
         loose = min(loose, gang.parent.spare)  # the members of a task count for their PodGroup too
     stoppage = NOTHING_STOPPED.after([gang] * (loose + 1))
@@ -233,6 +242,10 @@ def _terms_of(gang: Gang) -> _Terms:
 
 def _split_by_price(members: list[Item], terms: Mapping[str, _Terms]) -> Iterator[tuple[int, list[Item]]]:
     """Split a gang's members on one row into bundles, and loose members at the price 1. No price is too high."""
+    if len(members) == 1:  # the usual case
+        loose, price = terms.get(members[0].uid, _NOT_COUNTED)
+        yield (1 if loose else price), members
+        return
     distinct = {terms.get(member.uid, _NOT_COUNTED) for member in members}
     are_alike = len(distinct) == 1 and len({(member.group, member.requests) for member in members}) == 1
     if are_alike:
