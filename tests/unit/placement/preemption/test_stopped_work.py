@@ -1,6 +1,7 @@
 """A victim costs the Pods that stop working with it. Unless a case says otherwise, each Pod fills a Node."""
 
 from dataclasses import replace
+from random import Random
 
 import pytest
 
@@ -136,6 +137,45 @@ async def test_the_next_search_notices_that_a_gang_has_broken(change):
     assert await outcome(world) == ("p", 1)
     rules = change(world) or {}
     assert await outcome(world, **rules) == ("z", 0)
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "change"),
+    [
+        pytest.param("PodGroup", "z-c0", {"tasks": (("master", 1),)}, id="the minimum of a task"),
+        pytest.param("CompositePodGroup", "top", {"minimum": 3}, id="the minimum of the root"),
+        pytest.param("CompositePodGroup", "z", {"minimum": 2}, id="the minimum of a composite in between"),
+        pytest.param("PodGroup", "z-c0", {"parent": "y"}, id="another parent"),
+    ],
+)
+async def test_the_next_search_notices_an_edit_that_breaks_a_tree(kind, name, change):
+    composites = [composite("top", 2), composite("y", 1, parent="top"), composite("z", 1, parent="top")]
+    children = [*gang("z-c0", 2, parent="z"), *gang("z-c1", 2, parent="y")]
+    world = World([*lone("p", 60), *composites, *children, *urgent(1)])
+    assert await outcome(world) == ("p", 1)
+    world.state.put_group(replace(world.state.groups.named(kind, "ns", name), **change))
+    assert await outcome(world) == ("z", 0)
+
+
+@pytest.mark.parametrize("seed", range(4))
+async def test_the_victims_do_not_depend_on_which_gangs_were_indexed_last(seed):
+    """Each Node runs two members, of any gangs."""
+    nodes = [f"n{number}" for number in range(40)]
+    objects = [node_json(node, cpu="8") for node in nodes]
+    objects += [pod_group(f"g{number}", 4) for number in range(20)]
+    for number, node in enumerate(Random(seed).sample(nodes * 2, 80)):
+        objects.append(member_pod(f"m{number}", f"g{number // 4}", cpu="4", on=node))
+    world = World([*objects, *urgent(5)])
+
+    async def victims_after_edit(numbers):
+        groups = [world.state.groups.named("PodGroup", "ns", f"g{number}") for number in numbers]
+        for minimum in (3, 4):
+            for group in groups:
+                world.state.put_group(replace(group, minimum=minimum))
+            plan = await world.choose("PodGroup", "ns", "job")
+        return {item.name for item in plan.items}
+
+    assert await victims_after_edit(range(10)) == await victims_after_edit(range(10, 20))
 
 
 async def test_a_composite_is_named_for_its_children():

@@ -10,6 +10,7 @@ A gang is counted again only if a row with one of its members has changed, or wh
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from math import inf
 from typing import Final, NamedTuple
+from zlib import crc32
 
 import numpy as np
 
@@ -63,7 +64,7 @@ class _Terms(NamedTuple):
 
 class _IndexedGang(NamedTuple):
     number: int
-    """Tells it from the other gangs in an array. It is never 0."""
+    """Tells it from other gangs in estimates, and is never 0. It decides ties, so it depends only on the UID."""
     priority: int
     terms: dict[str, _Terms]
     """By the member's UID."""
@@ -81,7 +82,6 @@ class GangIndex:
         """The items of each row that has a gang, by their gang. Those without one are under ""."""
         self._rows_by_gang: dict[str, set[int]] = {}
         self._gangs: dict[str, _IndexedGang] = {}
-        self._last_number = 0
         self._lacking_members: set[str] = set()
         self._stale_gangs: set[str] = set()
         self._stale_rows: set[int] = set()
@@ -162,8 +162,7 @@ class GangIndex:
         terms = {member: terms_by_gang[gang] for member, gang in count.gang_of.items()}
         known = self._gangs.get(uid)
         if known is None or known.terms != terms or known.priority != root.priority:
-            self._last_number += 1
-            self._gangs[uid] = _IndexedGang(self._last_number, root.priority, terms)
+            self._gangs[uid] = _IndexedGang(crc32(uid.encode()) + 1, root.priority, terms)
             self._stale_rows |= self._rows_by_gang[uid]
 
     def _write_row(self, row: int) -> None:
@@ -212,7 +211,6 @@ class GangIndex:
         new._largest_loose[:, new_rows] = self._largest_loose[:, old_rows]
         new._items_by_row = {new_row_of[row]: items for row, items in self._items_by_row.items() if row in new_row_of}
         new._gangs = self._gangs.copy()
-        new._last_number = self._last_number
         new._stale_gangs = self._stale_gangs | self._lacking_members
         new._stale_rows = {new_row_of[row] for row in self._stale_rows if row in new_row_of}
         for uid, rows in self._rows_by_gang.items():

@@ -13,7 +13,7 @@ from collections.abc import Set as AbstractSet
 from typing import Final, NamedTuple, Self
 
 from berth_server.objects.budget import Budget
-from berth_server.objects.group import POD_GROUP
+from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
 from berth_server.placement.preemption.search.gang_index import GangIndex
@@ -46,8 +46,8 @@ class _GroupRank(NamedTuple):
     """What goes when a member is evicted: that item (ITEM_LEVEL), the whole PodGroup, or a whole CompositePodGroup."""
     gang: str
     """The UID of its `outermost_gang`, or ""."""
-    minimums: tuple[int, int]
-    """Its own minimum, and that of that gang."""
+    minimums: tuple[Hashable, ...]
+    """What it and its ancestors up to that gang need in order to work."""
 
 
 class _IndexedGroup(NamedTuple):
@@ -93,7 +93,7 @@ class OccupantIndex:
 
     - the pool's log of changes names it, such as after a bind;
     - one of its items has been chosen as a victim, or has stopped being a victim;
-    - a PodGroup with members there has changed its priority, its minimum, or what is evicted with them;
+    - a PodGroup with members there has changed its priority, a minimum in its tree, or what is evicted with them;
     - the search needs a resource that the index lacks so far.
 
     The arrays also say whether each item is protected by a budget that allows no further eviction. That changes with
@@ -299,8 +299,16 @@ def _rank_of(state: ClusterState, key: _GroupKey) -> _GroupRank | None:
     level = level_of(highest_group_evicted_whole(state, group))
     gang = outermost_gang(state, *key)
     if gang is None:
-        return _GroupRank(group.priority, level, gang="", minimums=(1, 1))
-    return _GroupRank(group.priority, level, gang.uid, (group.minimum, gang.minimum))
+        return _GroupRank(group.priority, level, gang="", minimums=())
+    return _GroupRank(group.priority, level, gang.uid, _minimums_up_to(state, group, gang))
+
+
+def _minimums_up_to(state: ClusterState, group: Group, top: Group) -> tuple[Hashable, ...]:
+    own = (group.uid, group.minimum, group.tasks)
+    parent = state.groups.parent(group)
+    if group is top or parent is None:
+        return (own,)
+    return own, *_minimums_up_to(state, parent, top)
 
 
 class SpentBudgets:
