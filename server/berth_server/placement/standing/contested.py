@@ -110,8 +110,10 @@ class ContestedPlaces:
             root = self._state.groups.get(uid)
             ready = root and await Trees(self._reader).assembled_in_steps(root, pause)
             self._give_way(uid, ready if isinstance(ready, ReadyTree) else None)
-        for vacated in (each for each in self._kept_places.standings if each.is_vacated):
-            self._lost.setdefault(vacated.uid.removesuffix(_VACATED), [])  # its gang may need it no longer
+        for uid in [each.uid.removesuffix(_VACATED) for each in self._kept_places.standings if each.is_vacated]:
+            root = self._state.groups.get(uid)
+            if root is None or not self._is_below_minimum(root):
+                self._release_vacated(uid)  # for example, all members terminate for a restart
 
     def make_way_for(self, ready: ReadyTree) -> bool:
         """Let a gang that has found no place use kept room. Return whether it may now use more than before."""

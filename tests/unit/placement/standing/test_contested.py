@@ -232,8 +232,9 @@ async def test_a_gang_that_fails_over_and_over_gets_its_own_place_back(is_delete
     [
         pytest.param(lambda h: h.rest(), 40, id="no replacement comes"),
         pytest.param(lambda h: h.delete("Pod", "g-b2"), 0, id="the gang ends"),
-        pytest.param(lambda h: h.delete("PodGroup", "g"), 5, id="its group is deleted"),
-        pytest.param(lambda h: set_minimum(h, 1), 5, id="it shrinks"),
+        pytest.param(lambda h: h.delete("PodGroup", "g"), 0, id="its group is deleted"),
+        pytest.param(lambda h: set_minimum(h, 1), 0, id="it shrinks"),
+        pytest.param(lambda h: h.change("Pod", "g-b2", {"metadata": {"deletionTimestamp": ago(-30)}}), 0, id="restart"),
     ],
 )
 async def test_a_vacated_place_is_not_kept_for_long(happen, seconds):
