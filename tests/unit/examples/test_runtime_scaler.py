@@ -65,7 +65,7 @@ def decide(policy, pool):
         pytest.param("odd", on(1), {}, "odl 3", id="only an empty Pod leaves"),
         pytest.param("od", waiting(1), {"reserved_on": "p1"}, "od 2", id="a reservation"),
         pytest.param("odll", on(1), {}, "odll 2", id="the marked Pods are removed"),
-        pytest.param("odl", [], {}, "oll 3", id="the ReplicaSet has yet to see a mark"),
+        pytest.param("odl", [], {}, "oll 3", id="the ReplicaSet has yet to see a mark"),  # codespell:ignore oll
         pytest.param("ooo", on(1, 2, **FUNCTION), {}, "doo 3", id="functions"),
         pytest.param("od", on(0, **FUNCTION) + on(1, mode={"session": {}}), {}, "oo 2", id="a session"),
         pytest.param("ol", [*on(0, **FUNCTION), workspace()], {}, "oo 2", id="a late workspace"),
