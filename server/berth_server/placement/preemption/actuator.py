@@ -12,7 +12,7 @@ A preemption waits for its victims, and also for the items that are leaving anyw
 plan. Three more things can happen:
 
 - Two preemptions count on the same victims. If the lower priority calls its evictions off, both must plan again. The
-  lower one then waits until the higher one has planned.
+  lower one then waits until the higher one has planned and evicted.
 - The plan's candidates have nominees of a lower priority. Those are displaced once the writes are done.
 - The preemptor does not use the freed capacity within KEEP_SECONDS. The preemption then ends.
 """
@@ -266,6 +266,7 @@ class Actuator:
         """Go on from the writes to waiting for the victims to go."""
         if has_evicted:
             self._telemetry.metrics.preemption_budget_violations.inc(ongoing.plan.cost.violations)
+            self.note_planned(ongoing.uid)
         self._displace_lower_nominees(ongoing.plan)
         self._wake_if_drained(ongoing)
 
@@ -292,6 +293,9 @@ class Actuator:
 
     def note_planned(self, uid: str) -> None:
         """Note that an entry has planned, or needs no plan. The entries that gave way to it may then go on."""
+        ongoing = self.ongoing.get(uid)
+        if ongoing is not None and ongoing.evictions:
+            return  # until those are written, the victims of a lower priority could make this plan needless again
         for lower_uid, higher in list(self.entries_giving_way.items()):
             higher.discard(uid)
             if not higher:
