@@ -487,7 +487,10 @@ class Reservations:
         if self._is_assigned_as_reserved(reservation, seen):
             self.drop(reservation, End.HANDED_OVER)
         elif reservation.state is State.UNCONFIRMED:
-            self.not_written(reservation, End.ITEM_CHANGED)  # the item has a newer version, so the write cannot land
+            # The item has a newer version, so the write cannot land. Usually that version is Berth's own invalidation,
+            # whose answer is still to come.
+            is_retried = _is_still_placeable(reservation, seen)
+            self.not_written(reservation, End.INVALIDATED if is_retried else End.ITEM_CHANGED)
         else:
             self.drop(reservation, End.ITEM_CHANGED)
 

@@ -115,8 +115,8 @@ CHANGED, HANDED = End.ITEM_CHANGED, End.HANDED_OVER
 TABLE: dict[str, tuple[Event, tuple[object, object, object, object]]] = {
     # event: its effect in HELD, BINDING, UNCONFIRMED (sent at version 10), BOUND (at version 12)
     "seen as it was sent": (seen(10), (STAYS, STAYS, STAYS, STAYS)),
-    "seen pending, later than sent": (seen(11), (STAYS, STAYS, CHANGED, STAYS)),
-    "seen pending, later than bound": (seen(13), (STAYS, STAYS, CHANGED, CHANGED)),
+    "seen pending, later than sent": (seen(11), (STAYS, STAYS, End.INVALIDATED, STAYS)),
+    "seen pending, later than bound": (seen(13), (STAYS, STAYS, End.INVALIDATED, CHANGED)),
     "seen assigned here, as bound": (seen(12, on="p1"), (End.TAKEN, STAYS, HANDED, HANDED)),
     "seen assigned here, later": (seen(15, on="p1"), (End.TAKEN, STAYS, HANDED, HANDED)),
     "seen assigned here, before bound": (seen(11, on="p1"), (End.TAKEN, STAYS, HANDED, STAYS)),
@@ -173,7 +173,7 @@ def test_every_state_times_every_event(state: State, event: Event, want: object)
         pytest.param([item(version=12, on="p1")], succeeds, HANDED, id="the echo comes before the answer"),
         pytest.param([item(version=12, on="p1")], unknown, HANDED, id="the echo comes, the answer never does"),
         pytest.param([item(version=11)], succeeds, State.BOUND, id="another's write was seen before ours landed"),
-        pytest.param([item(version=11)], unknown, CHANGED, id="a later version without the assignment"),
+        pytest.param([item(version=11)], unknown, End.INVALIDATED, id="a later version without the assignment"),
         pytest.param([item(version=10)], unknown, State.UNCONFIRMED, id="what was sent tells nothing"),
         pytest.param(
             [item(version=12, on="p1"), item(version=15, on="p1", phase="Failed")],

@@ -69,6 +69,37 @@ async def test_a_gang_keeps_the_place_of_a_member_whose_bind_fails(stage, error,
     await check_replay(harness, tmp_path)
 
 
+@pytest.mark.parametrize("first", ["the answer", "the watch", "another client's write"])
+@pytest.mark.parametrize("error", [WEBHOOK, ERRORS["timeout"]], ids=["webhook error", "timeout"])
+@pytest.mark.parametrize("is_member", [True, False], ids=["a member", "a lone Pod"])
+async def test_the_place_is_kept_whatever_shows_first_that_the_bind_has_failed(stage, is_member, error, first):
+    """The write that invalidates a bind has an answer and a watch event, and any other write invalidates it too."""
+    gang = [pod_group("g", 2, **NEVER), member_pod("a", **NEVER), member_pod("b", **NEVER)]
+    things = gang if is_member else [pod_json("b", cpu="2", **NEVER)]
+    harness = await stage(node_json(), *things)
+    errors = [error] * 2
+    harness.store.admit = lambda name, _: errors.pop() if name == "b" and errors else None
+    harness.store.held = True
+    await harness.driver.step(wait=0)
+    await harness.rest()
+    [invalidation] = [write for write in harness.store.writes if write.ref.name == "b"]
+    if first == "the watch":
+        await harness.store.land(invalidation)
+    elif first == "another client's write":
+        await harness.label("Pod", "b", team="a")
+    harness.pump()
+
+    harness.store.held = False
+    for write in list(harness.store.writes):
+        await harness.store.answer(write)
+    await harness.rest()
+    assert harness.service.state.kept_places.is_nominee("ns/b")
+
+    harness.put(pod_json("small"))
+    await harness.run_for(15)
+    assert (node_of(harness, "b"), node_of(harness, "small")) == ("n1", "")
+
+
 async def test_a_large_gang_keeps_its_places_while_its_failures_pause_it(stage):
     members = [member_pod(f"m{number:02}", **NEVER) for number in range(30)]
     harness = await stage(node_json(cpu="30"), pod_group("g", 30, **NEVER), *members, pod_json("small"))
