@@ -163,7 +163,7 @@ class SetUp(World):
         return self.order_of(other) <= (-job.priority, created)
 
     def usable(self, kept, free):
-        """Berth compares Nodes with claims by the Pods in the way, so only a complete place counts there."""
+        """With claims, Berth counts the members that fit, so only a complete place counts there."""
         return 0 if self.claims and free < kept else min(kept, free)
 
     def kept_by(self, standing):

@@ -213,12 +213,17 @@ class StandingPlanner:
     async def _fits_in_the_end(self, plan: StandingPlan, forecast: Forecast, blockers: Blockers) -> bool:
         """Whether the members, placed in order, pass the filters once all running items end. Raises PluginError."""
         trial = await forecast.at(_AFTER_ALL_ENDS, blockers, self.pause)
+        return await self._count_misfits(plan, trial) == 0
+
+    async def _count_misfits(self, plan: StandingPlan, trial: Trial) -> int:
+        """Place the members in order, and count those that the filters reject. Raises PluginError."""
         context = OpenCandidates(self._reader, trial, self.pause)
+        misfits = 0
         for region, member in plan.placed:
             await context.pause()
             if not place_again(context, region, member, any_claims=True):
-                return False
-        return True
+                misfits += 1
+        return misfits
 
     async def outlook_of(self, plan: StandingPlan) -> "Outlook":
         """Return how near the start of a plan is. Raises OutdatedError."""
@@ -232,6 +237,13 @@ class StandingPlanner:
         old = await self.outlook_of(old_plan)
         if old.wait < inf:
             return new.wait < old.wait
+        if new_plan.is_blocker and old_plan.is_blocker:
+            # The outlook counts blockers, not devices. But an empty Node is worth more than four Pods that share one.
+            with suppress(PluginError):
+                new_misfits = await self._count_misfits(new_plan, Trial(self._state))
+                old_misfits = await self._count_misfits(old_plan, Trial(self._state))
+                if new_misfits != old_misfits:
+                    return new_misfits < old_misfits
         return new.share_in_use < old.share_in_use
 
 

@@ -304,6 +304,38 @@ async def test_a_freed_device_goes_to_the_gang():
     assert not harness.service.state.items["ns/later"].assigned
 
 
+def pod_with_gpus(name, node, devices, age):
+    pod = on(node, name=name, age=age, cpu="0", resourceClaims=uses(name))
+    return [pod, allocated(device_claim(name, len(devices)), node, devices, users=[pod])]
+
+
+@pytest.mark.parametrize(
+    ("pods_in_a", "pods_in_b", "want_rack"),
+    [
+        pytest.param((0, 4), (1, 1), "a", id="an empty Node outweighs the number of Pods"),
+        pytest.param((1, 1), (0, 4), "b", id="also in the other rack"),
+        pytest.param((0, 4), (0, 2), "b", id="with as many empty Nodes, fewer Pods decide"),
+        pytest.param((0, 2), (0, 2), "a", id="a tie"),
+    ],
+)
+async def test_a_gang_with_claims_moves_to_the_rack_in_which_most_members_fit(pods_in_a, pods_in_b, want_rack):
+    """The Pods of a Node share its four GPUs. Those of rack b are younger, so the forecast prefers that rack."""
+
+    def rack(letter, pod_counts, age):
+        for number, pod_count in enumerate(pod_counts):
+            node = f"{letter}{number}"
+            yield from (*nodes(node), device_slice(node, 4))
+            for n in range(pod_count):
+                yield from pod_with_gpus(f"{node}-{n}", node, [f"d{d}" for d in range(n, 4, pod_count)], age)
+
+    members = [member_pod(name, resourceClaims=uses(name)) for name in ("g0", "g1")]
+    claims = [device_claim(name, 4) for name in ("g0", "g1")]
+    harness = await started(device_class(), *rack("a", pods_in_a, 9000), pod_group(age=90, key=RACK), *members, *claims)
+    assert places(harness) == {"g": ["a0", "a1"]}
+    harness.api.load(rack("b", pods_in_b, 1))
+    assert places(await checked(harness, REVIEW_SECONDS)) == {"g": [f"{want_rack}0", f"{want_rack}1"]}
+
+
 async def test_reservations_without_rivals_are_bounded_too(monkeypatch):
     monkeypatch.setattr("berth_server.placement.standing.rules.MAX_IN_A_POOL", 2)
     pinned = [pod_json(name, cpu="4", nodeSelector={RACK: name}) for name in "abc"]
