@@ -11,7 +11,13 @@ from berth_server.groups.model.assembly import assemble
 from berth_server.groups.model.objects import CompositePodGroup, PodGroup, group_of
 from berth_server.groups.model.tree import Leaf
 from berth_server.kinds.pod.eligibility import Ownership
-from berth_server.kinds.pod.preemption import BLOCKING_FILTERS, REACH_FILTERS, blocking_keys, blocking_nodes, reach_of
+from berth_server.kinds.pod.preemption import (
+    AFFECTED_FILTERS,
+    BLOCKING_FILTERS,
+    affected_keys,
+    blocking_keys,
+    blocking_nodes,
+)
 from berth_server.objects.budget import BUDGET
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
@@ -63,5 +69,7 @@ class World:
         return await choose(Scenario(self.context(), self.units(priority, **rules)), tree, alone=kind == "Pod")
 
     def units(self, priority: int, **rules: object) -> Units:
-        victim_rules = VictimRules(blocking_keys, blocking_nodes, BLOCKING_FILTERS, reach_of, REACH_FILTERS, **rules)
+        victim_rules = VictimRules(
+            blocking_keys, blocking_nodes, BLOCKING_FILTERS, affected_keys, AFFECTED_FILTERS, **rules
+        )
         return Units(self.state, priority, victim_rules)

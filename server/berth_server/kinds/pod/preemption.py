@@ -31,8 +31,8 @@ from berth_server.state.view_sources import Departed
 
 BLOCKING_FILTERS: Final = frozenset({InterPodAffinity.NAME, PodTopologySpread.NAME})
 """The filters that `blocking_keys` describes."""
-REACH_FILTERS: Final = BLOCKING_FILTERS | {NodePorts.NAME}
-"""The filters that `reach_of` describes."""
+AFFECTED_FILTERS: Final = BLOCKING_FILTERS | {NodePorts.NAME}
+"""The filters that `affected_keys` describes."""
 _RESOLVABLE: Final = frozenset(reason for plugin in PLUGINS for reason in getattr(plugin, "RESOLVABLE", ()))
 """The reasons for a rejection that an eviction might remove, such as a host port that is in use."""
 
@@ -127,8 +127,8 @@ def blocking_keys(placed: Item, pending: Item) -> list[str]:
     return keys
 
 
-def reach_of(placed: Item, pending: Item) -> list[str]:
-    """Return the topology keys within whose domains a placed Pod may change what REACH_FILTERS say of a pending one."""
+def affected_keys(placed: Item, pending: Item) -> list[str]:
+    """Return the topology keys in whose domains a placed Pod may change what AFFECTED_FILTERS say of a pending one."""
     if pending.kind != POD:
         return [WHOLE_POOL]
     needs = needs_of(pending)

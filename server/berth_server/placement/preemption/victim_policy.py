@@ -12,7 +12,13 @@ from typing import TYPE_CHECKING
 from berth_server.config.file import PreemptionConfig
 from berth_server.groups.model.faults import MAX_DEPTH
 from berth_server.groups.model.foreign_groups import is_unreadable
-from berth_server.kinds.pod.preemption import BLOCKING_FILTERS, REACH_FILTERS, blocking_keys, blocking_nodes, reach_of
+from berth_server.kinds.pod.preemption import (
+    AFFECTED_FILTERS,
+    BLOCKING_FILTERS,
+    affected_keys,
+    blocking_keys,
+    blocking_nodes,
+)
 from berth_server.objects.clock import SECOND
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
@@ -96,8 +102,8 @@ class VictimPolicy:
             blocking_keys=blocking_keys,
             blocking_candidates=blocking_nodes,
             blocking_filters=BLOCKING_FILTERS,
-            reach_of=reach_of,
-            reach_filters=REACH_FILTERS,
+            affected_keys=affected_keys,
+            affected_filters=AFFECTED_FILTERS,
             can_evict=self._can_evict,
             can_await=self._can_await,
             hard_budgets=self._config.hard_budgets,

@@ -19,7 +19,7 @@ from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.tree import Leaf, Tree
 from berth_server.kinds.pod.model.affinity import HOSTNAME
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.preemption import reach_of as keys_reached_by
+from berth_server.kinds.pod.preemption import affected_keys
 from berth_server.objects.changes import FREEING, ChangeKind
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
@@ -160,7 +160,7 @@ class MembersReach(EntryReach):
                 is_affected = not self._is_independent(example)
             else:
                 has_defaults = self._reader.profile_of(example).couples_items
-                is_affected = has_defaults or bool(keys_reached_by(other, example)) or _repels_across_nodes(other)
+                is_affected = has_defaults or bool(affected_keys(other, example)) or _repels_across_nodes(other)
             if is_affected or set(example.claim_names) & set(other.claim_names):
                 return True
         return False

@@ -108,7 +108,7 @@ class CoverFinder:
         local_units = scenario.units.on(member.candidate)
         if not local_units:
             return True
-        if any(map(_may_reach_other_rows, local_units)):
+        if any(map(_may_affect_other_rows, local_units)):
             return False  # removing all units would prove nothing, because the member may fit with fewer removed
         capacity_codes = self._filter_summaries[member.item.uid].capacity_codes
         rejection_without_units = await scenario.find_rejection(local_units, (), member, capacity_codes)
@@ -189,7 +189,7 @@ class CoverFinder:
         worth_keeping = [unit for unit in local_units if unit in likely_blockers]
         if self._is_something_still_in_the_way(member, last_rejection):
             # Too little is gone from this row, so keeping a unit can help only through its items on other rows.
-            worth_keeping = [unit for unit in worth_keeping if _may_reach_other_rows(unit)]
+            worth_keeping = [unit for unit in worth_keeping if _may_affect_other_rows(unit)]
         for kept in worth_keeping:
             removed = likely_blockers - {kept}
             if await self._constraints.find_rejection(given, removed) is None:
@@ -216,7 +216,7 @@ class CoverFinder:
         return rejection.code in self._scenario.context.profile_of(member.item).resolvable
 
 
-def _may_reach_other_rows(unit: Unit) -> bool:
+def _may_affect_other_rows(unit: Unit) -> bool:
     """Whether the unit has several items, so that its eviction may remove some from other rows too.
 
     That can hurt: with fewer matching Pods in other zones, a spread constraint allows fewer in this zone.
@@ -268,13 +268,13 @@ class ConstraintChecker:
             self._first_replica[item.uid] = first_by_template.setdefault(template, item.uid)
 
         self._domains_by_candidate: dict[str, _Domains] = {}
-        self._reaches: dict[Hashable, _Domains] = {}
+        self._affected: dict[Hashable, _Domains] = {}
         """In which domains a unit, or an earlier member, matters to a member."""
         self._rejections: dict[Hashable, CandidateGone | Rejected | None] = {}
 
     def _is_opaque(self, member: Item) -> bool:
         """Whether any item may matter to a member, as for one with volumes, devices or a custom filter."""
-        has_other_filters = not self._filter_summaries[member.uid].wide_filters <= self._rules.reach_filters
+        has_other_filters = not self._filter_summaries[member.uid].wide_filters <= self._rules.affected_filters
         return has_other_filters or self._scenario.context.profile_of(member).couples_items
 
     def circumstances(self, member: Placed, victims: Iterable[Unit], earlier: Sequence[Placed]) -> Circumstances:
@@ -325,11 +325,11 @@ class ConstraintChecker:
         domains = self._domains_of(member.candidate)
         relevant = []
         for unit in units:
-            reach = self._reaches.get((replica, unit))
-            if reach is None:
-                reach = self._reach(member.item, unit.items, unit.candidates)
-                self._reaches[replica, unit] = reach
-            if not reach.isdisjoint(domains):
+            affected = self._affected.get((replica, unit))
+            if affected is None:
+                affected = self._affected_domains(member.item, unit.items, unit.candidates)
+                self._affected[replica, unit] = affected
+            if not affected.isdisjoint(domains):
                 relevant.append(unit)
         return relevant
 
@@ -341,19 +341,19 @@ class ConstraintChecker:
         relevant = []
         for other in earlier:
             pair = (replica, other.item.uid, other.candidate)
-            if pair not in self._reaches:
-                self._reaches[pair] = self._reach(member.item, [other.item], [other.candidate])
-            if not self._reaches[pair].isdisjoint(domains):
+            if pair not in self._affected:
+                self._affected[pair] = self._affected_domains(member.item, [other.item], [other.candidate])
+            if not self._affected[pair].isdisjoint(domains):
                 relevant.append(other)
         return relevant
 
-    def _reach(self, member: Item, items: Sequence[Item], candidates: Sequence[str]) -> _Domains:
+    def _affected_domains(self, member: Item, items: Sequence[Item], candidates: Sequence[str]) -> _Domains:
         """Return the domains in which these items, on their candidates, matter to a member."""
-        reach: set[tuple[str, str]] = set()
+        affected: set[tuple[str, str]] = set()
         for item, candidate in zip(items, candidates, strict=True):
-            for topology_key in self._rules.reach_of(item, member):
-                reach.update(domain for domain in self._domains_of(candidate) if domain[0] == topology_key)
-        return frozenset(reach)
+            for topology_key in self._rules.affected_keys(item, member):
+                affected.update(domain for domain in self._domains_of(candidate) if domain[0] == topology_key)
+        return frozenset(affected)
 
     def _domains_of(self, uid: str) -> _Domains:
         if uid not in self._domains_by_candidate:

@@ -298,10 +298,10 @@ class VictimRules(Frozen):
     """Returns the UIDs of the candidates that may run an item with `blocking_keys` for the pending one."""
     blocking_filters: AbstractSet[str] = frozenset()
     """The names of the filters whose rejections end only if an item with `blocking_keys` goes."""
-    reach_of: Callable[[Item, Item], Iterable[str]] = lambda _placed, _pending: (WHOLE_POOL,)
+    affected_keys: Callable[[Item, Item], Iterable[str]] = lambda _placed, _pending: (WHOLE_POOL,)
     """Returns the topology keys within whose domains a placed item matters to a pending one, for good or bad."""
-    reach_filters: AbstractSet[str] = frozenset()
-    """The names of the filters that `reach_of` describes."""
+    affected_filters: AbstractSet[str] = frozenset()
+    """The names of the filters that `affected_keys` describes."""
 
     can_evict: Callable[[Item], bool] = lambda _: True
     """Whether an item of lower priority may be a victim."""
