@@ -9,6 +9,7 @@ from testkit.explaining.failing_pods import KILLED, LOST
 from testkit.explaining.remedies import REQUIRED
 from testkit.explaining.reports import UNKNOWN, Said, event_json
 from testkit.explaining.troubles import with_metadata
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.objects.volumes import SELECTED_NODE, mounts, waiting_claim
 from testkit.pods import class_json, node_json, pod_json
 
@@ -85,6 +86,16 @@ def test_a_scheduler_that_writes_only_events_has_answered(tmp_path, subject, cpu
     text = Cluster(tmp_path, node_json("n1"), pod, event).ask("why", subject).stdout
     assert "pod/p is Pending: serverless reports: no privileged Pods" in text
     assert ("has answered" in text, "would fit" in text) == (False, False)
+
+
+@pytest.mark.parametrize("subject", ["group/g", "podgroup/g", "pod/a"])
+@pytest.mark.parametrize("scheduler", ["berth", "default-scheduler"])
+def test_a_group_that_seems_to_fit_quotes_the_refusal_of_its_scheduler(tmp_path, subject, scheduler):
+    """The scheduler may have a profile that this process does not know, as on dedicated Nodes."""
+    refusal = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "untolerated taint"}
+    members = [member_pod(name, scheduler=scheduler, status={"conditions": [refusal]}) for name in "ab"]
+    text = Cluster(tmp_path, node_json("n1"), pod_group(), *members).ask("why", subject).stdout
+    assert f"{scheduler} reports: untolerated taint" in text
 
 
 @pytest.mark.parametrize("name", ["a$(id)", "a;id", "a`id`", "--all"])

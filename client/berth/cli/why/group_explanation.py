@@ -150,17 +150,18 @@ async def _explain_plan_of_named_group(
         _, group_name = group
         advice = await _quote_reports_on_pending_pod(client, session, group_name)
     else:
-        advice = await _ask_advice_of_member(client, session.item_ref(member.kind, member.item.name), profile)
+        advice = await _ask_advice_of_member(client, session.item_ref(member.kind, member.item.name), plan, profile)
     return _explanation_of_plan(plan, advice, preview)
 
 
-async def _ask_advice_of_member(client: Client, member: Item, profile: str) -> _PlanAdvice:
+async def _ask_advice_of_member(client: Client, member: Item, plan: PlanGroupResponse, profile: str) -> _PlanAdvice:
     """Return the advice for a group. All members share one queue entry and their remedies, so any member will do."""
     answer = await client.explain(member, profile=profile)
     json_fields = _select_fields(to_json_dict(answer), _ADVICE_FIELDS)
     if item_text.caveats_of_scheduler(answer):
         json_fields["caveats"] = list(answer.plan.diagnosis.caveats)
-    if answer.cause.reason != "MemberOfGroup":
+    # If the group fits, only the member's cause says why it still waits, such as that its scheduler has refused it.
+    if answer.cause.reason != "MemberOfGroup" or plan.outcome == GROUP_OUTCOME_FITS:
         return replace(_advice_in_answer(answer, member), json_fields=json_fields)
 
     # The lines of the plan already start with the message of this cause, so only its facts are new.
