@@ -405,6 +405,9 @@ class AssignmentWriter:
             if was_refused_before:
                 # A webhook that fails closed gives a 500 each time. So from the second one on, the entry backs off.
                 return CycleResult(wait_after_refused_bind(status), answer, cause=status, detail=str(error))
+        elif self._health.failures(reservation.item.uid).count:
+            # So does a proxy that drops each connection at once.
+            return CycleResult(Wait(WaitReason.ERROR, str(error)), answer)
         # The entry waits until the reservation ends, just as if another owner had reserved the item.
         return CycleResult(RESERVED_FOR_OTHER, answer)
 

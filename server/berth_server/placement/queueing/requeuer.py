@@ -129,7 +129,9 @@ class Requeuer:
             case Done.NOTHING:  # Done without Plan
                 return Wait(WaitReason.ERROR)
             case Done.RESERVED if _has_bind_result_for_each_member(attempt):
-                return self._wait_after_binds(attempt) if has_members_to_place else None
+                # A member whose bind has an unknown outcome is still reserved, but its retry must back off too.
+                wait = self._wait_after_binds(attempt)
+                return wait if has_members_to_place or wait.reason in FAILED else None
             case _:  # Done without Bind
                 return self._abort_unbound(attempt)
 

@@ -7,6 +7,7 @@ import pytest
 
 from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError, ThrottledError
 from berth_server.config.file import QueueConfig
+from berth_server.objects.clock import sleep
 from berth_server.placement.binding.retries import KEEP_SECONDS
 from testkit.builders import ago, metadata, run, runtime_pod
 from testkit.calls.replays import check_replay
@@ -98,6 +99,42 @@ async def test_the_place_is_kept_whatever_shows_first_that_the_bind_has_failed(s
     harness.put(pod_json("small"))
     await harness.run_for(15)
     assert (node_of(harness, "b"), node_of(harness, "small")) == ("n1", "")
+
+
+@pytest.mark.parametrize(
+    "error", [FORBIDDEN, WEBHOOK, ERRORS["timeout"]], ids=["refused", "webhook error", "no answer"]
+)
+@pytest.mark.parametrize(
+    "things",
+    [
+        pytest.param([pod_json("a")], id="a lone Pod"),
+        pytest.param([pod_group(), member_pod("a"), member_pod("b")], id="one member of a gang"),
+        pytest.param([pod_group(minimum=1), member_pod("a")], id="all members"),
+        pytest.param([pod_group(), member_pod("a"), member_pod("b", on="n1")], id="a replacement"),
+    ],
+)
+@pytest.mark.parametrize("latency", [0.0, 0.1], ids=["settled before Done", "after Done"])
+async def test_a_bind_that_keeps_failing_backs_off(stage, things, error, latency):
+    harness = await stage(node_json(), *things)
+    binds = []
+    patch_status = harness.store.patch_status
+
+    async def slow_patch(ref, status, *, version):
+        if latency and harness.service.reservations.of_item(ref.uid):
+            await sleep(harness.clock, latency)
+        return await patch_status(ref, status, version=version)
+
+    def admit(name, _node):
+        binds.append(name)
+        return error if name == "a" and len(binds) < 50 else None
+
+    harness.store.patch_status = slow_patch
+    harness.store.admit = admit
+    await harness.run_for(30, 0.5)
+    assert 4 <= binds.count("a") <= 8
+    admit_all(harness)
+    await harness.run_for(15)
+    assert (node_of(harness, "a"), len(harness.service.queue)) == ("n1", 0)
 
 
 async def test_a_large_gang_keeps_its_places_while_its_failures_pause_it(stage):
