@@ -318,7 +318,7 @@ class ClusterState:
         self.occupancy.place(item, self.reserved_on(item.uid))
         self.on_share_served(item.pool, item.share)
         self._emit_kept_place_ended(self.kept_places.remove_nominee(item.uid))
-        self._on_standing_change(self.kept_places.standing(item.uid), None)  # it rests while the item is reserved
+        self._on_standing_change(self.kept_places.resting_standing_of(item.uid), None)
 
     def unreserve(self, item_uid: str) -> None:
         """End an item's reservation, because it was dropped or because the watch showed the assignment."""
@@ -326,8 +326,8 @@ class ClusterState:
             return
         self._store_assumptions(item_uid, ())
         self._record_reservation_change(item_uid)
+        self._on_standing_change(None, self.kept_places.resting_standing_of(item_uid))
         del self.reserved[item_uid]
-        self._on_standing_change(None, self.kept_places.standing(item_uid))
         self._reserved_names.pop(item_uid, None)
         item = self.items.get(item_uid)
         if item is not None:

@@ -71,7 +71,7 @@ class KeptPlaceTable:
         "waiting_gangs",
     )
 
-    def __init__(self, groups: Groups, items: Mapping[str, Item], reserved: Container[str]) -> None:
+    def __init__(self, groups: Groups, items: Mapping[str, Item], reserved: Mapping[str, str]) -> None:
         self._groups = groups
         self._items = items
         self._reserved = reserved
@@ -189,11 +189,17 @@ class KeptPlaceTable:
         return None if record is None else record.value
 
     def standings_in(self, pool: PoolKey) -> Sequence[Standing]:
-        """Return the standing reservations that block items of a pool, in queue order.
+        """Return the standing reservations that block items of a pool, in queue order."""
+        return [standing for standing in self._standings_by_pool.get(pool, ()) if not self._rests(standing)]
 
-        That of a reserved item rests. Otherwise the item would count twice until the watch shows its bind.
-        """
-        return [standing for standing in self._standings_by_pool.get(pool, ()) if standing.uid not in self._reserved]
+    def resting_standing_of(self, member: str) -> Standing | None:
+        """Return the member's standing reservation, if that blocks nobody because its recipient is reserved."""
+        standing = self.standing_of(member)
+        return standing if standing is not None and self._rests(standing) else None
+
+    def _rests(self, standing: Standing) -> bool:
+        """A reserved item or gang would otherwise count twice, until the watch shows its bind."""
+        return standing.is_ended_by(self._reserved.keys())
 
     def standing_of(self, member: str) -> Standing | None:
         """Return the standing reservation, soft or not, that has the item with this UID among its members."""

@@ -7,6 +7,7 @@ from berth_server.api.paging import ListQuery
 from berth_server.api.requests import ExistingItem, PlanRequest, ReserveGroupRequest
 from berth_server.config.file import Config, PreemptionConfig, QueueConfig
 from berth_server.kube.memory.edits import merge_patch
+from berth_server.state.reservation_records import End
 from testkit.builders import ago
 from testkit.groups.gang_owners import job_json, pods_of
 from testkit.groups.group_objects import member_pod, pod_group
@@ -166,6 +167,24 @@ async def test_a_callers_reservation_and_room_that_is_kept_later(priority, want)
     assert await hold(h, priority)
     h.api.load(waiting(2))
     assert (kept(await after(h)), list(h.service.state.reserved)) == (want, ["ns/held"])
+
+
+@pytest.mark.parametrize("size", [1, 2], ids=["one member", "two"])
+async def test_kept_room_rests_while_its_gang_is_reserved_and_counts_again_afterwards(size):
+    pods = [busy(node, cpu="3") for node in ("a1", "a2")[:size]]
+    h = await cluster(" ".join(("a1", "a2")[:size]), *pods, *waiting(size, cpu="3"), cpu="4")
+    for pod in pods:
+        await h.delete("Pod", pod["metadata"]["name"])
+    h.pump()
+    await h.service.reserve_group(ReserveGroupRequest(ExistingItem("Pod", "ns", "w0", "ns/w0"), "me"))
+    await after(h, pod_json("beside"))
+    assert node_of(h, "beside")
+
+    h.service.reservations.drop_group("PodGroup/ns/w", End.RELEASED)
+    h.put(pod_json("later", cpu="2"))
+    h.pump()
+    plan = await h.service.plan(PlanRequest(ExistingItem("Pod", "ns", "later", "ns/later"), "me", dry_run=True))
+    assert plan.verdict.is_negative
 
 
 # --- what the waiting gang loses --------------------------------------------------------------------------------------
