@@ -1,7 +1,7 @@
 # Values for a cluster of training jobs, to add to any set-up in which Berth places Pods. They make two choices.
 # See docs/tasks/training-gang.md.
 
-# Packing keeps whole Nodes free. It suits every cluster with GPUs.
+# Packing keeps whole Nodes free. Taint the GPU Nodes, because Pods without GPUs are not packed.
 kinds:
   pod:
     pack: [nvidia.com/gpu]
