@@ -31,8 +31,9 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.status.item_writes import STATUS_MESSAGE, WITHDRAWN_NOMINATION, ItemStatusWrites
 from berth_server.placement.status.wanted_status import StatusComparer, WantedStatus
 from berth_server.placement.writes.dispatcher import Lane
-from berth_server.placement.writes.reconciler import Reconciler
+from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND, Reconciler
 from berth_server.placement.writes.requests import ref_of
+from berth_server.queue.entry import EntryState
 from berth_server.queue.pending import PendingQueue
 from berth_server.state.cluster import ClusterState
 from berth_server.state.kept_places import KeepCause, KeptPlace
@@ -202,10 +203,15 @@ class Reporter:
             self.schedule_messages()
 
     def schedule_messages(self) -> None:
-        """Schedule the next report from a backlog, if any item has yet to get its message."""
+        """Schedule the reports from a backlog, if any item has yet to get its message."""
         if self._has_backlog_to_report or self._queue.has_unreported:
-            # The next message may be urgent, so use the lane of urgent messages.
-            self._reconciler.reconcile(_NEXT_OF_BACKLOG, self._report_next, Lane.CONDITION)
+            # The messages of a gang's members would delay the next Pod's bind. The last attempt's Done ends this wait.
+            has_open_attempts = self._queue.counts()[EntryState.IN_FLIGHT] > 0
+            self._schedule_next_report(delay=1 / MESSAGES_A_SECOND if has_open_attempts else 0.0)
+
+    def _schedule_next_report(self, delay: float = 0.0) -> None:
+        # The next message may be urgent, so use the lane of urgent messages.
+        self._reconciler.reconcile(_NEXT_OF_BACKLOG, self._report_next, Lane.CONDITION, delay)
 
     @property
     def _has_backlog_to_report(self) -> bool:
@@ -217,7 +223,9 @@ class Reporter:
             self._report_next_of_backlog()
         elif self._queue.has_unreported:
             self._report_next_of_queue()
-        self.schedule_messages()
+        else:
+            return
+        self._schedule_next_report()
 
     def _report_next_of_backlog(self) -> None:
         state = self._reader.state
