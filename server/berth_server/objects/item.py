@@ -164,7 +164,7 @@ class Item:
     @property
     def is_daemon(self) -> bool:
         """Whether the item belongs to its candidate, as the Pod of a DaemonSet and a static Pod do."""
-        return any(owner.startswith(("DaemonSet/", "Node/")) for owner in self.owners)
+        return bool(self.owners) and self.owners[-1].startswith(("DaemonSet/", "Node/"))
 
     @property
     def is_of_service(self) -> bool:

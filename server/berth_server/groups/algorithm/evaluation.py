@@ -89,6 +89,11 @@ async def _evaluate_once(
 
 async def _search_after_failure(context: PlacementContext, root: Tree, greedy: GreedyPass, failure: Outcome) -> Outcome:
     """Return the placement that the search finds, or else the greedy pass's `failure` with how the search ended."""
+    if greedy.has_counted(root):
+        # No other order places more. That is worth a mention only if the members have rules among themselves.
+        is_plain = context.is_independent(pending_members(root)[0])
+        return replace(failure, search=SearchEnd.NOT_NEEDED if is_plain else SearchEnd.PROVEN)
+
     result = await search_for(context, root, regions=greedy.possible_regions_of(root))
     if isinstance(result, SearchEnd):
         return replace(failure, search=result)

@@ -62,6 +62,11 @@ class GreedyPass:
         self.has_skipped = False
         """Whether `skip` took effect, so that some regions may be left out or unexplained."""
         self._possible_regions_by_group_id: dict[int, list[Region]] = {}
+        self._counted_leaf_ids: set[int] = set()
+
+    def has_counted(self, group: Tree) -> bool:
+        """Whether the group is a leaf of identical members, and the pass has counted exactly how many of them fit."""
+        return id(group) in self._counted_leaf_ids
 
     def possible_regions_of(self, group: Tree) -> list[Region] | None:
         """Return the group's regions that a count of capacity has not ruled out, or None if the pass made no count."""
@@ -130,6 +135,8 @@ class GreedyPass:
             results = await evaluator.outcomes()
         except IncomparableError:  # the score of one candidate depends on the others
             return None
+        if isinstance(evaluator, CountingEvaluator):
+            self._counted_leaf_ids.add(id(leaf))
 
         if leaf.key:
             best = await choose_best_region(self._context, leaf, results, len(regions))

@@ -169,7 +169,7 @@ class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, WordedScore):
         """
         own = needs_of(item).affinities
         matches_itself = tuple(term_matches_pod(placed.term, item, view) for placed in own.placed_terms)
-        existing_terms = frozenset(placed for placed, _ in placed_terms_matching(item, view))
+        existing_terms = frozenset(placed for placed, _ in _existing_terms(item, view))
 
         kept_rows: list[tuple[str, int]] = []
         for topology_key, kept_places in kept_places_repelling(item, view).items():

@@ -333,9 +333,11 @@ class SoftSpreads(Frozen):
         if not self.spreads:
             return np.full(len(rows), _IGNORED, np.int64)
 
+        if not self.ignores_nodes_without_key:
+            return self._sum_penalties(needs, view, rows, counted_nodes=None)
         keys = tuple(spread.topology_key for spread in self.spreads)
         has_all_keys = view.facet(("labelled", keys), lambda _: nodes_with_all_keys(self.spreads, view))
-        if not self.ignores_nodes_without_key or has_all_keys.all():
+        if has_all_keys.all():
             return self._sum_penalties(needs, view, rows, counted_nodes=None)
 
         is_scored = has_all_keys[rows]
