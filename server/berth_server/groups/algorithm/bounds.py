@@ -132,9 +132,9 @@ class Supply:
         for member in need.examples if runs_filters else self.distinct(need.examples):
             cycle = self.cycle(member)
             usable = self._rows_passing(cycle) if runs_filters else rows_passing_fixed_filters(cycle)
-            np.maximum(free, self._free_for(cycle, need.amounts), out=free, where=usable)
-        if need.key:
-            free[:, ~view.topology(need.key).present] = 0
+            if need.key:
+                usable = usable & view.topology(need.key).present
+            np.maximum(free, self._free_for(cycle, need.amounts) * usable, out=free)
 
         for position, resource in enumerate(need.amounts):
             if isinstance(resource, OnePer) and resource.label:
@@ -193,7 +193,7 @@ def domain_of_rows(view: View, key: str) -> Rows:
     """Number the domains of a topology key. Without a key or without the label, a row has the number 0."""
     if not key:
         return np.zeros(len(view.columns), np.intp)
-    return view.topology(key).codes.astype(np.intp) + 1
+    return np.add(view.topology(key).codes, 1, dtype=np.intp)
 
 
 def _places(need: TreeNeed, free: Int64s) -> Int64s:
