@@ -4,9 +4,6 @@ import argparse
 import sys
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any
-
-import yaml
 
 from benchmarks.commands.linting import linting
 from benchmarks.commands.reading import reading
@@ -36,6 +33,7 @@ from benchmarks.real_cluster.cluster import cluster
 from benchmarks.real_cluster.hopeless_gang import hopeless_gang
 from benchmarks.real_cluster.latency import latency
 from benchmarks.real_cluster.remote_driving import remote_driving
+from benchmarks.support.limits import judge, read_entries
 from benchmarks.support.measure import Figure, yardstick
 
 LIMITS = Path(__file__).parent / "limits.yaml"
@@ -76,12 +74,11 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="make bench")
     parser.add_argument("--only", choices=sorted(SUITES), action="append", help="run this suite alone; repeatable")
     chosen = parser.parse_args().only or list(SUITES)
-    entries: list[dict[str, Any]] = yaml.safe_load(LIMITS.read_text())
+    entries = read_entries(LIMITS)
     figures: dict[str, float] = {}
-    width = max(len(entry["name"]) for entry in entries)
+    width = max(map(len, entries))
     print(f"{'case':<{width}} {'figure':>12}  limit", flush=True)
     broken = 0
-    limits = {entry["name"]: entry.get("limit") for entry in entries}
     for suite in chosen:
         before = yardstick()
         # A limit may refer to a later figure of its suite.
@@ -89,22 +86,10 @@ def main() -> int:
         figures["yardstick"] = (before + yardstick()) / 2
         figures.update((figure.name, figure.value) for figure in measured)
         for figure in measured:
-            verdict, holds = _judge(figure, limits[figure.name], figures)
-            broken += not holds
-            print(f"{figure.name:<{width}} {figure.text:>12}  {verdict}", flush=True)
+            verdict = judge(entries[figure.name], figures)
+            broken += not verdict.holds
+            print(f"{figure.name:<{width}} {figure.text:>12}  {verdict.text}", flush=True)
     return 1 if broken else 0
-
-
-def _judge(figure: Figure, limit: dict[str, Any] | None, figures: dict[str, float]) -> tuple[str, bool]:
-    if limit is None:
-        return "", True
-    of = limit.get("of")
-    if of and of not in figures:
-        return f"not checked: needs {of}", True
-    value = figure.value / figures[of] if of else figure.value
-    holds = limit.get("at_least", value) <= value <= limit.get("at_most", value)
-    wanted = ", ".join(f"{name.replace('_', ' ')} {limit[name]}" for name in ("at_least", "at_most") if name in limit)
-    return f"{'ok' if holds else 'BROKEN'}: {value:.3g}{f' of {of}' if of else ''}, {wanted}", holds
 
 
 if __name__ == "__main__":

@@ -200,6 +200,8 @@
 - name: Python, click, gRPC and the messages imported
 - name: berth get runs
   limit: {at_least: 0.5, of: "Python, click, gRPC and the messages imported"}
+- name: berth why on a small file
+  limit: {at_least: 0.12, of: "Python, click, gRPC and the messages imported"}
 - name: berth --help
   limit: {at_least: 1.5, of: "Python, click, gRPC and the messages imported"}
 - name: "large dump, json.load: CPU"

@@ -43,7 +43,7 @@ async def _measure() -> float:
     def total(name: str) -> float:
         return sum(harness.metric(f"berth_pool_{name}", runtime_namespace="ns", runtime=f"r{pool}") for pool in sample)
 
-    assert total("waiting_runs") + total("blocked_runs") == len(sample) * WAITING
+    assert total("waiting_runs") == len(sample) * WAITING
     assert total("lacking_pods") > len(sample)
     return median(costs)
 

@@ -4,6 +4,7 @@ import argparse
 import asyncio
 import sys
 from functools import partial
+from pathlib import Path
 from statistics import median
 from typing import Final
 
@@ -12,17 +13,15 @@ from benchmarks.peers.case import pod
 from benchmarks.peers.schedulers import Scheduler, berth, cpu_seconds, fail_on_exit, kube_scheduler
 from benchmarks.peers.training import Users, empty_cluster
 from benchmarks.real_cluster.live import on_api_server
+from benchmarks.support.limits import judge, read_entries
 from benchmarks.support.measure import Figure
 from testkit.cluster.api import admin
 from testkit.cluster.binaries import MISSING, find
 from testkit.cluster.gates import scheduling_flags
 from testkit.cluster.processes import Cluster
 
-_CPU: Final = "CPU for a finished job"
-_STARTED: Final = "jobs started"
-_WAIT: Final = "an unrelated Pod's median wait"
-_LIMITS: Final = {_CPU: ("at most", 1.0), _STARTED: ("at least", 0.95), _WAIT: ("at most", 1.0)}
-"""On Berth's figure divided by kube-scheduler's."""
+LIMITS: Final = Path(__file__).with_suffix(".yaml")
+_BACKLOGS: Final = (30, 300)
 _CONFIG: Final = {"groups": {"podGroup": "v1beta1", "compositePodGroup": "v1beta1"}}
 _NO_PREEMPTION: Final = [{"plugins": {"multiPoint": {"disabled": [{"name": "DefaultPreemption"}]}}}]
 _WARM_UP_SECONDS: Final = 40
@@ -36,14 +35,14 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=240, help="how long each scheduler is measured")
     parser.add_argument("--seed", type=int, default=1, help="draws the jobs")
     args = parser.parse_args()
-    backlogs = args.waiting or [30, 300]
+    backlogs = args.waiting or _BACKLOGS
     if min(backlogs) < 1 or args.seconds < 10:
         parser.error("at least one job must wait, for at least 10 seconds")
     if find() is None:
         sys.exit(MISSING)
 
     flags = scheduling_flags("Priority")  # the jobs state their priorities, and name no class
-    print("| waiting | figure | Berth | kube-scheduler | ratio | limit |\n|---|---|---|---|---|---|", flush=True)
+    print("| waiting | figure | Berth | kube-scheduler | ratio and limit |\n|---|---|---|---|---|", flush=True)
     verdicts = []
     for backlog in backlogs:
         measure = partial(_measure, backlog, args.seconds, args.seed)
@@ -79,20 +78,19 @@ def _figures(users: Users, cpu: float) -> list[Figure]:
     assert min(users.finished, users.started), "no job has finished, or none has started: measure for longer"
     wait = median(users.unrelated_waits())
     return [
-        Figure(_CPU, cpu / users.finished, f"{cpu / users.finished:.2f} s"),
-        Figure(_STARTED, users.started, str(users.started)),
-        Figure(_WAIT, wait, f"{wait * 1000:.1f} ms"),
+        Figure("CPU for a finished job", cpu / users.finished, f"{cpu / users.finished:.2f} s"),
+        Figure("jobs started", users.started, str(users.started)),
+        Figure("an unrelated Pod's median wait", wait, f"{wait * 1000:.1f} ms"),
     ]
 
 
 def _report(backlog: int, ours: Figure, theirs: Figure) -> bool:
     """Print a row, and return whether its limit holds."""
-    ratio = ours.value / theirs.value
-    side, limit = _LIMITS[ours.name]
-    holds = ratio <= limit if side == "at most" else ratio >= limit
-    verdict = f"{side} {limit:g}: {'ok' if holds else 'BROKEN'}"
-    print(f"| {backlog} | {ours.name} | {ours.text} | {theirs.text} | {ratio:.2f} | {verdict} |", flush=True)
-    return holds
+    nearest_backlog = min(_BACKLOGS, key=lambda size: abs(size - backlog))
+    name = f"{ours.name}, {nearest_backlog} waiting"
+    verdict = judge(read_entries(LIMITS)[name], {name: ours.value / theirs.value})
+    print(f"| {backlog} | {ours.name} | {ours.text} | {theirs.text} | {verdict.text} |", flush=True)
+    return verdict.holds
 
 
 if __name__ == "__main__":

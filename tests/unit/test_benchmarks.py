@@ -1,0 +1,54 @@
+"""The benchmarks fail only on a broken limit, and the manual shows the goals that they miss."""
+
+import pytest
+
+from benchmarks.__main__ import LIMITS
+from benchmarks.lived_in.callers import Callers
+from benchmarks.peers import gang_backlog
+from benchmarks.support.limits import judge, read_entries
+from berth_server.rpc.method_rights import READS
+from testkit.paths import ROOT
+from testkit.pods import pod_json
+
+SLOWER = {"name": "a", "limit": {"at_most": 8, "of": "b"}, "goal": {"at_most": 5}}
+RATE = {"name": "a", "limit": {"at_least": 0.5}}
+ENTRIES = read_entries(LIMITS) | read_entries(gang_backlog.LIMITS)
+WITH_GOALS = [name for name, entry in ENTRIES.items() if "goal" in entry]
+
+
+@pytest.mark.parametrize(
+    ("entry", "figures", "want"),
+    [
+        pytest.param(SLOWER, {"a": 10, "b": 2}, (True, "ok: 5 of b, at most 8; goal met: at most 5"), id="goal met"),
+        pytest.param(SLOWER, {"a": 16, "b": 2}, (True, "ok: 8 of b, at most 8; goal MISSED: at most 5"), id="missed"),
+        pytest.param(
+            SLOWER, {"a": 18, "b": 2}, (False, "BROKEN: 9 of b, at most 8; goal MISSED: at most 5"), id="too slow"
+        ),
+        pytest.param(SLOWER, {"a": 18}, (True, "not checked: needs b"), id="the other suite has not run"),
+        pytest.param(RATE, {"a": 0.5}, (True, "ok: 0.5, at least 0.5"), id="a ratio of its own"),
+        pytest.param(RATE, {"a": 0.4}, (False, "BROKEN: 0.4, at least 0.5"), id="too low"),
+        pytest.param(RATE, {"a": float("nan")}, (False, "BROKEN: nan, at least 0.5"), id="no number"),
+        pytest.param({"name": "a"}, {"a": 1}, (True, ""), id="no limit"),
+    ],
+)
+def test_only_a_limit_fails_a_figure(entry, figures, want):
+    assert judge(entry, figures) == want
+
+
+def test_each_limit_refers_to_a_figure():
+    referred = {entry.get("limit", {}).get("of") for entry in ENTRIES.values()}
+    assert referred - ENTRIES.keys() == {None, "yardstick"}
+
+
+@pytest.mark.costly
+def test_the_busy_leader_gets_every_read():
+    called = {method for method, _request in Callers(pod_json("waiting")).requests.values()}
+    assert {path.rpartition("/")[2] for path in READS} <= called
+
+
+@pytest.mark.parametrize("name", WITH_GOALS)
+def test_the_manual_shows_each_goal_with_its_limit(name):
+    page = (ROOT / "docs/reference/performance.md").read_text()
+    [row] = [line for line in page.splitlines() if line.startswith(f"| `{name}` |")]
+    [(side, goal)] = ENTRIES[name]["goal"].items()
+    assert row.endswith(f"| {side.replace('_', ' ')} {goal} | {ENTRIES[name]['limit'][side]} |")
