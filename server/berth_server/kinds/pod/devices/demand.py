@@ -233,14 +233,15 @@ class Demand:
         first: Sequence[DeviceId] = (),
         last: Sequence[DeviceId] = (),
         released: frozenset[ClaimKey] = frozenset(),
+        ignores_assumed: bool = False,
     ) -> DeviceSolution:
         """Search one Node without the cache.
 
         The devices `first` are tried before all others, and `last` after all others. The devices of the claims
-        `released` count as free.
+        `released` count as free. With `ignores_assumed`, so do those of reservations and kept places.
         """
         claims = self.variant(row).pending
-        self.index.usage.switch_to(self._assumed, self._released | released)
+        self.index.usage.switch_to({} if ignores_assumed else self._assumed, self._released | released)
         site = self.index.site_map(self.view).site(row)
         if first or last:
             site = reorder_site(site, first, last)

@@ -153,7 +153,12 @@ def _solve_as_pods_end(demand: Demand, row: int) -> DeviceSolution:
 
     # Until the victims terminate, and for a standing reservation, it is not known which Pods will end.
     all_claims = leaving_claims | index.usage.claims_on(devices_in_use)
-    return demand.solve(row, last=devices_in_use, released=all_claims)
+    solution = demand.solve(row, last=devices_in_use, released=all_claims)
+    if _has_succeeded(solution):
+        return solution
+
+    # A Pod that goes first, such as a preemptor of higher priority, will end too. The other devices must stay kept.
+    return demand.solve(row, last=devices_in_use, released=all_claims, ignores_assumed=True)
 
 
 def _has_succeeded(solution: DeviceSolution) -> bool:
