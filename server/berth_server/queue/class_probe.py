@@ -183,7 +183,9 @@ class ClassProbe:
         if entry_class.probing_uid != NOBODY or not entry_class.waiting:
             return False
         # A single class of items needs no search, and newcomers need an attempt for their status.
-        is_worth_a_search = not is_alone or entry_class.is_of_groups or self._offers.has_line(entry_class.pools[0])
+        pool = entry_class.pools[0]
+        has_company = not is_alone or self._offers.has_line(pool) or self._queues.precedence.has_woken_in(pool)
+        is_worth_a_search = has_company or entry_class.is_of_groups
         if entry_class.heads is not None and is_worth_a_search and not entry_class.newcomers:
             self._offers.join_line(entry_class)
         else:

@@ -351,6 +351,8 @@ class PendingQueue(QueueReads):
             return True
         if self.shares.has_competitor(entry):
             return True
+        if self._queues.trees and record.was_ever_unschedulable and len(self._queues.precedence) > 1:
+            return True  # until it is planned, this entry hides the next woken one from `take_next`
         if record.wait.reason is WaitReason.POSTPONED and record.was_ever_unschedulable:
             return True  # places are being freed, and each would postpone a whole batch again
         # Only an entry whose signature was computed has taken noticeable time.

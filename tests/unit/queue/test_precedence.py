@@ -110,6 +110,24 @@ def test_a_batch_passes_none_of_several_woken_entries(is_group, batches):
     assert planned == list("abcz")
 
 
+@pytest.mark.parametrize("kinds", ["gg", "ig", "gi", "ggg"], ids=lambda kinds: f"groups and items: {kinds}")
+def test_a_batch_passes_no_woken_entry_of_its_own_priority_beside_groups(kinds):
+    """No later entry is postponed for these, so the Pop itself must keep their order."""
+    uids = "abc"[: len(kinds)]
+    earlier = [replace(entry(uid), is_group=kind == "g") for uid, kind in zip(uids, kinds, strict=True)]
+    queue = queue_of(*earlier)
+    for _ in uids:
+        fail(queue, NOW)
+    queue.happened(RELEASED, NOW)
+    queue.add(entry("z", arrival=9), NOW)
+    planned = []
+    while batch := queue.pop(NOW, 32):
+        for popped in batch:
+            planned.append(popped.entry.uid)
+            queue.done(popped.attempt, None, NOW)
+    assert planned == [*uids, "z"]
+
+
 def freed(queue):
     queue.happened(RELEASED, NOW)
 

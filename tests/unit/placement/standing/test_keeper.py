@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from berth_server.api.explanation import ExplainRequest
-from berth_server.api.requests import ExistingItem
+from berth_server.api.requests import ExistingItem, PlanRequest
 from berth_server.config.file import QueueConfig
 from berth_server.groups.model.tree import Composite, Leaf
 from berth_server.kinds.pod.model.neighbours import AUTOSCALED
@@ -18,6 +18,7 @@ from berth_server.placement.standing.planner import StandingPlanner
 from berth_server.placement.standing.progress import REVIEW_SECONDS
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.placement.standing.rules import PERIOD_SECONDS
+from berth_server.state.kept_places import KeepCause, KeptPlace
 from testkit.builders import NOW, ago
 from testkit.calls.holders import avoiding
 from testkit.groups.group_objects import RACK, composite, member_pod, pod_group, stage
@@ -334,6 +335,40 @@ async def test_a_gang_with_claims_moves_to_the_rack_in_which_most_members_fit(po
     assert places(harness) == {"g": ["a0", "a1"]}
     harness.api.load(rack("b", pods_in_b, 1))
     assert places(await checked(harness, REVIEW_SECONDS)) == {"g": [f"{want_rack}0", f"{want_rack}1"]}
+
+
+@pytest.mark.parametrize("by", ["a nomination", "a reservation", "a bind"])
+async def test_the_other_devices_stay_kept_when_a_higher_priority_takes_one(by):
+    cluster = [device_class(), *nodes("a"), device_slice("a", 4), *pod_with_gpus("old", "a", ["d0"], age=60)]
+    harness = await started(*cluster, pod_json("big", resourceClaims=uses("big")), device_claim("big", 4))
+    labels = {} if by == "a bind" else {"berth.dev/placed-by": "me"}
+    harness.api.load(
+        [pod_json("urgent", priority=9, labels=labels, resourceClaims=uses("urgent")), device_claim("urgent")]
+    )
+    await harness.drive()
+    state = harness.service.state
+    if by == "a nomination":
+        state.put_related(KeptPlace("a", KeepCause.PREEMPTION).related(state.items["ns/urgent"]))
+    elif by == "a reservation":
+        await harness.service.plan(PlanRequest(ExistingItem("Pod", "ns", "urgent", "ns/urgent"), "me"))
+    assert state.occupancy.where("ns/urgent") or state.kept_places.is_nominee("ns/urgent")
+    harness.api.load([pod_json("small", resourceClaims=uses("small")), device_claim("small")])
+    await harness.drive()
+    assert (places(harness), state.items["ns/small"].assigned) == ({"big": ["a"]}, False)
+
+
+async def test_a_pod_that_ends_elsewhere_cuts_no_backoff_of_a_gang_short():
+    """The waiting Pod is woken, but a comparison rules it out. Its attempt would have to follow that of the gang."""
+    harness = await stage(*nodes("a"), on("a", cpu="4"), node_json("tiny", cpu="100m"), *gang(2, cpu="2"))
+    later = pod_json("later", cpu="4")
+    later["metadata"]["creationTimestamp"] = ago(-1)
+    harness.put(later)
+    await harness.drive()
+    harness.service.queue.activate("PodGroup/ns/g", harness.clock.monotonic())
+    harness.put(pod_json("passing", on="tiny", cpu="10m"))
+    await harness.delete("Pod", "passing")
+    await harness.drive()
+    assert harness.metric("berth_scheduling_cycle_duration_seconds_count", phase="decide_group") == 1
 
 
 async def test_reservations_without_rivals_are_bounded_too(monkeypatch):
