@@ -46,7 +46,7 @@ class _FullPool:
     def __init__(self, harness: Harness) -> None:
         self._harness = harness
         self._random = Random(1)
-        self._running: list[Item] = []
+        self._running = list[Item]()
         harness.service.ingest.subscribe(self._note_if_assigned)
 
     def _note_if_assigned(self, change: Update) -> None:

@@ -196,7 +196,12 @@ class World:
             could_start = not self.is_preempting(job) and fits(job, room)
             self.ticks_evictable[job] = self.ticks_evictable[job] + 1 if could_start else 0
             assert self.ticks_evictable[job] <= TICKS_TO_EVICT, f"IDLE at {self.now}: {job} could start"
-            assert not (is_resting and fits(job, self.room_for(job))), f"IDLE at {self.now}: {job} fits"
+            assert not (is_resting and self.fits_without_search(job)), f"IDLE at {self.now}: {job} fits"
+
+    def fits_without_search(self, job):
+        """While its victims stop, a gang does not try its members on each other's places."""
+        own_nodes = self.nominated(job) if self.is_preempting(job) else ()
+        return fits(job, {node: gpus for node, gpus in self.room_for(job).items() if node not in own_nodes})
 
     async def pass_a_pod(self):
         attempts = self.counts["attempts of gangs"]
@@ -240,6 +245,9 @@ class World:
         ]
         standings = [standing for standing in kept_places.standings if standing not in passed]
         return [*nominated, *(pair for standing in standings for pair in standing.assignments)]
+
+    def nominated(self, job):
+        return {self.state.items[f"ns/{pod.name}"].nominated for pod in self.jobs.pending(job)} - {""}
 
     def is_preempting(self, job):
         return any(self.state.kept_places.is_nominee(f"ns/{pod.name}") for pod in self.jobs.pending(job))

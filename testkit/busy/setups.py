@@ -133,9 +133,6 @@ class SetUp(World):
             if other.priority < job.priority and node in nodes:
                 del self.freed[other]
 
-    def nominated(self, job):
-        return {self.state.items[f"ns/{pod.name}"].nominated for pod in self.jobs.pending(job)} - {""}
-
     # --- GATHERED ---------------------------------------------------------------------------------------------------
 
     def check_gathered(self):
