@@ -58,7 +58,10 @@ def with_kept_claims(
         return assumed
 
     taken = dict(assumed)
+    nominated_row = view.columns.row_of_name.get(item.nominated)
     for row, recipient in kept_places:
+        if row == nominated_row and all(recipient is not nominee for _row, nominee in view.nominees):
+            continue  # a nomination goes before a standing reservation
         if not routing_of(recipient).is_ours:
             continue  # Berth chooses nothing for another scheduler's Pod
         if _is_in_same_group(item, recipient):

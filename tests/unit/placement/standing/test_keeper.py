@@ -357,6 +357,22 @@ async def test_the_other_devices_stay_kept_when_a_higher_priority_takes_one(by):
     assert (places(harness), state.items["ns/small"].assigned) == ({"big": ["a"]}, False)
 
 
+@pytest.mark.parametrize(
+    ("nominated", "want"), [("a1", True), ("a2", False), ("", False)], ids=["here", "elsewhere", "none"]
+)
+async def test_a_nomination_goes_before_the_devices_that_are_kept_on_its_node(nominated, want):
+    """A Pod can be nominated there while the recipient is nominated elsewhere, and so keeps no devices."""
+    cluster = [device_class(), *nodes("a1", "a2"), device_slice("a1", 2), *pod_with_gpus("old", "a1", ["d0"], age=60)]
+    harness = await started(*cluster, pod_json("big", resourceClaims=uses("big")), device_claim("big", 2))
+    harness.api.load([pod_json("small", resourceClaims=uses("small")), device_claim("small")])
+    harness.pump()
+    state = harness.service.state
+    if nominated:
+        state.put_related(KeptPlace(nominated, KeepCause.PREEMPTION).related(state.items["ns/small"]))
+    await harness.drive()
+    assert (places(harness), state.items["ns/small"].assigned) == ({"big": ["a1"]}, want)
+
+
 async def test_a_pod_that_ends_elsewhere_cuts_no_backoff_of_a_gang_short():
     """The waiting Pod is woken, but a comparison rules it out. Its attempt would have to follow that of the gang."""
     harness = await stage(*nodes("a"), on("a", cpu="4"), node_json("tiny", cpu="100m"), *gang(2, cpu="2"))
