@@ -77,7 +77,7 @@ def released_soon(pending: Item, state: ClusterState) -> Departed:
     if pending.kind != POD:
         return None
     if _may_use_devices(pending):
-        return _ended_users_of_devices(state)
+        return ended_users_of_devices(state)
     has_volumes = any(isinstance(effect, VOLUME_EFFECTS) for effect in pending.effects)
     return frozenset() if has_volumes else None
 
@@ -87,7 +87,7 @@ def _may_use_devices(pod: Item) -> bool:
     return bool(needs.resource_claims or needs.extended)  # a device may back an extended resource
 
 
-def _ended_users_of_devices(state: ClusterState) -> frozenset[str]:
+def ended_users_of_devices(state: ClusterState) -> frozenset[str]:
     """Return the UIDs of the Pods that have ended or are gone, but for which a ResourceClaim is still reserved."""
     claims = state.indexes.get(DeviceIndex).claims.values()
     consumers = chain.from_iterable(claim.consumers for claim in claims)

@@ -21,6 +21,7 @@ from numpy.typing import NDArray
 from typing_extensions import override
 
 from berth_server.groups.algorithm.context import Pause
+from berth_server.kinds.pod.preemption import ended_users_of_devices
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND
 from berth_server.objects.frozen import Frozen
@@ -29,6 +30,7 @@ from berth_server.state.cluster import ClusterState
 from berth_server.state.pool import Columns, Int64s
 from berth_server.state.trial import Trial
 from berth_server.state.view import View
+from berth_server.state.view_sources import Departed
 
 _SESSION_SECONDS: Final = 86_400.0
 """The guess for a session without a deadline. It lasts until somebody closes it, so tasks are expected to end first."""
@@ -94,6 +96,7 @@ class _Ends(Frozen):
         return np.maximum(still_used, 0)
 
 
+_UseByPool = dict[PoolKey, tuple[Columns, Int64s]]
 Blockers = Mapping[PoolKey, NDArray[np.intp]]
 """For each pool, the positions of the blockers in `_Ends.items`."""
 IsBlocker = Callable[[Item], bool]
@@ -106,24 +109,23 @@ class Forecast:
     def __init__(self, state: ClusterState) -> None:
         self._state = state
         self._pools: dict[PoolKey, _Ends] = {}
+        self._departed: Departed = None
+        """The Pods that have ended, but whose claims still have devices. Those are freed within moments."""
 
     async def add(self, pools: Iterable[PoolKey], now: int, pause: Pause) -> None:
         """Read the pools that are not known yet. `now` is in wall microseconds."""
         for key in pools:
             if key in self._state.pools and key not in self._pools:
                 self._pools[key] = await self._read_pool(self._state.pools[key].columns(), now, pause)
+                self._departed = ended_users_of_devices(self._state) or None
 
     def with_lasting_services(self) -> "Forecast":
         """Return a forecast in which the Pods of services, such as those of a Deployment, never end."""
-        forecast = Forecast(self._state)
-        forecast._pools = {key: ends.only(ends.ends_by_itself) for key, ends in self._pools.items()}
-        return forecast
+        return self._changed(lambda ends: ends.only(ends.ends_by_itself))
 
     def within(self, seconds: float) -> "Forecast":
         """Return a forecast in which the items that outlast `seconds` never end."""
-        forecast = Forecast(self._state)
-        forecast._pools = {key: ends.only(ends.times <= seconds) for key, ends in self._pools.items()}
-        return forecast
+        return self._changed(lambda ends: ends.only(ends.times <= seconds))
 
     def by_use(self) -> "Forecast":
         """Return a forecast in which all candidates drain at one pace, so that the emptiest is free first.
@@ -131,9 +133,12 @@ class Forecast:
         Its times are not seconds, but the shares of a candidate's capacity that have been freed. For example, two items
         that each use a quarter of their Node end at 0.25 and at 0.5.
         """
+        return self._changed(lambda ends: replace(ends, times=ends.shares_freed()))
+
+    def _changed(self, change: Callable[[_Ends], _Ends]) -> "Forecast":
         forecast = Forecast(self._state)
-        for key, ends in self._pools.items():
-            forecast._pools[key] = replace(ends, times=ends.shares_freed())
+        forecast._departed = self._departed
+        forecast._pools = {key: change(ends) for key, ends in self._pools.items()}
         return forecast
 
     def times(self) -> list[float]:
@@ -163,7 +168,7 @@ class Forecast:
         The items that have ended by then use no capacity, but the filters still see them otherwise. Only the `blockers`
         among them are removed entirely.
         """
-        predicted_use: dict[PoolKey, tuple[Columns, Int64s]] = {}
+        predicted_use: _UseByPool = {}
         ended_blocker_uids: list[str] = []
         for key, ends in self._pools.items():
             await pause()
@@ -175,7 +180,7 @@ class Forecast:
                 has_ended[positions] = False  # `trial.remove` frees their capacity, so do not subtract it twice
             predicted_use[key] = ends.columns, ends.use_without(has_ended)
 
-        trial = _PredictedTrial(self._state, predicted_use)
+        trial = _PredictedTrial(self._state, predicted_use, self._departed)
         for uid in ended_blocker_uids:
             await pause()
             trial.remove(uid)
@@ -231,8 +236,8 @@ class _PredictedTrial(Trial):
 
     __slots__ = ("_use_by_pool",)
 
-    def __init__(self, state: ClusterState, use_by_pool: Mapping[PoolKey, tuple[Columns, Int64s]]) -> None:
-        super().__init__(state)
+    def __init__(self, state: ClusterState, use_by_pool: _UseByPool, departed: Departed) -> None:
+        super().__init__(state, departed=departed)
         self._use_by_pool = use_by_pool
 
     @override

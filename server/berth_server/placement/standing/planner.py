@@ -20,6 +20,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from math import inf
+from operator import le
 from typing import Final, NamedTuple
 
 import msgspec
@@ -238,13 +239,18 @@ class StandingPlanner:
         if old.wait < inf:
             return new.wait < old.wait
         if new_plan.is_blocker and old_plan.is_blocker:
-            # The outlook counts blockers, not devices. But an empty Node is worth more than four Pods that share one.
+            # The outlook counts blockers first. But fewer of them are no reason to give up free devices or capacity.
             with suppress(PluginError):
-                new_misfits = await self._count_misfits(new_plan, Trial(self._state))
-                old_misfits = await self._count_misfits(old_plan, Trial(self._state))
-                if new_misfits != old_misfits:
-                    return new_misfits < old_misfits
+                new_lacks = await self._lacks_of(new_plan)
+                old_lacks = await self._lacks_of(old_plan)
+                if new_lacks != old_lacks:
+                    return all(map(le, new_lacks, old_lacks))
         return new.share_in_use < old.share_in_use
+
+    async def _lacks_of(self, plan: StandingPlan) -> tuple[int, float]:
+        """Return how many members do not fit yet, and which share of the kept capacity is in use."""
+        of_capacity = await estimate_outlook(self._state, plan.kept, self._reader.now(), None, self.pause)
+        return await self._count_misfits(plan, Trial(self._state)), of_capacity.share_in_use
 
 
 class _PlanSearch(Frozen):
@@ -424,17 +430,11 @@ def _seconds_until_freed(
 ) -> float:
     """Let the `placed` items end in the order of their declared times, and return when `lack` has been freed."""
     ends = sorted((declared_end(item, now), item.uid) for item in placed)
-    still_lacking = dict(lack)
+    still_lacking = +Counter(lack)  # a Counter's `+` and `-` drop what is not positive
     wait = 0.0
     for seconds, item_uid in ends:
-        if not _is_anything_lacking(still_lacking):
+        if not still_lacking:
             break
         wait = seconds
-        freed = dict(state.occupancy.ledger.own(candidate_uid, item_uid))
-        for resource in still_lacking:
-            still_lacking[resource] -= freed.get(resource, 0)
-    return inf if _is_anything_lacking(still_lacking) else wait
-
-
-def _is_anything_lacking(lack: Mapping[str, int]) -> bool:
-    return max(lack.values(), default=0) > 0
+        still_lacking -= Counter(dict(state.occupancy.ledger.own(candidate_uid, item_uid)))
+    return inf if still_lacking else wait

@@ -7,8 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from berth_server.api.explanation import ExplainRequest
-from berth_server.api.requests import ExistingItem, PlanRequest
-from berth_server.config.file import QueueConfig
+from berth_server.api.requests import ExistingItem
 from berth_server.groups.model.tree import Composite, Leaf
 from berth_server.kinds.pod.model.neighbours import AUTOSCALED
 from berth_server.objects.clock import SECOND
@@ -18,40 +17,15 @@ from berth_server.placement.standing.planner import StandingPlanner
 from berth_server.placement.standing.progress import REVIEW_SECONDS
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.placement.standing.rules import PERIOD_SECONDS
-from berth_server.state.kept_places import KeepCause, KeptPlace
 from testkit.builders import NOW, ago
 from testkit.calls.holders import avoiding
 from testkit.groups.group_objects import RACK, composite, member_pod, pod_group, stage
-from testkit.objects.devices import DRIVER, allocated, device_claim, device_class, device_slice, selectors, uses
+from testkit.groups.training import REQUIRED
 from testkit.pods import node_json, pod_json
+from testkit.queueing.kept_room import ON, checked, nodes, on, places, started
 
-ON = QueueConfig(reserve_after=30.0, give_up_after=100.0)
 SOFT = replace(ON, reserve_after=10_000.0)
 BIG = pod_json("big", cpu="4", priority=3)
-
-
-async def checked(harness, seconds=0.0, config=ON):
-    await harness.advance(seconds)
-    harness.pump()
-    await harness.drive()
-    await harness.service.standing.check(config)
-    return harness
-
-
-async def started(*things, config=ON):
-    return await checked(await stage(*things), config=config)
-
-
-def nodes(*names, cpu="4"):
-    return [node_json(name, cpu=cpu, labels={"zone": name, RACK: name[0]}) for name in names]
-
-
-def on(node, limit=None, *, name="", age=60, **fields):
-    """Build a running Pod that ends within `limit` seconds from now, if that is given."""
-    status = {"startTime": ago(0 if limit else age)}
-    pod = pod_json(name or f"on-{node}", on=node, activeDeadlineSeconds=limit, status=status, **fields)
-    pod["metadata"]["creationTimestamp"] = ago(age)
-    return pod
 
 
 def gang(size, name="g", cpu="1", **group):
@@ -61,11 +35,6 @@ def gang(size, name="g", cpu="1", **group):
 def standing(harness):
     [only] = harness.service.state.kept_places.all_standings
     return only
-
-
-def places(harness):
-    standings = harness.service.state.kept_places.all_standings
-    return {each.name: sorted(uid.removeprefix("node/") for uid in each.kept) for each in standings}
 
 
 def changes(harness):
@@ -114,6 +83,26 @@ async def test_a_review_moves_it_only_to_a_better_place(own, other, moves):
     assert places(await checked(harness, REVIEW_SECONDS - 1)) == {"big": ["a"]}
     assert places(await checked(harness, 1)) == {"big": ["b" if moves else "a"]}
     assert (standing(harness).created_at, changes(harness)) == (NOW, {"created": 1} | ({"moved": 1} if moves else {}))
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "moves"),
+    [
+        pytest.param(("1", "1"), ("3",), False, id="fewer Pods in the way, but more in use"),
+        pytest.param(("3",), ("1", "1"), True, id="less in use, but more Pods in the way"),
+        pytest.param(("1", "1"), ("2",), True, id="as much in use, and fewer Pods"),
+    ],
+)
+async def test_beside_pods_that_repel_it_a_reservation_moves_to_no_fuller_place(own, other, moves):
+    def repelling(node, cpus, age):
+        labels = {"app": "db"}
+        return [on(node, name=f"{node}{n}", cpu=cpu, age=age, labels=labels) for n, cpu in enumerate(cpus)]
+
+    term = {"labelSelector": {"matchLabels": {"app": "db"}}, "topologyKey": "zone"}
+    big = pod_json("big", cpu="4", affinity={"podAntiAffinity": {REQUIRED: [term]}})
+    harness = await started(*nodes("a"), *repelling("a", own, 9000), big)
+    harness.api.load([*nodes("b"), *repelling("b", other, 1)])
+    assert places(await checked(harness, REVIEW_SECONDS)) == {"big": ["b" if moves else "a"]}
 
 
 async def test_the_next_review_comes_a_whole_period_after_the_last():
@@ -266,111 +255,6 @@ async def test_only_the_reservations_of_rivals_count(racks, want, size):
     for _ in racks:
         await checked(harness, config=config)
     assert [each.name for each in harness.service.state.kept_places.standings] == want
-
-
-def gpu_in_use(node, age=60):
-    """Build a Node whose only GPU is of the type `node[0]`, and the Pod that has claimed it."""
-    pod = on(node, age=age, resourceClaims=uses(f"on-{node}"))
-    devices = device_slice(node, attributes={"type": {"string": node[0]}})
-    return [*nodes(node), devices, pod, allocated(device_claim(f"on-{node}"), node, users=[pod])]
-
-
-def claiming(name, gpu_type, build=pod_json):
-    pod = build(name, resourceClaims=uses(name))
-    claim = device_claim(name, selectors=selectors(f"device.attributes['{DRIVER}'].type == '{gpu_type}'"))
-    owner = {"apiVersion": "v1", "kind": "Pod", "name": name, "uid": pod["metadata"]["uid"], "controller": True}
-    claim["metadata"]["ownerReferences"] = [owner]
-    return [pod, claim]
-
-
-async def test_claims_for_different_types_of_gpu_are_no_rivals():
-    cluster = [device_class(), *gpu_in_use("a1"), *gpu_in_use("a2"), *gpu_in_use("b1")]
-    harness = await stage(*cluster, *claiming("x", "a"), *claiming("y", "a"), *claiming("z", "b"))
-    for _ in "xyz":
-        await checked(harness, config=replace(ON, max_reservations=1))
-    assert places(harness) == {"x": ["a1"], "z": ["b1"]}
-
-
-async def test_a_freed_device_goes_to_the_gang():
-    cluster = [device_class(), *gpu_in_use("a1"), *gpu_in_use("a2"), *gpu_in_use("a3", age=9000)]
-    members = [*claiming("g0", "a", member_pod), *claiming("g1", "a", member_pod)]
-    harness = await checked(await stage(*cluster, pod_group(age=90), *members))
-    assert places(harness) == {"g": ["a1", "a2"]}
-    harness.api.load(claiming("later", "a"))
-    await harness.drive()
-    await harness.delete("Pod", "on-a3")
-    await harness.delete("ResourceClaim", "on-a3")
-    await harness.drive()
-    assert places(harness) == {"g": ["a2", "a3"]}
-    assert not harness.service.state.items["ns/later"].assigned
-
-
-def pod_with_gpus(name, node, devices, age):
-    pod = on(node, name=name, age=age, cpu="0", resourceClaims=uses(name))
-    return [pod, allocated(device_claim(name, len(devices)), node, devices, users=[pod])]
-
-
-@pytest.mark.parametrize(
-    ("pods_in_a", "pods_in_b", "want_rack"),
-    [
-        pytest.param((0, 4), (1, 1), "a", id="an empty Node outweighs the number of Pods"),
-        pytest.param((1, 1), (0, 4), "b", id="also in the other rack"),
-        pytest.param((0, 4), (0, 2), "b", id="with as many empty Nodes, fewer Pods decide"),
-        pytest.param((0, 2), (0, 2), "a", id="a tie"),
-    ],
-)
-async def test_a_gang_with_claims_moves_to_the_rack_in_which_most_members_fit(pods_in_a, pods_in_b, want_rack):
-    """The Pods of a Node share its four GPUs. Those of rack b are younger, so the forecast prefers that rack."""
-
-    def rack(letter, pod_counts, age):
-        for number, pod_count in enumerate(pod_counts):
-            node = f"{letter}{number}"
-            yield from (*nodes(node), device_slice(node, 4))
-            for n in range(pod_count):
-                yield from pod_with_gpus(f"{node}-{n}", node, [f"d{d}" for d in range(n, 4, pod_count)], age)
-
-    members = [member_pod(name, resourceClaims=uses(name)) for name in ("g0", "g1")]
-    claims = [device_claim(name, 4) for name in ("g0", "g1")]
-    harness = await started(device_class(), *rack("a", pods_in_a, 9000), pod_group(age=90, key=RACK), *members, *claims)
-    assert places(harness) == {"g": ["a0", "a1"]}
-    harness.api.load(rack("b", pods_in_b, 1))
-    assert places(await checked(harness, REVIEW_SECONDS)) == {"g": [f"{want_rack}0", f"{want_rack}1"]}
-
-
-@pytest.mark.parametrize("by", ["a nomination", "a reservation", "a bind"])
-async def test_the_other_devices_stay_kept_when_a_higher_priority_takes_one(by):
-    cluster = [device_class(), *nodes("a"), device_slice("a", 4), *pod_with_gpus("old", "a", ["d0"], age=60)]
-    harness = await started(*cluster, pod_json("big", resourceClaims=uses("big")), device_claim("big", 4))
-    labels = {} if by == "a bind" else {"berth.dev/placed-by": "me"}
-    harness.api.load(
-        [pod_json("urgent", priority=9, labels=labels, resourceClaims=uses("urgent")), device_claim("urgent")]
-    )
-    await harness.drive()
-    state = harness.service.state
-    if by == "a nomination":
-        state.put_related(KeptPlace("a", KeepCause.PREEMPTION).related(state.items["ns/urgent"]))
-    elif by == "a reservation":
-        await harness.service.plan(PlanRequest(ExistingItem("Pod", "ns", "urgent", "ns/urgent"), "me"))
-    assert state.occupancy.where("ns/urgent") or state.kept_places.is_nominee("ns/urgent")
-    harness.api.load([pod_json("small", resourceClaims=uses("small")), device_claim("small")])
-    await harness.drive()
-    assert (places(harness), state.items["ns/small"].assigned) == ({"big": ["a"]}, False)
-
-
-@pytest.mark.parametrize(
-    ("nominated", "want"), [("a1", True), ("a2", False), ("", False)], ids=["here", "elsewhere", "none"]
-)
-async def test_a_nomination_goes_before_the_devices_that_are_kept_on_its_node(nominated, want):
-    """A Pod can be nominated there while the recipient is nominated elsewhere, and so keeps no devices."""
-    cluster = [device_class(), *nodes("a1", "a2"), device_slice("a1", 2), *pod_with_gpus("old", "a1", ["d0"], age=60)]
-    harness = await started(*cluster, pod_json("big", resourceClaims=uses("big")), device_claim("big", 2))
-    harness.api.load([pod_json("small", resourceClaims=uses("small")), device_claim("small")])
-    harness.pump()
-    state = harness.service.state
-    if nominated:
-        state.put_related(KeptPlace(nominated, KeepCause.PREEMPTION).related(state.items["ns/small"]))
-    await harness.drive()
-    assert (places(harness), state.items["ns/small"].assigned) == ({"big": ["a1"]}, want)
 
 
 async def test_a_pod_that_ends_elsewhere_cuts_no_backoff_of_a_gang_short():
