@@ -184,8 +184,8 @@ class ClassProbe:
             return False
         # A single class of items needs no search, and newcomers need an attempt for their status.
         pool = entry_class.pools[0]
-        has_company = not is_alone or self._offers.has_line(pool) or self._queues.precedence.has_woken_in(pool)
-        is_worth_a_search = has_company or entry_class.is_of_groups
+        may_cut_backoff = self._queues.trees and self._queues.precedence.has_woken_in(pool)  # that of a gang
+        is_worth_a_search = not is_alone or entry_class.is_of_groups or may_cut_backoff or self._offers.has_line(pool)
         if entry_class.heads is not None and is_worth_a_search and not entry_class.newcomers:
             self._offers.join_line(entry_class)
         else:

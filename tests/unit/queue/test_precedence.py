@@ -40,6 +40,14 @@ def test_a_group_goes_first_in_each_of_its_pools():
     assert drain(queue) == ["a", "b"]
 
 
+@pytest.mark.parametrize("reason", [WaitReason.PREEMPTING, WaitReason.NOMINATED], ids=lambda reason: reason.value)
+@pytest.mark.parametrize(("is_group", "want"), [(False, "a"), (True, "b")], ids=["item", "group"])
+def test_a_group_that_has_its_places_rests(reason, is_group, want):
+    queue = woken(replace(entry("a", priority=5), is_group=is_group), replace(FULL, reason=reason))
+    queue.add(entry("b"), NOW)
+    assert drain(queue)[0] == want
+
+
 def test_a_backoff_after_an_error_is_kept():
     queue = woken(entry("a", priority=5), failed())
     queue.add(entry("b"), NOW)
