@@ -48,6 +48,8 @@ class SetUp(World):
         """The GPUs that each waiting gang has gathered, by Node."""
         self.taken = Counter()
         """By job: how many of those others have rightly taken since."""
+        self.lasting = set()
+        """The Nodes that had a Pod of a service at the last look. Berth may not have seen its end yet."""
 
     async def start(self):
         self.evictions_seen = 0
@@ -143,7 +145,8 @@ class SetUp(World):
         now = {job: {node: self.usable(gpus, free.get(node, 0)) for node, gpus in kept[job].items()} for job in kept}
         # Such a Node may cost the gang its rack. The Pods of a LeaderWorkerSet never end.
         lasting = {pod.node for pod in self.jobs.pods.values() if pod.job.controller == "LeaderWorkerSet"}
-        lost_for_good = self.jobs.failed_nodes | lasting
+        lost_for_good = self.jobs.failed_nodes | lasting | self.lasting
+        self.lasting = lasting
         for job, before in self.gathered.items():
             # An earlier entry may take its room, or the only reservation.
             is_outranked = any(self.may_outrank(other, job) for other in {*kept, *self.gathered} - {job})
