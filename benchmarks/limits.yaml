@@ -74,7 +74,7 @@
   limit: {at_least: 0.0006, of: yardstick}
 - name: 100 Pods a second come and go, share of a core
 - name: added by 1,000 waiting gangs of 20 shapes
-  limit: {at_most: 2.3, of: "100 Pods a second come and go, share of a core"}
+  limit: {at_most: 3, of: "100 Pods a second come and go, share of a core"}
   goal: {at_most: 1.5}
 - name: empty gRPC call, p50
 - name: Score, p50

@@ -9,6 +9,7 @@ from statistics import median
 
 from benchmarks.support.measure import Figure
 from berth_server.objects.item import Item
+from berth_server.observability.collector import reading_much
 from berth_server.placement.context.updates import Update
 from testkit.harness import Harness
 from testkit.pods import stage
@@ -30,11 +31,10 @@ async def _measure() -> dict[str, float]:
     pools = {}
     for shape in (*RUNS, *PODS):
         for waiting in WAITING:
-            harness = await stage(*backlog(shape, waiting + ROUNDS * FREED))
-            pools[f"backlog of {waiting:,}, {shape}"] = _FullPool(harness)
-            await harness.drive()
-            gc.collect()
-            gc.freeze()
+            with reading_much():  # sets the garbage collector up as in a server, whichever suite ran before
+                harness = await stage(*backlog(shape, waiting + ROUNDS * FREED))
+                pools[f"backlog of {waiting:,}, {shape}"] = _FullPool(harness)
+                await harness.drive()
     rounds = [{name: await pool.free_places() for name, pool in pools.items()} for _ in range(ROUNDS)]
     gc.unfreeze()
     return {name: median(costs[name] for costs in rounds) for name in pools}
