@@ -111,8 +111,7 @@ class SubQueues:
     def _note_ready(self, record: EntryRecord) -> None:
         """Call `notify` for an entry that needs no further event to be tried. Give it precedence if it was woken."""
         is_woken_after_rejection = record.was_ever_unschedulable and not record.errors
-        has_places = record.wait.reason in (WaitReason.PREEMPTING, WaitReason.NOMINATED)
-        is_resting = has_places and record.entry.is_group  # an attempt is costly
+        is_resting = record.is_preempting and record.entry.is_group  # it has its places, and an attempt is costly
         if is_woken_after_rejection and not is_resting:
             # A preemptor already has a candidate kept for it, so it needs to go only before lower priorities.
             self.precedence.add(record.entry.last_of_level() if record.is_preempting else record.entry)

@@ -41,8 +41,9 @@ def test_a_group_goes_first_in_each_of_its_pools():
 
 
 @pytest.mark.parametrize("reason", [WaitReason.PREEMPTING, WaitReason.NOMINATED], ids=lambda reason: reason.value)
-@pytest.mark.parametrize(("is_group", "want"), [(False, "a"), (True, "b")], ids=["item", "group"])
-def test_a_group_that_has_its_places_rests(reason, is_group, want):
+@pytest.mark.parametrize("is_group", [False, True], ids=["item", "group"])
+def test_only_a_group_whose_victims_terminate_rests(reason, is_group):
+    want = "b" if is_group and reason is WaitReason.PREEMPTING else "a"
     queue = woken(replace(entry("a", priority=5), is_group=is_group), replace(FULL, reason=reason))
     queue.add(entry("b"), NOW)
     assert drain(queue)[0] == want
