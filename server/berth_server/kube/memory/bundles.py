@@ -220,7 +220,8 @@ def _as_utf8(file: File) -> File:
 
 # --- the output of `kubectl cluster-info dump` ------------------------------------------------------------------------
 
-_LOG_START: Final = b"\n==== START logs for "
+_LOG_START: Final = b"\n===="
+"""A needle with spaces would take three times as long to find in indented JSON."""
 _LOGS: Final = re.compile(
     # Logs without an end match the rest of the file. Otherwise each further start would search it again.
     rb"^==== START logs for (.*) ====\r?$(?:(?s:.*?)(?P<end>==== END logs for \1 ====\r?$)|(?s:.*))",

@@ -85,7 +85,7 @@ class NodeResourcesBalancedAllocation(RowScore, WordedScore):
     @override
     def score_row(self, prepared: Int64s | ScoredResources, view: View, row: int) -> int:
         if isinstance(prepared, ScoredResources):
-            return self.raw(prepared, view, row)
+            return int(_score_any_resources(prepared, view, slice(row, row + 1))[0])
         return _score_single_node(prepared, view, row)
 
     @override
@@ -100,7 +100,7 @@ class NodeResourcesBalancedAllocation(RowScore, WordedScore):
     @override
     def raw(self, prepared: Int64s | ScoredResources, view: View, row: int) -> int:
         """Return the score."""
-        return int(self.score(prepared, view, slice(row, row + 1))[0])
+        return self.score_row(prepared, view, row)
 
     @override
     def measured(self, prepared: Int64s | ScoredResources, view: View, row: int) -> str:

@@ -203,7 +203,7 @@ class NodeResourcesFit(Flat, Packing, Configurable, CapacityFilter, RowFilter, R
     @override
     def raw(self, prepared: _Prepared, view: View, row: int) -> int:
         """Return the score."""
-        return int(self.score(prepared, view, slice(row, row + 1))[0])
+        return self.score_row(prepared, view, row)
 
     @override
     def measured(self, prepared: _Prepared, view: View, row: int) -> str:

@@ -10,10 +10,9 @@ from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar
 
 import numpy as np
-from numpy.typing import NDArray
 from typing_extensions import override
 
-from berth_server.framework.contracts import FEASIBLE, NO_ROW, Codes, Filter, Nearest
+from berth_server.framework.contracts import NO_ROW, Codes, Filter, Nearest
 from berth_server.kinds.run.spec import parsed
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.frozen import Frozen
@@ -33,10 +32,8 @@ _MAX_SELECTOR_LENGTH = 200
 class _Terms(Frozen):
     """The Run's required terms, evaluated on every row."""
 
-    satisfies_affinity: NDArray[np.bool_]
-    """True for the rows that satisfy all affinity terms."""
-    violates_anti_affinity: NDArray[np.bool_]
-    """True for the rows that have a target of an anti-affinity term."""
+    codes: Codes
+    """The filter's verdict on each row."""
     target_rows: dict[Selector, Rows]
     """The affinity terms that this Run cannot seed, each with the rows that have a target."""
 
@@ -73,18 +70,17 @@ class RunAffinity(Filter):
             return None
         target_rows = find_affinity_targets(item, view)
 
-        row_count = len(view.columns)
-        satisfies_affinity = np.ones(row_count, np.bool_)
-        for rows in target_rows.values():
-            has_target = np.zeros(row_count, np.bool_)
-            has_target[rows] = True
-            satisfies_affinity &= has_target
-
-        violates_anti_affinity = np.zeros(row_count, np.bool_)
+        codes = np.zeros(len(view.columns), np.uint8)
         for selector in spec.required_anti:
-            violates_anti_affinity[view.targets(selector).rows] = True
-            violates_anti_affinity[[row for row, kept in view.kept_places if selector.matches(kept.labels)]] = True
-        return _Terms(satisfies_affinity, violates_anti_affinity, target_rows)
+            codes[view.targets(selector).rows] = _ANTI_AFFINITY
+            codes[[row for row, kept in view.kept_places if selector.matches(kept.labels)]] = _ANTI_AFFINITY
+
+        # Affinity comes last, because it is the reason on a row that breaks both kinds of terms.
+        for rows in target_rows.values():
+            codes_of_targets = codes[rows]
+            codes.fill(_AFFINITY)
+            codes[rows] = codes_of_targets
+        return _Terms(codes, target_rows)
 
     def pin(self, item: Item, view: View) -> Pin | None:
         """Implement `Pinning`. A term that the Run cannot seed allows no further Pod until a match is placed."""
@@ -112,8 +108,7 @@ class RunAffinity(Filter):
 
     @override
     def filter(self, prepared: _Terms, view: View, rows: Rows | slice) -> Codes:
-        codes = np.where(prepared.violates_anti_affinity[rows], np.uint8(_ANTI_AFFINITY), np.uint8(FEASIBLE))
-        return np.where(prepared.satisfies_affinity[rows], codes, np.uint8(_AFFINITY))
+        return prepared.codes[rows].copy()
 
     @override
     def detail(self, prepared: _Terms, view: View, row: int, code: int) -> str:
