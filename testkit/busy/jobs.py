@@ -90,7 +90,7 @@ class Jobs:
     def submit(self, job):
         self.members[job] = {role: Pod(role, job, role, -job.age) for role in job.gpus}
         self.pods |= self.members[job]
-        self.harness.api.load(job.objects())
+        self.harness.api.load([*job.stateful_sets(), *job.objects()])
 
     def placed(self, job):
         return [pod for pod in self.members[job].values() if pod.node]
@@ -106,7 +106,7 @@ class Jobs:
             await self._remove(pod)
         for pod in [pod for pod in reversed(self.pods.values()) if pod.job is job]:
             await self._remove(pod, between)
-        for thing in reversed(job.objects()):
+        for thing in reversed([*job.stateful_sets(), *job.objects()]):
             if thing["kind"] not in ("Pod", CLAIM):
                 await self.harness.delete(thing["kind"], thing["metadata"]["name"])
 

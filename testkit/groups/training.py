@@ -48,6 +48,13 @@ def created_by(controller, workload, index, pod):
     return merge_patch(pod, {"metadata": metadata, "spec": {"hostname": f"{workload}-{index}"}})
 
 
+def _stateful_set(name, replicas):
+    selector = {"matchLabels": {"leaderworkerset.sigs.k8s.io/name": name}}
+    spec = {"replicas": replicas, "podManagementPolicy": "Parallel", "selector": selector}
+    metadata = {"name": name, "namespace": "ns", "uid": f"{name}-uid"}
+    return {"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": metadata, "spec": spec}
+
+
 def _owner(api, kind, name, uid=""):
     return {"apiVersion": api, "kind": kind, "name": name, "uid": uid or f"{name}-uid", "controller": True}
 
@@ -131,6 +138,12 @@ class TrainingJob:
             for index in range(len(members)):
                 made += self.member(f"{group}-{index}", f"{group}-{index}", self.age)
         return made
+
+    def stateful_sets(self):
+        """Return the owners of a LeaderWorkerSet's Pods. Without its owner, a lost member looks like a scale-down."""
+        if self.controller != "LeaderWorkerSet":
+            return []
+        return [_stateful_set(name, len(members)) for name, members in zip(self.group_names, self.groups, strict=True)]
 
     def member(self, role, name, age):
         """Return the claim, if any, and the Pod of a member. `role` is a key of `gpus`."""
