@@ -289,17 +289,13 @@ def _fits_without(reader: Reader, reservation: Reservation, item: Item, uids: Co
 def cycle_of(reader: Reader, reservation: Reservation) -> Cycle:
     """Start a cycle for a reserved item.
 
-    A reservation that is not bound at once ignores nominees, as a running item does. If a preemptor needs its place,
-    the preemption ends the reservation. Any other preemptor would use capacity twice in this check: through its
-    nomination, and through its victims that are still there.
+    A reservation ignores nominees, as a running item does. If a preemptor needs its place, the preemption ends the
+    reservation. Any other preemptor would use capacity twice in this check: through its nomination, and through its
+    victims that are still there.
     """
     state = reader.state
     cycle = reader.new_cycle(state.items[reservation.item.uid], reservation.profile)
     if not cycle.view.nominees:
-        return cycle
-    has_begun_pre_bind = bool(reservation.pre_bound)  # stays true once its claims are ready
-    is_bound_at_once = not (reservation.is_callers or has_begun_pre_bind)
-    if is_bound_at_once:
         return cycle
     view_without_nominees = state.view(cycle.item, state.kept_places.nominees())
     return Cycle(cycle.profile, cycle.item, view_without_nominees)

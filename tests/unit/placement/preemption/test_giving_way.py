@@ -1,5 +1,7 @@
 """Which of two preemptors gives way, if they want the same victims or the same place."""
 
+import asyncio
+
 import pytest
 
 from berth_server.objects.writes import DeleteObject
@@ -87,3 +89,40 @@ async def test_a_gang_rests_while_its_victims_stop_and_are_replaced():
         await h.terminate(f"on-{name}")
     assert all(node_of(h, f"for-{name}") for name in names)
     assert h.metric("berth_scheduling_cycle_duration_seconds_count", phase="decide_group") == 2
+
+
+def _work(name, is_gang, **spec):
+    if is_gang:
+        return [pod_group(name, 1, priority=spec["priority"]), member_pod(name, name, **spec)]
+    return [pod_json(name, **spec)]
+
+
+@pytest.mark.parametrize("is_gang", [False, True], ids=["a Pod", "a gang"])
+@pytest.mark.parametrize("is_preemptor_a_gang", [False, True], ids=["a Pod preempts", "a gang preempts"])
+@pytest.mark.parametrize("priority", [5, 10, 20], ids=["lower", "equal", "higher"])
+async def test_a_nomination_between_reserve_and_bind_fails_no_bind(priority, is_preemptor_a_gang, is_gang):
+    """The Node has room for both, but not while the victim and its preemptor both count."""
+    reserved = _work("reserved", is_gang, priority=10)
+    h = await Preempting(node_json(cpu="3"), pod_json("victim", cpu="2", on="n1"), *reserved).start()
+    may_bind = asyncio.Event()
+
+    def delayed(bind):
+        async def call(*arguments, **options):
+            await may_bind.wait()
+            return await bind(*arguments, **options)
+
+        return call
+
+    h.service.bind, h.service.bind_group = delayed(h.service.bind), delayed(h.service.bind_group)
+    for arrivals in ([], _work("preemptor", is_preemptor_a_gang, cpu="2", priority=priority)):
+        h.api.load(arrivals)
+        h.pump()
+        await h.driver.step(wait=0)
+        await h.rest()
+    assert (h.nominated("preemptor"), node_of(h, "reserved")) == ("n1", "")
+
+    may_bind.set()
+    await h.drive()
+    assert (h.evicted, node_of(h, "reserved")) == (["victim"], "n1")
+    await h.terminate("victim")
+    assert node_of(h, "preemptor") == "n1"
