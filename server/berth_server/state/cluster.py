@@ -164,6 +164,8 @@ class ClusterState:
         self.occupancy.vacate(uid)
         self._emit_kept_place_ended(self.kept_places.remove_nominee(uid))
         self._end_kept_places(uid)
+        if item.group:
+            self._update_resting()
 
     def put_candidate(self, candidate: Candidate, *, monotonic: float, wall: int, pulse: Pulse | None = None) -> None:
         """Add or update a candidate. When loading a dump, pass `pulse` to set its heartbeat status permanently."""
@@ -318,7 +320,7 @@ class ClusterState:
         self.occupancy.place(item, self.reserved_on(item.uid))
         self.on_share_served(item.pool, item.share)
         self._emit_kept_place_ended(self.kept_places.remove_nominee(item.uid))
-        self._on_standing_change(self.kept_places.resting_standing_of(item.uid), None)
+        self._update_resting()
 
     def unreserve(self, item_uid: str) -> None:
         """End an item's reservation, because it was dropped or because the watch showed the assignment."""
@@ -326,7 +328,6 @@ class ClusterState:
             return
         self._store_assumptions(item_uid, ())
         self._record_reservation_change(item_uid)
-        self._on_standing_change(None, self.kept_places.resting_standing_of(item_uid))
         del self.reserved[item_uid]
         self._reserved_names.pop(item_uid, None)
         item = self.items.get(item_uid)
@@ -335,6 +336,7 @@ class ClusterState:
             self._sync_nomination(item)
         else:
             self.occupancy.vacate(item_uid)
+        self._update_resting()
 
     def assume(self, claimant: str, assumed: Assumptions) -> None:
         """Replace the volumes and devices that a claimant, such as a batch of writes, keeps. () releases them."""
@@ -450,6 +452,7 @@ class ClusterState:
             before = self.kept_places.standing(record.uid)
             self.kept_places.apply(record, is_removed=is_removed)
             self._on_standing_change(before, self.kept_places.standing(record.uid))
+            self._update_resting()
             return
 
         self.kept_places.apply(record, is_removed=is_removed)
@@ -482,10 +485,21 @@ class ClusterState:
     def _sync_nomination(self, item: Item) -> None:
         """Bring the table of kept places in line with the item's nomination. A reserved item needs none."""
         has_reservation = item.uid in self.reserved
+        was_nominee = self.kept_places.is_nominee(item.uid)
         freed_candidate = (
             self.kept_places.remove_nominee(item.uid) if has_reservation else self.kept_places.update_nominee(item)
         )
         self._emit_kept_place_ended(freed_candidate)
+        if was_nominee != self.kept_places.is_nominee(item.uid):
+            self._update_resting()
+
+    def _update_resting(self) -> None:
+        """Follow the standing reservations whose recipients have got places, or lost them."""
+        for standing, rests in self.kept_places.update_resting():
+            if rests:
+                self._on_standing_change(standing, None)
+            else:
+                self._on_standing_change(None, standing)
 
     def _on_group_priority_change(self, group: Group) -> None:
         """Wake the items that the nominations of a group's members block, because the group's priority has changed.

@@ -116,6 +116,15 @@ class Groups:
             group = self.parent(group)
         return self._by_name.get((kind, namespace, name)) in seen
 
+    def has_any_below(self, root: Group, uids: AbstractSet[str]) -> bool:
+        """Whether one of these UIDs is that of a member of a root group, or of one of its descendants."""
+        if root.parent:
+            return False  # no root any more, and the parents of an invalid tree may form a cycle
+        groups = [root]
+        for group in groups:
+            groups += self.children(group)
+        return any(not uids.isdisjoint(self.linked(group)) for group in groups)
+
     def size(self, group: Group) -> int:
         """Count a PodGroup's members, in any phase."""
         return len(self._members.get((group.namespace, group.name), ()))

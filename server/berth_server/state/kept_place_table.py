@@ -63,6 +63,7 @@ class KeptPlaceTable:
         "_passed_by",
         "_records",
         "_reserved",
+        "_resting",
         "_standing_of_member",
         "_standings_by_pool",
         "_wanted",
@@ -82,6 +83,8 @@ class KeptPlaceTable:
         self.standings: tuple[Standing, ...] = ()
         """The standing reservations that block other items, that is, all but the soft ones."""
         self._standings_by_pool: dict[PoolKey, list[Standing]] = {}
+        self._resting: set[str] = set()
+        """The UIDs of those that rest: see `update_resting`."""
         self._standing_of_member: dict[str, Standing] = {}
         self._passed_by: dict[str, set[str]] = {}
         """By the UID of a replacement: the UIDs of the reservations that give way to it."""
@@ -190,16 +193,26 @@ class KeptPlaceTable:
 
     def standings_in(self, pool: PoolKey) -> Sequence[Standing]:
         """Return the standing reservations that block items of a pool, in queue order."""
-        return [standing for standing in self._standings_by_pool.get(pool, ()) if not self._rests(standing)]
+        return [standing for standing in self._standings_by_pool.get(pool, ()) if standing.uid not in self._resting]
 
-    def resting_standing_of(self, member: str) -> Standing | None:
-        """Return the member's standing reservation, if that blocks nobody because its recipient is reserved."""
-        standing = self.standing_of(member)
-        return standing if standing is not None and self._rests(standing) else None
+    def update_resting(self) -> list[tuple[Standing, bool]]:
+        """Return each standing reservation that has begun (True) or ceased (False) to rest, since the last call.
 
-    def _rests(self, standing: Standing) -> bool:
-        """A reserved item or gang would otherwise count twice, until the watch shows its bind."""
-        return standing.is_ended_by(self._reserved.keys())
+        It *rests*, and blocks nobody, while its recipient is reserved or nominated, and so would count twice.
+        """
+        before = self._resting
+        if not self.standings and not before:
+            return []
+        after = self._resting = {standing.uid for standing in self.standings if self._has_places(standing)}
+        changed = before ^ after
+        return [(standing, standing.uid in after) for standing in self.standings if standing.uid in changed]
+
+    def _has_places(self, standing: Standing) -> bool:
+        with_places = (self._reserved.keys(), self._nominees.candidate_of.keys())
+        if not standing.is_vacated:
+            return any(map(standing.is_ended_by, with_places))
+        root = self._groups.named(standing.kind, standing.namespace, standing.name)
+        return root is not None and any(self._groups.has_any_below(root, uids) for uids in with_places)
 
     def standing_of(self, member: str) -> Standing | None:
         """Return the standing reservation, soft or not, that has the item with this UID among its members."""

@@ -187,6 +187,37 @@ async def test_kept_room_rests_while_its_gang_is_reserved_and_counts_again_after
     assert plan.verdict.is_negative
 
 
+@pytest.mark.parametrize("place", ["nominated", "reserved"])
+@pytest.mark.parametrize("room", ["vacated", "gathered"])
+async def test_a_gang_with_places_does_not_count_twice_with_its_kept_room(room, place):
+    """Half of a1 is kept for the gang. Its place is on the same half, so another Pod can have the rest."""
+    labels = {"berth.dev/placed-by": "me"} if (room, place) == ("vacated", "reserved") else {}
+    gang = [replacement(f"for-a{n}", cpu=n, nodeSelector={HOST: f"a{n}"}, labels=labels) for n in "12"]
+    h = await cluster("a1 a2 b1 c1", busy("a2"), pod_json("victim", on="a2"), busy("c1"), cpu="2")
+    if room == "vacated":
+        h.api.load([*running("a1 b1", lacks=1), *waiting(1, cpu="2", nodeSelector={HOST: "c1"})])
+        await (await after(h)).delete("Pod", "g-a1")
+    else:
+        h.api.load([pod_group(minimum=2, priority=EQUAL, age=600), *gang])
+    await after(h)
+    [own] = [each for each in h.service.state.kept_places.standings if each.name == "g"]
+    assert ("node/a1" in own.kept, own.is_vacated) == (True, room == "vacated")
+
+    h.api.load(gang if room == "vacated" else [])
+    await h.delete("Pod", "on-a2")
+    if place == "nominated":
+        await h.run_for(3)
+        assert h.nominated("for-a1") == "a1"
+    else:
+        await h.delete("Pod", "victim")
+        h.pump()
+        await h.service.reserve_group(ReserveGroupRequest(ExistingItem("Pod", "ns", "for-a1", "ns/for-a1"), "me"))
+        assert h.service.state.reserved["ns/for-a1"] == "node/a1"
+    h.put(pod_json("beside", priority=EQUAL, nodeSelector={HOST: "a1"}))
+    await h.run_for(1)
+    assert node_of(h, "beside") == "a1"
+
+
 # --- what the waiting gang loses --------------------------------------------------------------------------------------
 
 
