@@ -63,8 +63,9 @@ class DrainCheck:
             return None
         if isinstance(request.preemptor, Item):
             return await self._find_wait_of_item(request, ongoing)
-        if self._is_draining(ongoing) or await self._awaits_release(request, ongoing):
-            return wait_for_place(ongoing, "ongoing preemption on nominated nodes")
+        is_draining = self._is_draining(ongoing)
+        if is_draining or await self._awaits_release(request, ongoing):
+            return wait_for_place(ongoing, "ongoing preemption on nominated nodes", rests=is_draining)
         return None
 
     async def _find_wait_of_item(self, request: PostFilterRequest, ongoing: Ongoing) -> "PreemptionWait | None":

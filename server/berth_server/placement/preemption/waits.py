@@ -31,13 +31,17 @@ class PreemptionWait(Frozen):
     """Whether this applies to this preemptor alone. Otherwise the queue applies it to all equal entries too."""
 
 
-def wait_for_place(ongoing: Ongoing, text: str) -> PreemptionWait:
-    """Return the wait of a preemptor that has a place. The actuator ends it when the last victim has gone."""
+def wait_for_place(ongoing: Ongoing, text: str, *, rests: bool = False) -> PreemptionWait:
+    """Return the wait of a preemptor that has a place. The actuator ends it when the last victim has gone.
+
+    A gang's attempts are costly, so it also `rests` while only the victims of others are in its way.
+    """
     if ongoing.awaited:
         return PreemptionWait(text, WaitReason.PREEMPTING, LATER_SECONDS, is_own=True)
     # Without victims nothing wakes the entry. A pause keeps it from spinning if its next attempt fails again.
-    seconds = SOON_SECONDS if ongoing.is_writing else RECHECK_SECONDS
-    return PreemptionWait(text, WaitReason.NOMINATED, seconds, is_own=True)
+    if ongoing.is_writing:
+        return PreemptionWait(text, WaitReason.NOMINATED, SOON_SECONDS, is_own=True)
+    return PreemptionWait(text, WaitReason.PREEMPTING if rests else WaitReason.NOMINATED, RECHECK_SECONDS, is_own=True)
 
 
 def format_suffix(request: PostFilterRequest, text: str) -> str:

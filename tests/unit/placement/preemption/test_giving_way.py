@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from berth_server.objects.writes import DeleteObject
+from berth_server.queue.backoff import PREEMPTOR_BACKOFF
 from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import node_json, node_of, pod_json
 from testkit.victims.preempting import Preempting
@@ -126,3 +127,26 @@ async def test_a_nomination_between_reserve_and_bind_fails_no_bind(priority, is_
     assert (h.evicted, node_of(h, "reserved")) == (["victim"], "n1")
     await h.terminate("victim")
     assert node_of(h, "preemptor") == "n1"
+
+
+@pytest.mark.parametrize("is_later_a_gang", [False, True], ids=["a Pod", "a gang"])
+async def test_a_gang_rests_while_the_victim_of_a_later_preemptor_is_in_its_way(is_later_a_gang):
+    victims = [pod_json(name, on="n1") for name in ("v1", "v2")]
+    h = await Preempting(node_json(cpu="2100m"), *victims, *_work("first", True, priority=10)).start()
+    await h.run_for(1)
+    [own_victim] = h.evicted
+    h.api.load(_work("later", is_later_a_gang, priority=10))
+    await h.run_for(1)
+    await h.terminate(own_victim)
+    attempts = h.metric("berth_scheduling_cycle_duration_seconds_count", phase="decide_group")
+    for number in range(10):
+        h.put(pod_json(f"waits{number}"))
+        h.put(pod_json(f"ends{number}", cpu="1m", on="n1", priority=10))
+        await h.drive()
+        await h.delete("Pod", f"ends{number}")
+        await h.drive()
+    assert h.metric("berth_scheduling_cycle_duration_seconds_count", phase="decide_group") == attempts
+
+    await h.terminate(*{"v1", "v2"} - {own_victim})
+    await h.run_for(PREEMPTOR_BACKOFF)
+    assert (node_of(h, "first"), node_of(h, "later")) == ("n1", "n1")
