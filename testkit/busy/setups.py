@@ -48,6 +48,8 @@ class SetUp(World):
         """The GPUs that each waiting gang has gathered, by Node."""
         self.taken = Counter()
         """By job: how many of those others have rightly taken since."""
+        self.started = set()
+        """The jobs that have started since, with a hard reservation. They may have had it only for a moment."""
         self.lasting = set()
         """The Nodes that had a Pod of a service at the last look. Berth may not have seen its end yet."""
 
@@ -90,6 +92,8 @@ class SetUp(World):
         is_replacement = any(each.has_started for each in self.jobs.placed(job))
         self.counts["replacements"] += is_replacement
         self.freed.pop(job, None)
+        if not is_replacement and self.state.kept_places.standing(self.uid_of(job)) in self.state.kept_places.standings:
+            self.started.add(job)
         self.excuse_lower_preemptors(job, node)
         for other, gathered in self.gathered.items():
             if is_replacement or job.priority > other.priority:
@@ -142,29 +146,34 @@ class SetUp(World):
         standings = {standing.uid: standing for standing in self.state.kept_places.standings}
         waiting = self.waiting()
         kept = {job: self.kept_by(standings[self.uid_of(job)]) for job in waiting if self.uid_of(job) in standings}
-        now = {job: {node: self.usable(gpus, free.get(node, 0)) for node, gpus in kept[job].items()} for job in kept}
+        now = {job: self.usable(kept[job], free, self.gathered.get(job, {})) for job in kept}
         # Such a Node may cost the gang its rack. The Pods of a LeaderWorkerSet never end.
         lasting = {pod.node for pod in self.jobs.pods.values() if pod.job.controller == "LeaderWorkerSet"}
         lost_for_good = self.jobs.failed_nodes | lasting | self.lasting
         self.lasting = lasting
         for job, before in self.gathered.items():
             # An earlier entry may take its room, or the only reservation.
-            is_outranked = any(self.may_outrank(other, job) for other in {*kept, *self.gathered} - {job})
+            is_outranked = any(self.may_outrank(other, job) for other in {*kept, *self.gathered, *self.started} - {job})
             is_excused = is_outranked or before.keys() & lost_for_good
             if job in waiting and len(job.gpus) > 1 and not is_excused and not self.is_preempting(job):
                 lost = sum(before.values()) - sum(now.get(job, {}).values())
                 assert lost <= self.taken[job], f"GATHERED at {self.now}: {job} had {before}, and has {now.get(job)}"
         self.gathered = now
         self.taken.clear()
+        self.started.clear()
 
     def may_outrank(self, other, job):
         """The reservation of a restarted gang may rank by the age of its new members."""
         created = min((pod.created for pod in self.jobs.members.get(job, {}).values()), default=-job.age)
         return self.order_of(other) <= (-job.priority, created)
 
-    def usable(self, kept, free):
-        """With claims, Berth counts the members that fit, so only a complete place counts there."""
-        return 0 if self.claims and free < kept else min(kept, free)
+    def usable(self, kept, free, before):
+        """With claims, Berth counts the members that fit. So an incomplete place counts only what it had before."""
+        usable = {node: min(gpus, free.get(node, 0)) for node, gpus in kept.items()}
+        for node, gpus in usable.items():
+            if self.claims and gpus < kept[node]:
+                usable[node] = min(gpus, before.get(node, 0))
+        return usable
 
     def kept_by(self, standing):
         kept = Counter()
