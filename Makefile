@@ -22,7 +22,6 @@ WORLDS ?= 1500
 HISTORIES ?= $(shell first=$$((RANDOM * 20000)); echo $$first-$$((first + 19999)))
 NEW_SEED := BERTH_SEED=$${BERTH_SEED:-random}
 INPUTS ?= 100000
-DURATION ?= 600
 WORKERS ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 2)))
 GRPCURL_VERSION := v1.9.3
 
@@ -39,7 +38,7 @@ help: ## List the targets
 	  '/^# --- / { gsub(/^# --- | -+$$/, ""); printf "\n%s\n", $$0 } \
 	   /^[a-z0-9.-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
 	@echo
-	@echo "Variables: PYTHON=$(PYTHON) LISTEN=$(LISTEN) CLUSTER=$(CLUSTER) GOLDEN=check|update ROUNDS=$(ROUNDS) WORLDS=$(WORLDS) INPUTS=$(INPUTS) DURATION=$(DURATION) WORKERS=$(WORKERS)"
+	@echo "Variables: PYTHON=$(PYTHON) LISTEN=$(LISTEN) CLUSTER=$(CLUSTER) GOLDEN=check|update ROUNDS=$(ROUNDS) WORLDS=$(WORLDS) INPUTS=$(INPUTS) WORKERS=$(WORKERS)"
 
 # --- environment -------------------------------------------------------------------------------------------------
 
@@ -247,9 +246,9 @@ test-all: test-programs test test-wheel demo test-newest test-lowest test-heavy 
 
 # The heavy tests in these folders run on the real clock and often wait, so there are more workers than cores. A file
 # stays on one worker, which sets up its fixtures once.
-WAITING := tests/chart tests/cluster tests/e2e tests/endurance tests/image tests/node
+WAITING_TESTS := tests/chart tests/cluster tests/e2e tests/endurance tests/image tests/node
 # These only compute, in the time that is left. Their low priority would starve a test that waits for a process.
-COMPUTING := tests/machine tests/mutants tests/oracle tests/property
+COMPUTING_TESTS := tests/machine tests/mutants tests/oracle tests/property
 # These time a failover, or keep an API server busy while heartbeats must get through. Beside the other clusters, they
 # would measure how long their processes wait for a core.
 FAILOVER := tests/cluster/test_leadership.py::test_leaders_fail
@@ -264,13 +263,13 @@ test-heavy: test-programs ## The long random runs and the cluster, chart, image 
 # The Go programs trade memory for CPU time.
 test-waiting: export GOGC := 400
 test-waiting: venv
-	@$(HEAVY_TESTS) -n $(WORKERS) --dist loadfile --no-loadscope-reorder $(ALONE:%=--deselect=%) $(WAITING)
+	@$(HEAVY_TESTS) -n $(WORKERS) --dist loadfile --no-loadscope-reorder $(ALONE:%=--deselect=%) $(WAITING_TESTS)
 	@$(HEAVY_TESTS) -n 0 $(ALONE)
-	@$(HEAVY_TESTS) -n auto --dist worksteal --timeout 1800 $(addprefix --ignore=,$(WAITING) $(COMPUTING))
+	@$(HEAVY_TESTS) -n auto --dist worksteal --timeout 1800 $(addprefix --ignore=,$(WAITING_TESTS) $(COMPUTING_TESTS))
 
 # One of these can get almost no CPU time until the tests of test-waiting end, so its timeout must outlast them.
 test-computing: venv
-	@said=$$(nice -n 10 $(HEAVY_TESTS) -n auto --dist worksteal --timeout 3600 $(COMPUTING) 2>&1) && code=0 || code=$$?; echo "$$said"; exit $$code
+	@said=$$(nice -n 10 $(HEAVY_TESTS) -n auto --dist worksteal --timeout 3600 $(COMPUTING_TESTS) 2>&1) && code=0 || code=$$?; echo "$$said"; exit $$code
 
 .PHONY: test-random
 test-random: venv ## A part of each long random test
@@ -411,7 +410,7 @@ soak.fuzz = $(BIN)/python -m testkit.soaks.fuzz $(INPUTS)
 soak.drivers = $(NEW_SEED) BERTH_KILLS=100 $(BIN)/pytest -q -n 0 tests/e2e/test_driving.py
 soak.leader = $(WITH_APISERVER) $(BIN)/python -m testkit.soaks.leader $(ROUNDS)
 soak.day = $(WITH_APISERVER) $(BIN)/python -m testkit.soaks.day
-soak.churn = $(WITH_APISERVER) $(BIN)/python -m testkit.soaks.churn $(DURATION) $(BESIDE:%=--beside %) $${BERTH_SEED:+--seed $$BERTH_SEED}
+soak.churn = $(WITH_APISERVER) $(BIN)/python -m testkit.soaks.churn $(or $(DURATION),600) $(BESIDE:%=--beside %) $${BERTH_SEED:+--seed $$BERTH_SEED}
 soak.lives = $(WITH_APISERVER) $(BIN)/python -m testkit.soaks.lives 300 --seed $${BERTH_SEED:-$$RANDOM}
 soak.harm = $(WITH_APISERVER) $(BIN)/python -m testkit.soaks.lives 150 --rounds 6 --seed $${BERTH_SEED:-$$RANDOM} \
   --earlier "$${EARLIER:?set it to the berth-server of a release}"
