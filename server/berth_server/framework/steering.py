@@ -62,7 +62,8 @@ def best_of_totals(cycle: Cycle, best: int, totals: Int64s) -> int:
     # Try without the conflicts first. They take a second PreFilter, and matter only if the choice is a wanted row.
     rows = np.flatnonzero(totals > _RULED_OUT)
     row = steering.best_row(rows, totals[rows], capacity_only=True)
-    return steering.best_row(rows, totals[rows], capacity_only=False) if steering.concerns(row) else row
+    may_conflict = steering.concerns(row) and steering.conflicts().any()
+    return steering.best_row(rows, totals[rows], capacity_only=False) if may_conflict else row
 
 
 def count_avoided_taints(cycle: Cycle, row: int) -> int:
