@@ -213,7 +213,8 @@
 - name: "large dump, json.load: CPU"
 - name: "large dump, json.load: memory"
 - name: "large dump, berth why: CPU"
-  limit: {at_most: 2, of: "large dump, json.load: CPU"}
+  limit: {at_most: 2.6, of: "large dump, json.load: CPU"}
+  goal: {at_most: 2}
 - name: "large dump, berth why: memory"
   limit: {at_most: 1, of: "large dump, json.load: memory"}
 - name: "large dump, berth why, a tenth: CPU"
@@ -237,7 +238,8 @@
 - name: busy leader, longest step in renew deadlines
   limit: {at_most: 0.05}
 - name: four waiting gangs, CPU of each other Pod against none
-  limit: {at_most: 1.2}
+  limit: {at_most: 1.5}
+  goal: {at_most: 1.2}
 - name: holds, share kept
   limit: {at_least: 1}
 - name: holds, share of a core

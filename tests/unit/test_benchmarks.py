@@ -1,5 +1,9 @@
 """The benchmarks fail only on a broken limit, and the manual shows the goals that they miss."""
 
+import os
+import re
+import subprocess
+
 import pytest
 
 from benchmarks.__main__ import LIMITS
@@ -52,3 +56,12 @@ def test_the_manual_shows_each_goal_with_its_limit(name):
     [row] = [line for line in page.splitlines() if line.startswith(f"| `{name}` |")]
     [(side, goal)] = ENTRIES[name]["goal"].items()
     assert row.endswith(f"| {side.replace('_', ' ')} {goal} | {ENTRIES[name]['limit'][side]} |")
+
+
+@pytest.mark.parametrize("name", re.findall(r"^bench\.([a-z-]+) =", (ROOT / "Makefile").read_text(), re.MULTILINE))
+def test_no_variable_of_another_target_gives_a_benchmark_an_argument(name):
+    command = ["make", "--dry-run", "--assume-old=venv", "bench", f"NAME={name}"]
+    bare = {"PATH": os.environ["PATH"]}
+    shown = subprocess.run(command, cwd=ROOT, env=bare, capture_output=True, check=True)  # noqa: S603 -- our Makefile
+    _module, *arguments = shown.stdout.decode().rpartition(" -m ")[2].split()
+    assert arguments == (["--chart", "build/peers.svg"] if name == "peers" else [])
