@@ -81,6 +81,11 @@ class SetUp(World):
     def note_loss(self, pod, cause):
         self.counts[f"Pods {cause}"] += 1
         self.freed.pop(pod.job, None)
+        # The gang is no longer complete, so Berth has rightly dropped a reservation that it had not bound yet.
+        for member in self.jobs.placed(pod.job):
+            item = self.state.items.get(f"ns/{member.name}")
+            if not member.has_started and not item.assigned and item.uid not in self.state.reserved:
+                member.node = ""
 
     async def drive(self):
         await super().drive()

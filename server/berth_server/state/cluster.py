@@ -92,7 +92,7 @@ class ClusterState:
         """Item UID -> candidate name, for reservations that move to a recreated candidate with the same name."""
         self.assumed: Assumed[str] = Assumed()
         """The volumes and devices that are held, by item UID or by the name of a batch of writes."""
-        self.kept_places = KeptPlaceTable(self.groups, self.items, self.reserved)
+        self.kept_places = KeptPlaceTable(self.groups, self.items, self.candidates, self.reserved)
         self.occupancy = Occupancy(self.candidate_uids.get, self._on_occupancy_change)
         """Which items are on which candidates, and the ledger of what they use."""
         self.overcommits = Overcommits()
@@ -495,11 +495,8 @@ class ClusterState:
 
     def _update_resting(self) -> None:
         """Follow the standing reservations whose recipients have got places, or lost them."""
-        for standing, rests in self.kept_places.update_resting():
-            if rests:
-                self._on_standing_change(standing, None)
-            else:
-                self._on_standing_change(None, standing)
+        for before, after in self.kept_places.update_resting():
+            self._on_standing_change(before, after)
 
     def _on_group_priority_change(self, group: Group) -> None:
         """Wake the items that the nominations of a group's members block, because the group's priority has changed.

@@ -55,6 +55,7 @@ class KeptPlaceTable:
     """All kept places. The table is false while it blocks no item. No reserved or assigned item may be a nominee."""
 
     __slots__ = (
+        "_candidates",
         "_gang_of_member",
         "_groups",
         "_has_effects",
@@ -64,6 +65,7 @@ class KeptPlaceTable:
         "_records",
         "_reserved",
         "_resting",
+        "_resting_on",
         "_standing_of_member",
         "_standings_by_pool",
         "_wanted",
@@ -72,9 +74,16 @@ class KeptPlaceTable:
         "waiting_gangs",
     )
 
-    def __init__(self, groups: Groups, items: Mapping[str, Item], reserved: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        groups: Groups,
+        items: Mapping[str, Item],
+        candidates: Mapping[str, Candidate],
+        reserved: Mapping[str, str],
+    ) -> None:
         self._groups = groups
         self._items = items
+        self._candidates = candidates
         self._reserved = reserved
         self._records: dict[tuple[str, str], Related] = {}
         """All records, by (kind of the record, the recipient's UID)."""
@@ -85,6 +94,8 @@ class KeptPlaceTable:
         self._standings_by_pool: dict[PoolKey, list[Standing]] = {}
         self._resting: set[str] = set()
         """The UIDs of those that rest: see `update_resting`."""
+        self._resting_on: dict[str, set[str]] = {}
+        """By the UID of each of the others: the UIDs of the candidates on which it still rests."""
         self._standing_of_member: dict[str, Standing] = {}
         self._passed_by: dict[str, set[str]] = {}
         """By the UID of a replacement: the UIDs of the reservations that give way to it."""
@@ -193,19 +204,40 @@ class KeptPlaceTable:
 
     def standings_in(self, pool: PoolKey) -> Sequence[Standing]:
         """Return the standing reservations that block items of a pool, in queue order."""
-        return [standing for standing in self._standings_by_pool.get(pool, ()) if standing.uid not in self._resting]
+        return list(filter(None, map(self._in_force, self._standings_by_pool.get(pool, ()))))
 
-    def update_resting(self) -> list[tuple[Standing, bool]]:
-        """Return each standing reservation that has begun (True) or ceased (False) to rest, since the last call.
+    def _in_force(self, standing: Standing) -> Standing | None:
+        """Return the part of a standing reservation that does not rest, if any."""
+        if standing.uid in self._resting:
+            return None
+        candidates = self._resting_on.get(standing.uid)
+        return standing.without(candidates) if candidates else standing
 
-        It *rests*, and blocks nobody, while its recipient is reserved or nominated, and so would count twice.
+    def update_resting(self) -> list[tuple[Standing | None, Standing | None]]:
+        """Decide which standing reservations rest. Return the parts in force that may have changed, as (old, new).
+
+        A reservation *rests*, and blocks nobody, while its recipient is reserved or nominated, and so would count
+        twice. A preemptor may be nominated to one of its candidates meanwhile. If the recipient then loses its places,
+        the reservation rests on that candidate until the preemption ends.
         """
-        before = self._resting
-        if not self.standings and not before:
+        if not self.standings and not self._resting and not self._resting_on:
             return []
-        after = self._resting = {standing.uid for standing in self.standings if self._has_places(standing)}
-        changed = before ^ after
-        return [(standing, standing.uid in after) for standing in self.standings if standing.uid in changed]
+        before = list(map(self._in_force, self.standings))
+        resting = {standing.uid for standing in self.standings if self._has_places(standing)}
+        resting_on = {}
+        for standing in self.standings:
+            if standing.uid not in resting:
+                rested_on = standing.kept if standing.uid in self._resting else self._resting_on.get(standing.uid, ())
+                resting_on[standing.uid] = {uid for uid in rested_on if self._has_other_preemptor(uid, standing)}
+        self._resting = resting
+        self._resting_on = resting_on
+        after = map(self._in_force, self.standings)
+        return [(old, new) for old, new in zip(before, after, strict=True) if old is not new]
+
+    def _has_other_preemptor(self, candidate_uid: str, standing: Standing) -> bool:
+        candidate = self._candidates.get(candidate_uid)
+        nominees = self.nominees_on(candidate) if candidate else ()
+        return any(self.is_preempting(item.uid) and item.uid not in standing.members for item in nominees)
 
     def _has_places(self, standing: Standing) -> bool:
         with_places = (self._reserved.keys(), self._nominees.candidate_of.keys())

@@ -218,6 +218,31 @@ async def test_a_gang_with_places_does_not_count_twice_with_its_kept_room(room, 
     assert node_of(h, "beside") == "a1"
 
 
+@pytest.mark.parametrize("priority", [LOWER, EQUAL], ids=["lower", "equal"])
+@pytest.mark.parametrize("place", ["nominated", "reserved"])
+async def test_a_preemptor_keeps_the_node_that_it_got_while_kept_room_rested(place, priority):
+    """The gang gets places in rack b, and loses them again."""
+    gang = [pod_group("w", 2, priority=EQUAL, age=600, key="rack"), *waiting(2, cpu="2")[1:]]
+    h = await cluster("a1 a2 c1", busy("a1", 0), busy("a2"), *gang, cpu="2")
+    assert kept(h) == "a1 a2"
+    h.api.load([node_json(name, cpu="2", labels={"rack": "b"}) for name in ("b1", "b2")])
+    if place == "nominated":
+        await after(h, busy("b1", 0), busy("b2", 0))
+    else:
+        h.pump()
+        await h.service.reserve_group(ReserveGroupRequest(ExistingItem("Pod", "ns", "w0", "ns/w0"), "me"))
+    await after(h, pod_json("preemptor", cpu="2", priority=priority, nodeSelector={HOST: "a1"}))
+    assert (h.nominated("preemptor"), kept(h)) == ("a1", "a1 a2")
+
+    await h.delete("Node", "b1", namespace="")
+    await after(h, seconds=5)
+    await after(h, pod_json("later", nodeSelector={HOST: "a2"}))
+    assert (h.nominated("preemptor"), node_of(h, "later")) == ("a1", "")
+    await h.terminate("on-a1")
+    await h.run_for(1)
+    assert node_of(h, "preemptor") == "a1"
+
+
 # --- what the waiting gang loses --------------------------------------------------------------------------------------
 
 
