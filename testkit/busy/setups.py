@@ -102,7 +102,11 @@ class SetUp(World):
         self.excuse_lower_preemptors(job, node)
         for other, gathered in self.gathered.items():
             if is_replacement or job.priority > other.priority:
-                self.taken[other] += max(pod.gpus, gathered.get(node, 0) if self.claims else 0)
+                self.taken[other] += pod.gpus
+                if self.claims and gathered.get(node):
+                    # Berth counts whole places, so the rest of this one is gone too.
+                    self.taken[other] -= min(pod.gpus, gathered[node])
+                    gathered[node] = 0
                 self.counts["replacements on kept room"] += is_replacement and node in gathered
         super().judge(pod, node)
 
