@@ -165,7 +165,7 @@ class ClusterState:
         self._emit_kept_place_ended(self.kept_places.remove_nominee(uid))
         self._end_kept_places(uid)
         if item.group:
-            self._update_resting()
+            self._update_standings()
 
     def put_candidate(self, candidate: Candidate, *, monotonic: float, wall: int, pulse: Pulse | None = None) -> None:
         """Add or update a candidate. When loading a dump, pass `pulse` to set its heartbeat status permanently."""
@@ -320,7 +320,7 @@ class ClusterState:
         self.occupancy.place(item, self.reserved_on(item.uid))
         self.on_share_served(item.pool, item.share)
         self._emit_kept_place_ended(self.kept_places.remove_nominee(item.uid))
-        self._update_resting()
+        self._update_standings()
 
     def unreserve(self, item_uid: str) -> None:
         """End an item's reservation, because it was dropped or because the watch showed the assignment."""
@@ -336,7 +336,7 @@ class ClusterState:
             self._sync_nomination(item)
         else:
             self.occupancy.vacate(item_uid)
-        self._update_resting()
+        self._update_standings()
 
     def assume(self, claimant: str, assumed: Assumptions) -> None:
         """Replace the volumes and devices that a claimant, such as a batch of writes, keeps. () releases them."""
@@ -448,15 +448,10 @@ class ClusterState:
 
     def _apply_kept_place(self, record: Related, *, is_removed: bool) -> None:
         """Update the table of kept places, and wake the items that may use what is no longer kept."""
-        if record.kind == STANDING:
-            before = self.kept_places.standing(record.uid)
-            self.kept_places.apply(record, is_removed=is_removed)
-            self._on_standing_change(before, self.kept_places.standing(record.uid))
-            self._update_resting()
-            return
-
         self.kept_places.apply(record, is_removed=is_removed)
-        if record.uid in self.items:
+        if record.kind == STANDING:
+            self._update_standings()
+        elif record.uid in self.items:
             self._sync_nomination(self.items[record.uid])
 
     def _on_standing_change(self, before: Standing | None, after: Standing | None) -> None:
@@ -490,12 +485,12 @@ class ClusterState:
             self.kept_places.remove_nominee(item.uid) if has_reservation else self.kept_places.update_nominee(item)
         )
         self._emit_kept_place_ended(freed_candidate)
-        if was_nominee != self.kept_places.is_nominee(item.uid):
-            self._update_resting()
+        if freed_candidate or was_nominee != self.kept_places.is_nominee(item.uid):
+            self._update_standings()
 
-    def _update_resting(self) -> None:
-        """Follow the standing reservations whose recipients have got places, or lost them."""
-        for before, after in self.kept_places.update_resting():
+    def _update_standings(self) -> None:
+        """Follow the standing reservations that have changed, or whose recipients have got places or lost them."""
+        for before, after in self.kept_places.update_in_force():
             self._on_standing_change(before, after)
 
     def _on_group_priority_change(self, group: Group) -> None:

@@ -12,12 +12,13 @@ Records and nominees are stored apart, because neither implies the other. An ite
 another process has written its `nominatedNodeName`, and an item with a record is no nominee while it is reserved.
 
 Only `ClusterState` changes the table. It calls `apply` when a record changes, and `update_nominee` when an item or the
-item's record changes.
+item's record changes. It calls `update_in_force` when a standing reservation, a reservation or a nominee changes.
 """
 
-from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, KeysView, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
+from functools import partial
 from itertools import chain
 from math import inf
 from operator import attrgetter
@@ -59,15 +60,14 @@ class KeptPlaceTable:
         "_gang_of_member",
         "_groups",
         "_has_effects",
+        "_in_force",
         "_items",
         "_nominees",
         "_passed_by",
         "_records",
         "_reserved",
-        "_resting",
         "_resting_on",
         "_standing_of_member",
-        "_standings_by_pool",
         "_wanted",
         "all_standings",
         "standings",
@@ -91,11 +91,10 @@ class KeptPlaceTable:
         """All standing reservations, in the queue order of their recipients. A pool has only a few."""
         self.standings: tuple[Standing, ...] = ()
         """The standing reservations that block other items, that is, all but the soft ones."""
-        self._standings_by_pool: dict[PoolKey, list[Standing]] = {}
-        self._resting: set[str] = set()
-        """The UIDs of those that rest: see `update_resting`."""
-        self._resting_on: dict[str, set[str]] = {}
-        """By the UID of each of the others: the UIDs of the candidates on which it still rests."""
+        self._resting_on: dict[str, AbstractSet[str]] = {}
+        """By the UID of each of those: the UIDs of the candidates on which it rests. See `update_in_force`."""
+        self._in_force: dict[str, Standing] = {}
+        """By the same UIDs, in queue order: the part that does not rest, if there is one."""
         self._standing_of_member: dict[str, Standing] = {}
         self._passed_by: dict[str, set[str]] = {}
         """By the UID of a replacement: the UIDs of the reservations that give way to it."""
@@ -139,14 +138,11 @@ class KeptPlaceTable:
             standings.append(record.value)
         self.all_standings = tuple(sorted(standings, key=attrgetter("order")))
         self.standings = tuple(standing for standing in self.all_standings if not standing.is_soft)
-        self._standings_by_pool = {}
         self._passed_by = {}
         self._has_effects = {}
         for standing in self.standings:
             for member in chain.from_iterable(standing.gives_way_to.values()):
                 self._passed_by.setdefault(member, set()).add(standing.uid)
-            for pool in standing.pools:
-                self._standings_by_pool.setdefault(pool, []).append(standing)
         self._standing_of_member = {member: each for each in reversed(self.all_standings) for member in each.members}
         self._wanted = {}
 
@@ -204,47 +200,51 @@ class KeptPlaceTable:
 
     def standings_in(self, pool: PoolKey) -> Sequence[Standing]:
         """Return the standing reservations that block items of a pool, in queue order."""
-        return list(filter(None, map(self._in_force, self._standings_by_pool.get(pool, ()))))
+        return [standing for standing in self._in_force.values() if pool in standing.pools]
 
-    def _in_force(self, standing: Standing) -> Standing | None:
-        """Return the part of a standing reservation that does not rest, if any."""
-        if standing.uid in self._resting:
-            return None
-        candidates = self._resting_on.get(standing.uid)
-        return standing.without(candidates) if candidates else standing
+    def update_in_force(self) -> list[tuple[Standing | None, Standing | None]]:
+        """Decide where each standing reservation *rests*, and blocks nobody. Return what has changed, as (old, new).
 
-    def update_resting(self) -> list[tuple[Standing | None, Standing | None]]:
-        """Decide which standing reservations rest. Return the parts in force that may have changed, as (old, new).
-
-        A reservation *rests*, and blocks nobody, while its recipient is reserved or nominated, and so would count
-        twice. A preemptor may be nominated to one of its candidates meanwhile. If the recipient then loses its places,
-        the reservation rests on that candidate until the preemption ends.
+        A reservation rests where its recipient would count twice. A preemptor may be nominated there meanwhile. If the
+        recipient then loses its places, the reservation rests on that candidate until the preemption ends.
         """
-        if not self.standings and not self._resting and not self._resting_on:
+        old = self._in_force
+        if not self.standings and not self._resting_on:
             return []
-        before = list(map(self._in_force, self.standings))
-        resting = {standing.uid for standing in self.standings if self._has_places(standing)}
-        resting_on = {}
-        for standing in self.standings:
-            if standing.uid not in resting:
-                rested_on = standing.kept if standing.uid in self._resting else self._resting_on.get(standing.uid, ())
-                resting_on[standing.uid] = {uid for uid in rested_on if self._has_other_preemptor(uid, standing)}
-        self._resting = resting
-        self._resting_on = resting_on
-        after = map(self._in_force, self.standings)
-        return [(old, new) for old, new in zip(before, after, strict=True) if old is not new]
+        self._resting_on = {standing.uid: self._where_to_rest(standing) for standing in self.standings}
+        parts = (standing.without(self._resting_on[standing.uid]) for standing in self.standings)
+        new = self._in_force = {part.uid: part for part in parts if part is not None}
+        return [(old.get(uid), new.get(uid)) for uid in old | new if old.get(uid) is not new.get(uid)]
 
-    def _has_other_preemptor(self, candidate_uid: str, standing: Standing) -> bool:
-        candidate = self._candidates.get(candidate_uid)
-        nominees = self.nominees_on(candidate) if candidate else ()
-        return any(self.is_preempting(item.uid) and item.uid not in standing.members for item in nominees)
+    def _where_to_rest(self, standing: Standing) -> AbstractSet[str]:
+        if self._is_recipient_among(standing, self._reserved.keys()):
+            return standing.kept.keys()
+        rested_on = self._resting_on.get(standing.uid, ())
+        uids = self._candidates_with(rested_on, partial(self._would_call_off, standing))
+        if self._is_recipient_among(standing, self._nominees.candidate_of.keys()):
+            # The other candidates stay kept, because the recipient's preemption may yet be called off.
+            uids |= self._candidates_with(standing.kept, partial(self._is_for, standing))
+        return uids
 
-    def _has_places(self, standing: Standing) -> bool:
-        with_places = (self._reserved.keys(), self._nominees.candidate_of.keys())
+    def _is_recipient_among(self, standing: Standing, uids: KeysView[str]) -> bool:
         if not standing.is_vacated:
-            return any(map(standing.is_ended_by, with_places))
+            return standing.is_ended_by(uids)
         root = self._groups.named(standing.kind, standing.namespace, standing.name)
-        return root is not None and any(self._groups.has_any_below(root, uids) for uids in with_places)
+        return root is not None and self._groups.has_any_below(root, uids)
+
+    def _is_for(self, standing: Standing, item: Item) -> bool:
+        if standing.is_vacated:
+            return self._groups.is_below(item, standing.kind, standing.namespace, standing.name)
+        return item.uid in standing.members
+
+    def _would_call_off(self, standing: Standing, nominee: Item) -> bool:
+        is_blocked = standing.blocks(self._groups.priority_of(nominee)) and not self._is_for(standing, nominee)
+        return is_blocked and self.is_preempting(nominee.uid)
+
+    def _candidates_with(self, uids: Iterable[str], is_wanted: Callable[[Item], bool]) -> set[str]:
+        """Return the UIDs of those of these candidates that have such a nominee."""
+        candidates = filter(None, map(self._candidates.get, uids))
+        return {each.uid for each in candidates if any(map(is_wanted, self.nominees_on(each)))}
 
     def standing_of(self, member: str) -> Standing | None:
         """Return the standing reservation, soft or not, that has the item with this UID among its members."""
@@ -276,7 +276,7 @@ class KeptPlaceTable:
 
     def _lets_pass(self, standing: Standing, item: Item) -> bool:
         if standing.is_vacated:
-            return self._groups.is_below(item, standing.kind, standing.namespace, standing.name)
+            return self._is_for(standing, item)
         return standing.uid in self._passed_by.get(item.uid, ())
 
     def wanted_by_others(self, item: Item, pool: Pool, profile: str, find_new_rows: FindNewRows) -> Wanted | None:

@@ -23,7 +23,8 @@ candidates: see `framework.steering`. So does a `WaitingGang`, which names no ca
 The functions at the end give the records the form that filters need: the kept amounts on each row.
 """
 
-from collections.abc import Container, Hashable, Iterable, KeysView, Mapping
+from collections.abc import Hashable, Iterable, KeysView, Mapping
+from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from enum import Enum
 from typing import Final
@@ -128,8 +129,12 @@ class Standing(Frozen):
         places = max(len(self.assignments), 1)
         return len(placed_uids) >= places and len(placed_uids & self.members) >= places
 
-    def without(self, candidates: Container[str]) -> "Standing":
-        """Return a copy that keeps nothing on the candidates with these UIDs."""
+    def without(self, candidates: AbstractSet[str]) -> "Standing | None":
+        """Return the part that lies outside the candidates with these UIDs, or None if there is no such part."""
+        if not candidates:
+            return self
+        if self.kept.keys() <= candidates:
+            return None
         kept = {uid: requests for uid, requests in self.kept.items() if uid not in candidates}
         assignments = tuple((member, uid) for member, uid in self.assignments if uid not in candidates)
         return replace(self, kept=kept, assignments=assignments)

@@ -218,21 +218,34 @@ async def test_a_gang_with_places_does_not_count_twice_with_its_kept_room(room, 
     assert node_of(h, "beside") == "a1"
 
 
-@pytest.mark.parametrize("priority", [LOWER, EQUAL], ids=["lower", "equal"])
-@pytest.mark.parametrize("place", ["nominated", "reserved"])
-async def test_a_preemptor_keeps_the_node_that_it_got_while_kept_room_rested(place, priority):
-    """The gang gets places in rack b, and loses them again."""
+async def with_places_in_rack_b(place, *things):
+    """Rack a is kept for a gang, which is nominated or reserved in rack b."""
     gang = [pod_group("w", 2, priority=EQUAL, age=600, key="rack"), *waiting(2, cpu="2")[1:]]
-    h = await cluster("a1 a2 c1", busy("a1", 0), busy("a2"), *gang, cpu="2")
-    assert kept(h) == "a1 a2"
+    h = await cluster("a1 a2 c1", busy("a2"), *things, *gang, cpu="2")
     h.api.load([node_json(name, cpu="2", labels={"rack": "b"}) for name in ("b1", "b2")])
     if place == "nominated":
-        await after(h, busy("b1", 0), busy("b2", 0))
+        await after(h, busy("b1", 0), busy("b2", 0), seconds=10)
+        assert h.nominated("w0") in ("b1", "b2")
     else:
         h.pump()
         await h.service.reserve_group(ReserveGroupRequest(ExistingItem("Pod", "ns", "w0", "ns/w0"), "me"))
+    assert kept(h) == "a1 a2"
+    return h
+
+
+@at_each_priority("", "", "a1")
+async def test_a_gang_that_is_nominated_elsewhere_keeps_its_gathered_room(priority, want):
+    """Its preemption may yet be called off."""
+    h = await with_places_in_rack_b("nominated")
+    await after(h, pod_json("other", priority=priority, nodeSelector={HOST: "a1"}))
+    assert node_of(h, "other") == want
+
+
+@pytest.mark.parametrize("priority", [LOWER, EQUAL, HIGHER], ids=["lower", "equal", "higher"])
+async def test_a_preemptor_keeps_the_node_that_it_got_while_kept_room_rested(priority):
+    h = await with_places_in_rack_b("reserved", busy("a1", 0))
     await after(h, pod_json("preemptor", cpu="2", priority=priority, nodeSelector={HOST: "a1"}))
-    assert (h.nominated("preemptor"), kept(h)) == ("a1", "a1 a2")
+    assert h.nominated("preemptor") == "a1"
 
     await h.delete("Node", "b1", namespace="")
     await after(h, seconds=5)
