@@ -12,6 +12,7 @@ from collections import Counter
 from dataclasses import replace
 from random import Random
 
+from berth_server.state.reservation_records import End
 from testkit.busy.gangs import NODES, World, domains, take
 from testkit.chart.values import config_of
 from testkit.groups.training import GPUS_A_NODE
@@ -59,6 +60,16 @@ class SetUp(World):
         self.attempts.clear()
         self.gathered.clear()
         await super().start()
+        reservations = self.harness.service.reservations
+        drop_all = reservations.drop_all
+
+        def noted_drop_all(dropped, end):
+            dropped = list(dropped)
+            for reservation in dropped if end is End.YIELDED else ():
+                self.jobs.pods[reservation.item.name].node = ""
+            drop_all(dropped, end)
+
+        reservations.drop_all = noted_drop_all
 
     def draw_job(self):
         return replace(super().draw_job(), mode=self.rng.choice(("single", "all")), has_service=self.rng.random() < 0.5)
@@ -161,6 +172,9 @@ class SetUp(World):
         lost_for_good = self.jobs.failed_nodes | lasting | self.lasting
         self.lasting = lasting
         for job, before in self.gathered.items():
+            # A higher priority has taken the Nodes that it is nominated to.
+            higher = (other for other in self.jobs.members if other.priority > job.priority)
+            before.update((node, 0) for other in higher for node in self.nominated(other) & before.keys())
             # An earlier entry may take its room, or the only reservation.
             is_outranked = any(self.may_outrank(other, job) for other in {*kept, *self.gathered, *self.started} - {job})
             is_excused = is_outranked or before.keys() & lost_for_good
