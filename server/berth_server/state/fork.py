@@ -122,6 +122,8 @@ class Fork(ClusterState):
             self.groups.put(group)
             yield
 
+        self._update_standings()
+
     # --- what a simulation does -----------------------------------------------------------------------------------
 
     def checkpoint(self) -> Callable[[], Iterator[None]]:
