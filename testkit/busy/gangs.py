@@ -203,11 +203,12 @@ class World:
         own_nodes = self.nominated(job) if self.is_preempting(job) else ()
         return fits(job, {node: gpus for node, gpus in self.room_for(job).items() if node not in own_nodes})
 
-    async def pass_a_pod(self):
+    async def pass_a_pod(self, *, is_repeat=False):
         attempts = self.counts["attempts of gangs"]
+        kept = self.kept(passed=())
         was_quiet = self.is_quiet()
         for name in ("first", "second"):
-            self.harness.put(pod_json(name, uid=f"{name}{self.now}", cpu="10m"))
+            self.harness.put(pod_json(name, uid=f"{name}{self.now}{'-again' * is_repeat}", cpu="10m"))
             await self.drive()
             assert self.harness.get(name)["spec"].get("nodeName"), f"IDLE at {self.now}: a Pod without GPUs"
             await self.harness.delete("Pod", name)
@@ -215,7 +216,11 @@ class World:
         is_quiet = was_quiet and self.is_quiet()
         self.counts["quiet passes"] += is_quiet
         wasted = self.counts["attempts of gangs"] - attempts
-        assert not (is_quiet and wasted), f"COST at {self.now}: {wasted} attempts"
+        if is_quiet and wasted and kept != self.kept(passed=()) and not is_repeat:
+            # A reservation has moved to room that was freed earlier. That happens once, but a Pod's own cost recurs.
+            await self.pass_a_pod(is_repeat=True)
+        else:
+            assert not (is_quiet and wasted), f"COST at {self.now}: {wasted} attempts"
 
     def is_quiet(self):
         return not any(map(self.is_preempting, self.jobs.members))
