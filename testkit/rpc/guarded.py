@@ -44,7 +44,8 @@ class Guarded:
             "InspectionService": self.rig.inspection,
         }
         message = ParseDict(request, method.input_type._concrete_class())
-        said = iter([message]) if method.client_streaming else message
+        # An empty request sends nothing on a stream: if a write loses the race with a refusal, gRPC reports INTERNAL.
+        said = iter([message] if request else []) if method.client_streaming else message
         call = getattr(stubs[method.containing_service.name], rpc)(said, metadata=metadata, timeout=10)
         # A stream does not end by itself. Its first response shows that it was authorized.
         return await (call.read() if method.server_streaming else call)
