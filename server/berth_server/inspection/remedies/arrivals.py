@@ -201,14 +201,15 @@ class _Queue:
             examples = {(member.spec, member.requests): member for member in work.members}
             for needs, member in examples.items():
                 if needs not in suits:
-                    suits[needs] = self._suits(empty_node, member)
+                    suits[needs] = await self._suits(empty_node, member)
                 if suits[needs]:
                     break
             else:
                 self._unsuited_uids.add(work.entry.uid)
 
-    def _suits(self, node: Candidate, pod: Item) -> bool:
+    async def _suits(self, node: Candidate, pod: Item) -> bool:
         self._prover.effort.spend(search.WORK_PER_CYCLE)
+        await self._reader.warm_up(pod)  # a new fork has no indexes yet
         cycle = self._reader.new_cycle(pod, self._prover.read.profile)
         row = cycle.view.columns.row_of_uid[node.uid]
         verdicts = zip(cycle.cycle_state.filters, cycle.verdicts(slice(row, row + 1))[:, 0], strict=True)
