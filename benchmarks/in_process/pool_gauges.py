@@ -1,12 +1,16 @@
-"""The share of a core that the gauges of 200 full pools take, while 10,000 unequal Runs wait."""
+"""The CPU time of one update of the gauges of 200 full pools, while 10,000 unequal Runs wait.
+
+The figure is its ratio to `json.loads` of the same objects. The two take turns, because machine speed drifts.
+"""
 
 import asyncio
 import gc
+import json
 import time
 from collections.abc import Iterator
 from statistics import median
 
-from benchmarks.support.measure import Figure
+from benchmarks.support.measure import TURNS, Figure
 from berth_server.inspection.gauges import PERIOD_SECONDS
 from berth_server.inspection.pools import gauges
 from testkit.builders import Json, run, runtime_pod, workspace
@@ -21,21 +25,29 @@ SHAPES = [shape for name, shape in RUNS.items() if name != "equal Runs"]
 
 
 def pool_gauges() -> Iterator[Figure]:
-    """Yield the share at the shortest period, without the rest that follows a slow update."""
-    seconds = asyncio.run(_measure())
-    share = seconds / PERIOD_SECONDS
-    yield Figure("gauges of 200 pools, 10,000 Runs wait", share, f"{share:.1%} of a core, {seconds * 1e3:.0f} ms each")
+    """Yield the figure. Its text has the share of a core at the shortest period, without the rest after an update."""
+    turns = asyncio.run(_measure())
+    ratio = median(updating / parsing for updating, parsing in turns)
+    seconds = median(updating for updating, _ in turns)
+    text = f"{seconds / PERIOD_SECONDS:.1%} of a core, {seconds * 1e3:.0f} ms each"
+    yield Figure("gauges of 200 pools, 10,000 Runs wait", ratio, text)
 
 
-async def _measure() -> float:
-    harness = await Harness(*(thing for pool in range(POOLS) for thing in _pool(pool)), kinds=BY_TEAM).start()
+async def _measure() -> list[tuple[float, float]]:
+    """Return the seconds of the update and of the parsing, for each turn."""
+    things = [thing for pool in range(POOLS) for thing in _pool(pool)]
+    texts = [json.dumps(thing) for thing in things]
+    harness = await Harness(*things, kinds=BY_TEAM).start()
     gc.collect()
     gc.freeze()
-    costs = []
-    for _ in range(7):
+    turns = []
+    for _ in range(TURNS):
         began = time.process_time()
         await gauges.refresh(harness.service, POOLS)
-        costs.append(time.process_time() - began)
+        updated = time.process_time()
+        for text in texts:
+            json.loads(text)
+        turns.append((updated - began, time.process_time() - updated))
     gc.unfreeze()
 
     sample = range(len(SHAPES))
@@ -45,7 +57,7 @@ async def _measure() -> float:
 
     assert total("waiting_runs") == len(sample) * WAITING
     assert total("lacking_pods") > len(sample)
-    return median(costs)
+    return turns
 
 
 def _pool(pool: int) -> Iterator[Json]:

@@ -1,7 +1,8 @@
 """Previews of preemption in process, on 5,000 full Nodes that run 30,000 Pods of five priorities.
 
 A fifth of the Pods have a budget, and a tenth belong to gangs that are evicted whole. A cost is given in cold decisions
-for the same Pod on the same cluster. One Pod is replaced between two previews, as on a live cluster.
+for the same Pod on the same cluster. The two take turns, because machine speed drifts. One Pod is replaced between two
+previews, as on a live cluster.
 """
 
 import asyncio
@@ -9,13 +10,14 @@ import gc
 import time
 from collections.abc import Iterator
 from dataclasses import replace
+from statistics import median
 from typing import Any, Final
 
 import uvloop
 
 from benchmarks.in_process.choosing import cold
 from benchmarks.in_process.gang_steps import HOST, KINDS
-from benchmarks.support.measure import Figure, rate, timed
+from benchmarks.support.measure import TURN_SECONDS, TURNS, Figure, rate, timed
 from benchmarks.support.services import Silent, service_of
 from benchmarks.support.worlds import Json
 from berth_server.api.preemption import PreviewOutcome, PreviewRequest
@@ -32,7 +34,7 @@ from testkit.groups.group_objects import RACK, member_pod, pod_group
 from testkit.groups.training import created_by, system_pods
 from testkit.pods import POD_PROFILE, budget_json, node_json, pod_json
 
-NODES, RACKS, APPS, ROUNDS = 5_000, 50, 500, 5
+NODES, RACKS, APPS = 5_000, 50, 500
 _CPUS: Final = (4, 6, 8, 12, 16, 18)
 """The requests of the Pods on each Node. They add up to its capacity."""
 _URGENT: Final[Json] = {"priority": 1000, "labels": {"app": "urgent"}}
@@ -92,9 +94,9 @@ async def started() -> tuple[PlacementService, Inspector]:
 async def _measure() -> list[Figure]:
     service, inspector = await started()
     state = service.state
-    rates = {
-        name: rate(cold(Engine(POD_PROFILE), state, state.items[f"ns/lone-{at}"])) for at, name in enumerate(_LONE)
-    }
+    decisions = {name: cold(Engine(POD_PROFILE), state, state.items[f"ns/lone-{at}"]) for at, name in enumerate(_LONE)}
+    for decide in decisions.values():
+        decide()  # a scheduler has tried the Pod before anybody asks for a preview
     collecting = asyncio.create_task(Collector(time.monotonic, Silent()).run())
     cases = {name: ExistingItem("Pod", "ns", f"lone-{at}") for at, name in enumerate(_LONE)}
     gangs = {name: GroupRef("PodGroup", "ns", f"gang-{at}") for at, name in enumerate(_GANGS)}
@@ -103,18 +105,24 @@ async def _measure() -> list[Figure]:
         answer = await inspector.preview_preemption(PreviewRequest((cases | gangs)[name]))
         assert answer.outcome is (PreviewOutcome.UNSCHEDULABLE if "cannot" in name else PreviewOutcome.EVICTS), answer
 
-    _, longest = await timed(preview("lone Pod"))  # it builds the index
-    figures = []
     running = [item for item in state.items.values() if item.assigned]
-    for name in cases | gangs:
-        times = []
-        for _ in range(ROUNDS if name in cases else 1):
-            state.remove_item((item := running.pop()).uid)
-            state.put_item(replace(item, uid=f"{item.uid}-new"))
-            times.append(await timed(preview(name)))
-        seconds, longest = min(times)[0], max(longest, *(step for _, step in times))
-        if name in cases:
-            figures.append(Figure(f"preview, {name}, in cold decisions", cost := seconds * rates[name], f"{cost:.0f}"))
+    longest_steps = []
+
+    async def seconds_of(name: str) -> float:
+        state.remove_item((item := running.pop()).uid)
+        state.put_item(replace(item, uid=f"{item.uid}-new"))
+        seconds, longest_step = await timed(preview(name))
+        longest_steps.append(longest_step)
+        return seconds
+
+    await seconds_of("lone Pod")  # it builds the index
+    figures = []
+    for name, decide in decisions.items():
+        cost = median([await seconds_of(name) * rate(decide, rounds=1, seconds=TURN_SECONDS) for _ in range(TURNS)])
+        figures.append(Figure(f"preview, {name}, in cold decisions", cost, f"{cost:.0f}"))
+    for name in gangs:
+        await seconds_of(name)
+    longest = max(longest_steps)
     collecting.cancel()
     await service.stop()
     gc.unfreeze()

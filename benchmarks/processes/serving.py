@@ -21,7 +21,7 @@ import uvloop
 from google.protobuf.duration_pb2 import Duration
 from typing_extensions import override
 
-from benchmarks.support.measure import Figure
+from benchmarks.support.measure import Figure, without_drift
 from benchmarks.support.worlds import write_manifests
 from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2 as resources
@@ -33,8 +33,8 @@ from berth.v1.placement_service_pb2_grpc import (
 
 PODS, RUNS = 200, 8_000
 TURNS, CALLS_A_TURN = 40, 25
-CALLERS, PLANS = 32, 4_000
-BATCH = 64
+CALLERS, BATCH = 32, 64
+PLAN_TURNS, PLANS_A_TURN = 10, 6 * BATCH
 HOLD = Duration(seconds=120)
 Call = Callable[[], Awaitable[object]]
 
@@ -57,11 +57,12 @@ async def _measure() -> list[Figure]:
             stub, bare = PlacementServiceStub(channel), PlacementServiceStub(bare_channel)
             request = pb.ScoreRequest(item=run(0))
             empty, score = await _latencies(lambda: bare.Score(pb.ScoreRequest()), lambda: stub.Score(request))
+            unary, batched = without_drift([(await _plans(stub), await _batches(stub)) for _ in range(PLAN_TURNS)])
             return [
                 Figure("empty gRPC call, p50", empty, f"{empty * 1e3:.2f} ms"),
                 Figure("Score, p50", score, f"{score * 1e3:.2f} ms"),
-                await _plans(stub),
-                await _batches(stub),
+                Figure(f"Plan with reserve, unary, {CALLERS} callers", unary, f"{unary:,.0f}/s"),
+                Figure(f"PlanBatch of {BATCH}, plans", batched, f"{batched:,.0f}/s"),
             ]
 
 
@@ -117,9 +118,9 @@ async def _latencies(*calls: Call) -> list[float]:
     return [median(seconds) for seconds in samples]
 
 
-async def _plans(stub: PlacementServiceStub) -> Figure:
+async def _plans(stub: PlacementServiceStub) -> float:
     """Return the total reserving plans per second of many callers, each with one call in flight."""
-    requests = iter([pb.PlanRequest(item=run(next(_numbers)), hold=HOLD) for _ in range(PLANS)])
+    requests = iter([pb.PlanRequest(item=run(next(_numbers)), hold=HOLD) for _ in range(PLANS_A_TURN)])
 
     async def caller() -> None:
         for request in requests:
@@ -127,21 +128,20 @@ async def _plans(stub: PlacementServiceStub) -> Figure:
 
     start = time.perf_counter()
     await asyncio.gather(*(caller() for _ in range(CALLERS)))
-    value = PLANS / (time.perf_counter() - start)
-    return Figure(f"Plan with reserve, unary, {CALLERS} callers", value, f"{value:,.0f}/s")
+    return PLANS_A_TURN / (time.perf_counter() - start)
 
 
-async def _batches(stub: PlacementServiceStub, batches: int = 60) -> Figure:
+async def _batches(stub: PlacementServiceStub) -> float:
+    """Return the reserving plans per second of one caller of PlanBatch."""
     requests = [
         pb.PlanBatchRequest(plans=[pb.PlanRequest(item=run(next(_numbers)), hold=HOLD) for _ in range(BATCH)])
-        for _ in range(batches)
+        for _ in range(PLANS_A_TURN // BATCH)
     ]
     start = time.perf_counter()
     for request in requests:
         response = await stub.PlanBatch(request)
         assert all(each.response.HasField("reserved") for each in response.results)
-    value = batches * BATCH / (time.perf_counter() - start)
-    return Figure(f"PlanBatch of {BATCH}, plans", value, f"{value:,.0f}/s")
+    return PLANS_A_TURN / (time.perf_counter() - start)
 
 
 class _Empty(PlacementServiceServicer):
