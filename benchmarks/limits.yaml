@@ -145,7 +145,7 @@
 - name: backlog of 3,000, unequal Pods
   limit: {at_most: 2, of: "backlog of 300, unequal Pods"}
 - name: gauges of 200 pools, 10,000 Runs wait
-  # Against json.loads of the same objects. On a 2 GHz Xeon, the limit is about 4 % of a core.
+  # Against json.loads of the same objects. The limit is 4 to 7 % of a core of a 2 GHz Xeon, as its speed drifts.
   limit: {at_most: 2.4}
 - name: JSON of 100,000 Runs and 10,000 Runtime Pods
 - name: memory, 100,000 Runs and 10,000 Runtime Pods
