@@ -45,6 +45,9 @@ LEAST: Final = "least scheduler"
 STREAM: Final = "stream"
 STREAM_RATE: Final = 25
 """Runs a second."""
+STREAM_ROUNDS: Final = 3
+"""The schedulers take turns, because a machine's speed drifts within minutes."""
+STREAM_RUNS: Final = 800
 STREAM_WARM_UP: Final = 200
 """The first Runs of a stream, which do not count."""
 STREAM_GOAL: Final = 1.7
@@ -169,11 +172,11 @@ async def _stream(who: str, cluster: Cluster) -> list[Figure]:
                 await seen.reach(1)
                 draw = Random(1)
                 due = time.monotonic()
-                for number in range(1, RUNS):
+                for number in range(1, STREAM_RUNS):
                     due += draw.expovariate(STREAM_RATE)
                     await asyncio.sleep(due - time.monotonic())
                     tasks.create_task(create(f"r{number}"))
-                await seen.reach(RUNS)
+                await seen.reach(STREAM_RUNS)
             following.cancel()
     waits = [seen.times[name] - at for name, at in created_at.items()]
     wait = median(waits[STREAM_WARM_UP:])
@@ -253,7 +256,7 @@ def _race_drivers() -> bool:
 
 
 def _race_stream() -> bool:
-    ratio = _measure(STREAM, BERTH) / _measure(STREAM, LEAST)
+    ratio = median(_measure(STREAM, BERTH) / _measure(STREAM, LEAST) for _ in range(STREAM_ROUNDS))
     print(f"  A Run waits {ratio:.2f} times as long under Berth, and the limit is {STREAM_GOAL}")
     return ratio <= STREAM_GOAL
 
