@@ -172,7 +172,9 @@ async def main(args: argparse.Namespace) -> None:
             try:
                 async with asyncio.timeout(ROUND_SECONDS):
                     await scale_once(api, client, policy, args.namespace, args.runtime)
-            except (berth.BerthError, kube.ApiException, ClientError, TimeoutError) as error:
+            except kube.ApiException as error:  # its own text has many lines, with all HTTP headers
+                print(f"this round failed: {error.status} {error.reason} {error.body or ''}".rstrip())
+            except (berth.BerthError, ClientError, TimeoutError) as error:
                 print(f"this round failed: {str(error) or 'no answer'}")
             await asyncio.sleep(args.period)
 

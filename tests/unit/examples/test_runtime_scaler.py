@@ -1,6 +1,11 @@
 """The decisions of examples/runtime_scaler.py on the real service's answers. tests/cluster has the whole program."""
 
+from argparse import Namespace
+from contextlib import nullcontext
+from unittest.mock import AsyncMock, Mock
+
 import pytest
+from aiohttp import ClientError
 from kubernetes_asyncio import client as kube
 
 from berth.v1.inspection_service_pb2 import RuntimeSummary
@@ -115,3 +120,28 @@ async def test_only_the_leader_says_that_a_pod_is_empty():
     harness = await Harness(runtime_pod(), leader=False).start()
     with pytest.raises(PlacementError, match="leader"):
         await harness.inspector.list_runtimes(QUERY)
+
+
+def refusal(status, reason, body):
+    return kube.ApiException(http_resp=Mock(status=status, reason=reason, data=body, getheaders=lambda: {"Date": "x"}))
+
+
+@pytest.mark.parametrize(
+    ("error", "line"),
+    [
+        (refusal(409, "Conflict", '{"message":"modified"}\n'), '409 Conflict {"message":"modified"}'),
+        (kube.ApiException(503, "Service Unavailable"), "503 Service Unavailable"),
+        (ClientError("closed"), "closed"),
+        (TimeoutError(), "no answer"),
+    ],
+    ids=["a conflict", "no body", "a lost connection", "a timeout"],
+)
+async def test_a_failed_round_is_one_line_and_the_next_round_follows(error, line, monkeypatch, capsys):
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
+    monkeypatch.setattr(scaler.config, "load_kube_config", AsyncMock())
+    monkeypatch.setattr(scaler.berth, "Client", lambda *_, **__: nullcontext())
+    monkeypatch.setattr(scaler, "scale_once", AsyncMock(side_effect=[error, LookupError("the next round")]))
+    names = {"runtime": "python", "namespace": "data", "server": "", "ca": "", "token_file": ""}
+    with pytest.raises(LookupError, match="the next round"):
+        await scaler.main(Namespace(min=1, max=2, window=0.001, period=0.001, **names))
+    assert capsys.readouterr().out == f"this round failed: {line}\n"
