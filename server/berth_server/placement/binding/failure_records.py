@@ -45,6 +45,8 @@ class ItemFailures(Mutable):
     """How many binds have failed, by a refusal or otherwise. It starts again after a long time without a failure."""
     in_pre_bind: bool = False
     """Whether the last bind failed before the assignment was sent."""
+    first_at: float = -inf
+    """The monotonic time of the first failure in `count`."""
     at: float = -inf
     """The monotonic time of the last failure."""
     reservation_id: str = ""

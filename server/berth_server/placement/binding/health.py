@@ -114,6 +114,8 @@ class BindHealth:
         record.status = ""
         record.is_final = False
         record.at = self._clock.monotonic()
+        if record.count == 1:
+            record.first_at = record.at
         record.reservation_id = reservation.id
         return record
 
