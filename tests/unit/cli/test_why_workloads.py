@@ -12,6 +12,7 @@ from testkit.explaining.controllers import APP, owned, replica, revision, statef
 from testkit.explaining.failing_pods import CRASHING, LOST, PODS, PROBED, running
 from testkit.explaining.reports import UNKNOWN, event_json
 from testkit.explaining.troubles import with_metadata
+from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import node_json, pod_json
 
 
@@ -150,6 +151,24 @@ def test_without_a_server_berth_is_quoted_like_any_scheduler(tmp_path, subject):
     pod = replica("", status={"conditions": [{"type": "PodScheduled", "status": "False", "message": "403 Forbidden"}]})
     text = Cluster(tmp_path, node_json(), pod).ask("why", subject).stdout
     assert ("berth reports: 403 Forbidden" in text, "queue" in text) == (True, False)
+
+
+@pytest.mark.parametrize("subject", ["pod/p", "group/g"])
+@pytest.mark.parametrize(
+    ("scheduler", "message", "cpu", "want_hint"),
+    [
+        pytest.param("berth", "0/2 nodes are available", "1", True, id="Berth has refused what fits"),
+        pytest.param("berth", "0/2 nodes are available", "99", False, id="it does not fit"),
+        pytest.param("berth", "", "1", False, id="not tried"),
+        pytest.param("default-scheduler", "0/2 nodes are available", "1", False, id="another scheduler"),
+    ],
+)
+def test_without_a_server_the_leader_may_have_other_settings(tmp_path, subject, scheduler, message, cpu, want_hint):
+    condition = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message}
+    build, groups = (member_pod, [pod_group(minimum=1)]) if subject == "group/g" else (pod_json, [])
+    pod = build("p", cpu=cpu, schedulerName=scheduler, status={"conditions": [condition] if message else []})
+    text = Cluster(tmp_path, node_json(), *groups, pod).ask("why", subject).stdout
+    assert ("may have other settings" in " ".join(text.split())) == want_hint, text
 
 
 @pytest.mark.parametrize("ending", [{"terminating": True}, {"phase": "Failed"}], ids=["terminating", "failed"])

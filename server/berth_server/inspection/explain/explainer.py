@@ -11,7 +11,7 @@ deeper, with a clause such as "it needs 3 cpu, more than is free". It is returne
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -31,6 +31,7 @@ from berth_server.inspection.explain.expected_start import expected_start
 from berth_server.inspection.explain.kept_room import (
     HOW_TO_ASK,
     REPORTED_AS_KEPT,
+    is_reported_as_kept,
     keepers_of_item,
     keepers_of_tree,
     mentions_of_keepers,
@@ -42,6 +43,7 @@ from berth_server.inspection.explain.reserved import RESERVED_FOR_ANOTHER
 from berth_server.inspection.explain.run_notes import RunNotes
 from berth_server.inspection.explain.wait_cause import WaitCause
 from berth_server.inspection.standing import standing_notes, steering_notes
+from berth_server.kinds.pod.model.objects import POD
 from berth_server.objects.advice import Cause
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.group import POD_GROUP
@@ -55,6 +57,10 @@ from berth_server.placement.cycle.left_to_callers import is_left_to_caller
 from berth_server.placement.cycle.rows import best_rows, candidate_at, rejection_at, with_details
 from berth_server.state.kept_places import Standing
 from berth_server.state.reservations import Reservations
+
+_LEADER_MAY_DIFFER: Final = (
+    "Berth's leader may have other settings, such as dedicated Nodes: ask it with `berth why --server ADDRESS`."
+)
 
 
 class ExplainedItem(NamedTuple):
@@ -203,6 +209,8 @@ class Explainer:
 
         if isinstance(plan.result, Fits):
             notes += steering_notes(evaluation)
+            if item.kind == POD and item.message and not self.queue.knows_settings and not is_reported_as_kept(item):
+                notes.append(_LEADER_MAY_DIFFER)
         return notes
 
     def explain_plugin_failure(self, item: Item, error: CustomPluginError) -> ExplainResult:
