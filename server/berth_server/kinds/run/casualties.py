@@ -14,7 +14,8 @@ from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 
-_WAIT_FOR_END: Final = 'annotate the Runtime Pod with kruntimes.io/capacity.runs="0", and wait for the end of the Run'
+_DRAIN: Final = 'annotate the Runtime Pod with kruntimes.io/capacity.runs="0"'
+_WAIT_FOR_END: Final = "wait for the end of the Run"
 _WAIT_FOR_USERS: Final = "wait until no Run needs the workspace, and delete the workspace"
 
 
@@ -22,15 +23,16 @@ def casualties_of(pod: Candidate, runs: Iterable[Item], related: Iterable[Relate
     """Yield the Runs that fail or start over, and then the workspaces that are lost."""
     workspaces = (each for each in related if each.kind == PersistentWorkspace.kind and each.namespace == pod.namespace)
     lost_workspaces = {workspace.name: workspace for workspace in workspaces if workspace.value.is_on(pod)}
+    fix = _WAIT_FOR_END if pod.is_draining else f"{_DRAIN}, and {_WAIT_FOR_END}"
 
     for run in sorted(runs, key=lambda run: run.name):
         spec = parsed(run)
         has_started = run.phase != "Scheduled"
         if has_started and (why := _why_not_retried(run)):
-            yield Casualty(run, f"it fails with Runtime Pod {pod.name}, because {why}", _WAIT_FOR_END)
+            yield Casualty(run, f"it fails with Runtime Pod {pod.name}, because {why}", fix)
         elif spec.workspace_name in lost_workspaces:
             message = f"it can run nowhere else, because its workspace {spec.workspace_name} is lost with {pod.name}"
-            yield Casualty(run, message, _WAIT_FOR_END)
+            yield Casualty(run, message, fix)
         elif has_started:
             attempt = f"attempt {max(run.attempt, 1) + 1} of {spec.max_attempts}"
             yield Casualty(run, f"it is interrupted on {pod.name}, and retried as {attempt}", is_retried=True)

@@ -9,8 +9,8 @@ from testkit.pods import node_json
 RETRY = {"retryPolicy": {"maxAttempts": 2}}
 
 
-def replica(name, node):
-    pod = runtime_pod(name, node=node)
+def replica(name, node, **more):
+    pod = runtime_pod(name, node=node, **more)
     pod["spec"]["containers"] = [{"name": "runtimed", "image": "runtimed"}]
     pod["metadata"]["ownerReferences"] = [{"kind": "ReplicaSet", "name": "py", "uid": "py", "controller": True}]
     return pod
@@ -47,6 +47,15 @@ def test_what_a_drain_ends(tmp_path, drained, things, want_text, want_loss):
     said = " ".join(result.output.split())
     assert want_text in said
     assert (result.exit_code != 0, "would lose" in said) == (want_loss, want_loss), result.output
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(("slots", "want_step"), [(2, True), (0, False)], ids=["open", "closed already"])
+def test_only_an_open_pod_must_be_closed_first(tmp_path, slots, want_step):
+    pod = replica("p1", "n1", capacity={"runs": slots})
+    cluster = Cluster(tmp_path, node_json("n1"), node_json("n2"), pod, P2, run(on=pod))
+    said = " ".join(cluster.ask("simulate", "--drain", "candidate/p1").output.split())
+    assert ("annotate the Runtime Pod" in said, "wait for the end of the Run" in said) == (want_step, True)
 
 
 @pytest.mark.costly
