@@ -32,6 +32,8 @@ HELD_RETRIES: Final = 6
 
 With the usual backoff, these take 35 s. An item that still fails then must let others have its place.
 """
+HELD_SECONDS: Final = 30.0
+"""For how long the item keeps its place in any case. Retries can come sooner, as when a gang's backoff is reset."""
 
 
 class ItemFailures(Mutable):
@@ -60,8 +62,8 @@ class ItemFailures(Mutable):
 
     @property
     def has_used_up_retries(self) -> bool:
-        """Whether the item has failed more than HELD_RETRIES times, so that its place is no longer kept."""
-        return self.count > HELD_RETRIES
+        """Whether the item has failed so often, and for so long, that its place is no longer kept."""
+        return self.count > HELD_RETRIES and self.at - self.first_at >= HELD_SECONDS
 
 
 class ScopeRecord(Mutable):

@@ -11,28 +11,20 @@ longer. The item must give the place up in three cases:
   workload's kept places would never end.
 - It is a Run, and the API server has refused its bind, for example because of an admission policy.
 
-In the last two cases, an item that may find no other place keeps its own. In the first case, a member keeps its place
-through an outage if its gang is partly bound: the bound members would otherwise idle until the next item has ended.
+In the last two cases, an item that may find no other place keeps its own.
 """
 
 from typing import Final
 
-from berth_server.groups.model.faults import fault_of
-from berth_server.groups.model.headcount import headcount
-from berth_server.groups.model.relatives import leaf_of_member, top_of
 from berth_server.objects.item import Item
-from berth_server.placement.binding.failure_records import HELD_RETRIES, ItemFailures
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
-from berth_server.state.cluster import ClusterState
 from berth_server.state.kept_places import KeepCause, KeptPlace
 from berth_server.state.reservation_records import End, Reservation
 
 KEEP_SECONDS: Final = 20.0
 """How long a place is kept for the next retry."""
-OUTAGE_SECONDS: Final = 300.0
-"""How long after its first failure the member of a partly bound gang keeps its place. A webhook restarts in less."""
 _FAILED_WRITES: Final = frozenset({End.REFUSED, End.INVALIDATED, End.PRE_BIND_FAILED})
 
 
@@ -52,34 +44,16 @@ def keep_place(reader: Reader, ingest: Ingest, health: BindHealth, reservation: 
     # The state stores a kept place as a related object. `put_own` adds one that stems from this process and not from a
     # watch.
     kept_place = KeptPlace(reservation.candidate.name).related(item)
-    outage_left = _seconds_left_for_outage(reader.state, item, failures)
-    if must_yield_place or (failures.has_used_up_retries and not outage_left):
+    if failures.has_used_up_retries or must_yield_place:
         reader.state.remove_related(kept_place.key)  # an earlier failure may have left a kept place
         return
-    ingest.put_own(kept_place, max(KEEP_SECONDS, outage_left))  # a large gang backs off for longer than KEEP_SECONDS
+    ingest.put_own(kept_place, KEEP_SECONDS)
 
     if _has_begun_pre_bind(reservation) and reader.state.kept_places.is_preempting(item.uid):
         # A preemptor's nomination overrides a place kept for a retry. But the claims may now tie the item to this
         # candidate, so move the nomination here.
         nomination = KeptPlace(reservation.candidate.name, KeepCause.PREEMPTION).related(item)
         ingest.put_own(nomination)
-
-
-def _seconds_left_for_outage(state: ClusterState, item: Item, failures: ItemFailures) -> float:
-    """Return for how long the item may keep its place beyond its retries, or 0."""
-    seconds_left = failures.first_at + OUTAGE_SECONDS - failures.at
-    is_outage = failures.count >= HELD_RETRIES and not failures.is_final
-    return seconds_left if is_outage and seconds_left > 0 and _has_partly_bound_gang(state, item) else 0.0
-
-
-def _has_partly_bound_gang(state: ClusterState, item: Item) -> bool:
-    """Whether the item's tree has assigned members, but too few. Reserved ones do not count: their binds may fail."""
-    leaf = leaf_of_member(state, item)
-    root = None if leaf is None else top_of(state, leaf)
-    if root is None or root.parent or fault_of(state, root):
-        return False
-    count = headcount(state, root)
-    return count.active > 0 and not count.has_minimum
 
 
 def _may_find_no_other_place(item: Item, reservation: Reservation) -> bool:

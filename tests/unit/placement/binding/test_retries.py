@@ -8,7 +8,8 @@ import pytest
 from berth_server.api.ports import ConflictError, OutcomeUnknownError, RefusedError, ThrottledError
 from berth_server.config.file import QueueConfig
 from berth_server.objects.clock import sleep
-from berth_server.placement.binding.retries import KEEP_SECONDS, OUTAGE_SECONDS
+from berth_server.placement.binding.failure_records import HELD_SECONDS
+from berth_server.placement.binding.retries import KEEP_SECONDS
 from testkit.builders import ago, metadata, run, runtime_pod
 from testkit.calls.replays import check_replay
 from testkit.groups.group_objects import member_pod, pod_group
@@ -137,63 +138,32 @@ async def test_a_bind_that_keeps_failing_backs_off(stage, things, error, latency
     assert (node_of(harness, "a"), len(harness.service.queue)) == ("n1", 0)
 
 
-def gang_with_failing(count, **first):
-    """The member `a` can be bound. It and the members `b0`, `b1` and so on fill the Node."""
-    failing = [member_pod(f"b{number}", **NEVER) for number in range(count)]
-    group = pod_group("g", count + 1, **NEVER)
-    return [node_json(cpu=str(count + 1)), group, member_pod("a", **NEVER, **first), *failing]
-
-
-async def outage(stage, things, error, seconds):
-    """The binds of `b0`, `b1` and so on fail for a while, and then a small Pod waits for their place."""
-    harness = await stage(*things)
-    harness.store.admit = lambda name, _: error if name.startswith("b") else None
-    await harness.run_for(1)
-    harness.put(pod_json("small"))
-    await harness.run_for(seconds, 2)
-    return harness
-
-
 @pytest.mark.one_in(3)
-@pytest.mark.parametrize("failure", ["webhook error", "timeout", "throttled"])
+@pytest.mark.parametrize("failure", ["refused", "webhook error", "timeout", "throttled"])
+@pytest.mark.parametrize("is_hurried", [False, True], ids=["with backoff", "woken each second"])
 @pytest.mark.parametrize(
     "things",
     [
-        pytest.param(gang_with_failing(1), id="one member"),
-        pytest.param(gang_with_failing(1, on="n1"), id="a replacement"),
-        pytest.param(gang_with_failing(16), id="many members, whose backoff is long"),
-    ],
-)
-async def test_a_partly_bound_gang_keeps_its_places_through_an_outage(stage, things, failure):
-    harness = await outage(stage, things, ERRORS[failure], 200)
-    admit_all(harness)
-    await harness.run_for(50, 2)
-    assert (node_of(harness, "b0"), node_of(harness, "small")) == ("n1", "")
-    assert not harness.service.state.kept_places
-
-
-@pytest.mark.parametrize(
-    ("things", "error", "seconds"),
-    [
-        pytest.param(gang_with_failing(1), WEBHOOK, OUTAGE_SECONDS + KEEP_SECONDS, id="the outage does not end"),
-        pytest.param(gang_with_failing(1), FORBIDDEN, 60, id="the bind is denied"),
+        pytest.param([pod_json("b", cpu="2", **NEVER)], id="a lone Pod"),
+        pytest.param([pod_group("g", 2, **NEVER), member_pod("a", **NEVER), member_pod("b", **NEVER)], id="a member"),
         pytest.param(
-            [node_json(), pod_group("g", 2, **NEVER), member_pod("b0", **NEVER), member_pod("b1", **NEVER)],
-            WEBHOOK,
-            60,
-            id="no member is bound",
-        ),
-        pytest.param(
-            [node_json(), pod_group("g", 1, **NEVER), member_pod("a", **NEVER), member_pod("b0", **NEVER)],
-            WEBHOOK,
-            60,
-            id="the gang has its minimum",
+            [pod_group("g", 2, **NEVER), member_pod("a", on="n1", **NEVER), member_pod("b", **NEVER)],
+            id="a replacement",
         ),
     ],
 )
-async def test_a_member_whose_binds_keep_failing_lets_others_run(stage, things, error, seconds):
-    harness = await outage(stage, things, error, seconds)
-    assert (node_of(harness, "b0"), node_of(harness, "small")) == ("", "n1")
+async def test_a_place_is_kept_for_half_a_minute_however_soon_the_retries_come(stage, things, is_hurried, failure):
+    harness = await stage(node_json(), *things, refuses="b", error=ERRORS[failure])
+    await harness.drive()
+    harness.put(pod_json("small"))
+    queue = harness.service.queue
+    for _ in range(round(HELD_SECONDS) - 1):
+        if is_hurried:  # as when a gang gets a standing reservation
+            queue.activate(things[0]["metadata"]["uid"], harness.clock.monotonic(), reset=True)
+        await harness.run_for(1)
+    assert node_of(harness, "small") == ""
+    await harness.run_for(15)
+    assert node_of(harness, "small") == "n1"
 
 
 async def test_a_large_gang_keeps_its_places_while_its_failures_pause_it(stage):
