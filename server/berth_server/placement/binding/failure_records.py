@@ -33,7 +33,7 @@ HELD_RETRIES: Final = 6
 With the usual backoff, these take 35 s. An item that still fails then must let others have its place.
 """
 HELD_SECONDS: Final = 30.0
-"""For how long the item keeps its place in any case. Retries can come sooner, as when a gang's backoff is reset."""
+"""For how long an item's retries are not used up. They can come sooner, as when a gang's backoff is reset."""
 
 
 class ItemFailures(Mutable):
