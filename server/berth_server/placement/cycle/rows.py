@@ -4,14 +4,15 @@ A row is the index of a candidate in those arrays. A code is the number of a rej
 candidate is feasible.
 """
 
-from dataclasses import replace
 from typing import Final
 
 import numpy as np
+from msgspec.structs import replace
 
 from berth_server.api import results
 from berth_server.framework.contracts import FEASIBLE, Codes, WordedScore
 from berth_server.framework.cycle import Cycle, Ranked
+from berth_server.framework.fast_paths import implements
 from berth_server.framework.steering import steering_of
 from berth_server.objects.candidate import CandidateRef
 
@@ -83,7 +84,7 @@ def with_details(cycle: Cycle, scored: results.ScoredCandidate) -> results.Score
     scores = []
     for score, (plugin, _, prepared) in zip(scored.scores, cycle.cycle_state.scores, strict=True):
         detail = ""
-        if prepared is not None and isinstance(plugin, WordedScore):
+        if prepared is not None and implements(plugin, WordedScore):
             detail = plugin.measured(prepared, cycle.view, row)
         scores.append(replace(score, detail=detail[:_MAX_DETAIL]))
     return replace(scored, scores=scores)

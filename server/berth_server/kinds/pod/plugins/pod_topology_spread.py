@@ -373,7 +373,7 @@ class SoftSpreads(Frozen):
             domains = view.domains(spread.topology_key)
             domain = int(domains.codes[row])
             if domain != ABSENT:
-                total += int(domains.sums(pods_per_node)[domain])
+                total += int(pods_per_node[domains.codes == domain].sum())
         return total
 
 

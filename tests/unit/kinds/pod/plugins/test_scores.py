@@ -39,3 +39,23 @@ def test_a_pod_that_asks_for_nothing_has_no_balance() -> None:
     found = Engine(profile).cycle(item, state.view(item)).raw(0)
 
     assert found[plugins.index("NodeResourcesBalancedAllocation")] == 0
+
+
+@pytest.mark.parametrize(
+    ("keys", "want_counts"),
+    [
+        pytest.param(["zone"], [3, 3, 1, 0], id="zones, and a Node without one"),
+        pytest.param(["kubernetes.io/hostname"], [2, 1, 1, 1], id="hosts"),
+        pytest.param(["zone", "kubernetes.io/hostname"], [5, 4, 2, 1], id="both"),
+    ],
+)
+def test_the_raw_score_of_spreading_counts_the_matching_pods_in_a_nodes_domains(keys, want_counts) -> None:
+    nodes = [node(name, labels={"zone": name[0]}) for name in ("a1", "a2", "b1")] + [node("bare")]
+    running = [pod(f"web-{number}", on=name) for number, name in enumerate(["a1", "a1", "a2", "b1", "bare"])]
+    soft = {"maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": {"matchLabels": {"app": "web"}}}
+    item = pod(topologySpreadConstraints=[soft | {"topologyKey": key} for key in keys])
+    profile = build("default", (), PLUGINS)
+    cycle = Engine(profile).cycle(item, state_of(*nodes, *running).view(item))
+    position = [plugin.NAME for plugin, _ in profile.scores].index("PodTopologySpread")
+
+    assert [cycle.raw(row)[position] for row in range(len(nodes))] == want_counts
