@@ -6,7 +6,7 @@ import time
 from collections import deque
 from collections.abc import Iterator
 
-from benchmarks.support.measure import Figure
+from benchmarks.support.measure import Figure, without_drift
 from benchmarks.support.services import Silent, service_of
 from benchmarks.support.worlds import SCHEME, pods, runs
 from berth_server.api.ports import ObjectRef
@@ -15,66 +15,83 @@ from berth_server.framework.kinds import Kinds
 from berth_server.kinds.run.kind import run_kind
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.objects.item import Item
-from berth_server.placement.service import PlacementService
+from berth_server.placement.context.updates import Update
+from testkit.fakes.clock import FakeClock
 
 WAITING = (10, 1_000, 100_000)
+"""How many Runs still wait after the last turn."""
 PODS, SLOTS = 2, 8
-FREED = 40
-ROUNDS = 3
+TURNS, FREED = 12, 10
 SHARES = 1_000
 
 
 def freeing() -> Iterator[Figure]:
     """Yield all figures of this module."""
-    for waiting in WAITING:
-        seconds = asyncio.run(_measure(waiting))
-        yield Figure(f"one slot freed, {waiting:,} Runs wait for it", 1 / seconds, f"{seconds * 1e6:,.0f} us")
-    seconds = asyncio.run(_measure(WAITING[-1], share_by="team"))
-    yield Figure(f"the same in {SHARES:,} shares", 1 / seconds, f"{seconds * 1e6:,.0f} us")
+    for name, rate in asyncio.run(_measure()).items():
+        yield Figure(name, rate, f"{1e6 / rate:,.0f} us")
 
 
-async def _measure(waiting: int, share_by: str = "") -> float:
-    """Return the CPU seconds per freed slot, in the best of several rounds."""
-    store = EmbeddedStore(SCHEME, history=4 * (waiting + 2 * PODS * SLOTS + ROUNDS * FREED))
-    all_runs = list(runs(PODS * SLOTS + ROUNDS * FREED + waiting))
-    for number, run in enumerate(all_runs):
-        run["metadata"]["labels"]["team"] = f"team-{number % SHARES}"
-    store.load([*pods(PODS, SLOTS), *all_runs])
-    service = service_of(store, Kinds([run_kind(share_by=share_by)]))
-    await service.start()
-    driver = Driver(service, Silent())
-    assigned: deque[Item] = deque()
-    service.ingest.subscribe(
-        lambda change: (
-            assigned.append(change.after) if change.after is not None and change.after.uses_capacity else None
-        )
-    )
-    await _quiet(service, driver)
+async def _measure() -> dict[str, float]:
+    """Return each case's freed slots per CPU second. The cases take turns, because the machine's speed drifts."""
+    pools = {f"one slot freed, {waiting:,} Runs wait for it": _FullPool(waiting) for waiting in WAITING}
+    pools[f"the same in {SHARES:,} shares"] = _FullPool(WAITING[-1], share_by="team")
+    for pool in pools.values():
+        await pool.fill()
     gc.collect()
     gc.freeze()
-    best = float("inf")
-    for _ in range(ROUNDS):
+    turns = [[await pool.free_slots() for pool in pools.values()] for _ in range(TURNS)]
+    gc.unfreeze()
+    for pool in pools.values():
+        await pool.service.stop()
+    return dict(zip(pools, without_drift(turns), strict=True))
+
+
+class _FullPool:
+    """A service with more Runs than slots, whose Runs end in the order of their assignment."""
+
+    def __init__(self, waiting: int, share_by: str = "") -> None:
+        all_runs = list(runs(PODS * SLOTS + TURNS * FREED + waiting))
+        for number, run in enumerate(all_runs):
+            run["metadata"]["labels"]["team"] = f"team-{number % SHARES}"
+        self._store = EmbeddedStore(SCHEME, history=4 * (len(all_runs) + PODS * SLOTS))
+        self._store.load([*pods(PODS, SLOTS), *all_runs])
+        # The clock stands still, which leaves out the work on the status messages of the waiting Runs. That work goes
+        # by time and not by freed slots. In a turn that it falls into, it can add a step of 10 ms to a slot.
+        self.service = service_of(self._store, Kinds([run_kind(share_by=share_by)]), clock=FakeClock())
+        self._driver = Driver(self.service, Silent())
+        self._assigned = deque[Item]()
+
+    async def fill(self) -> None:
+        """Start the service, and assign a Run to each slot."""
+        await self.service.start()
+        self.service.ingest.subscribe(self._note_if_assigned)
+        await self._drive()
+
+    def _note_if_assigned(self, change: Update) -> None:
+        if change.after is not None and change.after.uses_capacity:
+            self._assigned.append(change.after)
+
+    async def free_slots(self) -> float:
+        """End FREED Runs, and return how many others are assigned instead, per CPU second."""
+        waiting_before = len(self.service.queue)
         began = time.process_time()
         for _ in range(FREED):
-            await _free(assigned.popleft(), service, store)
-            await _quiet(service, driver)
-        best = min(best, (time.process_time() - began) / FREED)
-    gc.unfreeze()
-    await service.stop()
-    return best
+            await self._end(self._assigned.popleft())
+            await self._drive()
+        return (waiting_before - len(self.service.queue)) / (time.process_time() - began)
 
+    async def _end(self, item: Item) -> None:
+        """Mark an assigned Run as Succeeded."""
+        items = self.service.state.items
+        ref = ObjectRef("Run", item.namespace, item.name, item.uid)
+        await self._store.patch_status(ref, {"phase": "Succeeded"}, version=items[item.uid].version)
+        while items[item.uid].uses_capacity:  # noqa: ASYNC110 -- polls for the watch event
+            await asyncio.sleep(0)
 
-async def _free(item: Item, service: PlacementService, store: EmbeddedStore) -> None:
-    """Mark an assigned Run as Succeeded."""
-    ref = ObjectRef("Run", item.namespace, item.name, item.uid)
-    await store.patch_status(ref, {"phase": "Succeeded"}, version=service.state.items[item.uid].version)
-    while service.state.items[item.uid].uses_capacity:  # noqa: ASYNC110 -- polls for the watch event
-        await asyncio.sleep(0)
-
-
-async def _quiet(service: PlacementService, driver: Driver) -> None:
-    """Run the driver until the queue is idle and the watch has confirmed every bind."""
-    while await driver.step(wait=0) or service.queue.ready(service.clock.monotonic()):
-        await driver.settle()
-    while len(service.reservations):  # noqa: ASYNC110 -- polls until the watch confirms the last bind
-        await asyncio.sleep(0)
+    async def _drive(self) -> None:
+        """Run the driver until the queue is idle and the watch has confirmed every bind."""
+        service = self.service
+        while await self._driver.step(wait=0) or service.queue.ready(service.clock.monotonic()):
+            await self._driver.settle()
+        while len(service.reservations):  # noqa: ASYNC110 -- polls until the watch confirms the last bind
+            await asyncio.sleep(0)

@@ -13,7 +13,7 @@ from berth_server.framework.kinds import Kinds
 from berth_server.inspection.inspector import Inspector
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.writer import StatusWriter
-from berth_server.objects.clock import SystemClock
+from berth_server.objects.clock import Clock, SystemClock
 from berth_server.objects.timestamps import micros
 from berth_server.placement.context.parts import Dependencies
 from berth_server.placement.context.replica import Replica
@@ -36,8 +36,8 @@ def inspector_of(service: PlacementService) -> Inspector:
     return Inspector(service, Config(), None, RECORDS)
 
 
-def service_of(store: EmbeddedStore, kinds: Kinds = KINDS, *, standing: bool = True) -> PlacementService:
-    """Build a service on `store`, wired as in the server. With `standing`, heartbeats do not expire."""
+def service_of(store: EmbeddedStore, kinds: Kinds = KINDS, *, clock: Clock | None = None) -> PlacementService:
+    """Build a service on `store`, wired as in the server, except that heartbeats do not expire."""
     engines = engines_of(Config(), kinds)
     return PlacementService(
         Dependencies(
@@ -45,11 +45,11 @@ def service_of(store: EmbeddedStore, kinds: Kinds = KINDS, *, standing: bool = T
             writer=StatusWriter(store, lambda: NOW),
             kinds=kinds,
             engines=engines,
-            clock=SystemClock(),
+            clock=clock or SystemClock(),
             metrics=build_metrics(CollectorRegistry(), kinds, engines),
             log=Silent(),
             jitter=lambda: 0.0,
             replica=Replica("bench"),
-            frozen_at=micros(STAMP) if standing else None,
+            frozen_at=micros(STAMP),
         )
     )
