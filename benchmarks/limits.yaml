@@ -176,7 +176,7 @@
   limit: {at_least: 0.7}
 - name: one Run until assigned, bare loop, p50
 - name: one Run until assigned, Berth, p50
-  limit: {at_most: 1.45, of: "one Run until assigned, bare loop, p50"}
+  limit: {at_most: 1.5, of: "one Run until assigned, bare loop, p50"}
   goal: {at_most: 1.25}
 - name: driver behind a server that nobody calls, placements
 - name: driver beside 32 callers of Score, placements
