@@ -55,8 +55,8 @@ class _FullPool:
             run["metadata"]["labels"]["team"] = f"team-{number % SHARES}"
         self._store = EmbeddedStore(SCHEME, history=4 * (len(all_runs) + PODS * SLOTS))
         self._store.load([*pods(PODS, SLOTS), *all_runs])
-        # The clock stands still, which leaves out the work on the status messages of the waiting Runs. That work goes
-        # by time and not by freed slots. In a turn that it falls into, it can add a step of 10 ms to a slot.
+        # The clock stands still, which leaves out the work on the status messages of the waiting Runs. On the real
+        # clock, a message that falls due while a slot is being filled can add a step of 10 ms, in some turns only.
         self.service = service_of(self._store, Kinds([run_kind(share_by=share_by)]), clock=FakeClock())
         self._driver = Driver(self.service, Silent())
         self._assigned = deque[Item]()
