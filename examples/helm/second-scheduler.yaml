@@ -5,6 +5,7 @@ kinds:
   run: {mode: "off"}
 
 # Berth's Pods go only to Nodes with the label dedicated=berth. Answers about other Pods use the profile `default`.
+# Helm replaces a list whole, so a later values file that sets `config.profiles` must repeat both.
 config:
   profiles:
     - name: default
