@@ -102,6 +102,8 @@ async def test_the_policy_limits_who_may_use_a_class(cluster):
 
 async def test_the_manuals_policy_labels_only_the_runs_of_a_workflow(cluster):
     policy, binding = yaml.safe_load_all(*examples("reference/runs", "yaml"))
+    # With any other label, the recommended set-up would see no teams.
+    share_by = yaml.safe_load((ROOT / "examples/helm/kruntimes.yaml").read_text())["kinds"]["run"]["shareBy"]
     cluster.call("POST", f"{ADMISSION}/mutatingadmissionpolicies", policy)
     cluster.call("POST", f"{ADMISSION}/mutatingadmissionpolicybindings", binding)
     owner = {"apiVersion": "kruntimes.io/v1alpha1", "kind": "WorkflowRun", "name": "search-nightly", "uid": "1"}
@@ -116,7 +118,7 @@ async def test_the_manuals_policy_labels_only_the_runs_of_a_workflow(cluster):
                 return False
             return admitted["metadata"]["labels"] == want
 
-        await eventually(lambda: gets_labels({"step": "a", "team": "search"}, owner))
+        await eventually(lambda: gets_labels({"step": "a", share_by: "search"}, owner))
         assert await gets_labels({"step": "a"}, owner | {"kind": "Job"})
         assert await gets_labels({"step": "a"})
 
