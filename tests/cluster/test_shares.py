@@ -13,6 +13,7 @@ from berth_server.config.settings import Settings
 from berth_server.kinds.run.objects import PRIORITY_LABEL
 from testkit.builders import KINDS
 from testkit.chart.installed import PATIENT_LEASE
+from testkit.chart.values import config_of
 from testkit.cluster.api import admin, connected, path_of
 from testkit.cluster.kruntimes import add_pod, beating, in_parallel, run_manifest
 from testkit.cluster.processes import CRDS, running
@@ -103,7 +104,7 @@ async def test_the_policy_limits_who_may_use_a_class(cluster):
 async def test_the_manuals_policy_labels_only_the_runs_of_a_workflow(cluster):
     policy, binding = yaml.safe_load_all(*examples("reference/runs", "yaml"))
     # With any other label, the recommended set-up would see no teams.
-    share_by = yaml.safe_load((ROOT / "examples/helm/kruntimes.yaml").read_text())["kinds"]["run"]["shareBy"]
+    share_by = config_of(ROOT / "examples/helm/kruntimes.yaml").share_by
     cluster.call("POST", f"{ADMISSION}/mutatingadmissionpolicies", policy)
     cluster.call("POST", f"{ADMISSION}/mutatingadmissionpolicybindings", binding)
     owner = {"apiVersion": "kruntimes.io/v1alpha1", "kind": "WorkflowRun", "name": "search-nightly", "uid": "1"}
