@@ -9,6 +9,8 @@ from unittest.mock import patch
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis import find as find_example
+from hypothesis import strategies as st
 
 from testkit.chart.binaries import MISSING, Binaries, find
 from testkit.chart.rendering import Chart
@@ -61,6 +63,15 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_sessionstart() -> None:
     gc.set_threshold(YOUNG)
+
+
+def pytest_collection() -> None:
+    """Use Hypothesis once before `gc.freeze`.
+
+    On its first use, it asks the collector who refers to its random generator. After the freeze, Python 3.14 answers
+    "nobody", and Hypothesis warns.
+    """
+    find_example(st.none(), lambda _: True)
 
 
 @pytest.hookimpl(tryfirst=True)

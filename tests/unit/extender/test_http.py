@@ -134,7 +134,7 @@ async def test_a_refused_bind_has_its_reason_in_the_body(served):
         pytest.param("filter", b"", "truncated", id="empty"),
         pytest.param("filter", b"{nonsense", "malformed", id="not JSON"),
         pytest.param("filter", b'{"Pod": {}, "NodeNames": \xff}', "the request", id="not UTF-8"),
-        pytest.param("filter", b'{"Pod":' + b"[" * 100_000, "too deeply", id="deep"),
+        pytest.param("filter", b'{"Pod":' + b"[" * 500_000, "too deeply", id="deep"),
         pytest.param("filter", [], "Expected `object`", id="an array"),
         pytest.param("filter", {"NodeNames": []}, "field `Pod`", id="no Pod"),
         pytest.param("filter", OFFER | {"Pod": None}, "Pod: ", id="null Pod"),

@@ -71,7 +71,7 @@ def test_shown(value: object, want: str) -> None:
 def test_depth_does_not_raise() -> None:
     """A value nested deeper than the stack is named by its type."""
     value: list[object] = []
-    for _ in range(100_000):
+    for _ in range(500_000):
         value = [value]
     assert shown(value) == "of type list"
 

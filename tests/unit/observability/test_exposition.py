@@ -187,7 +187,8 @@ def scrape(url: str, header: str = "", context: ssl.SSLContext | None = None) ->
         with urllib.request.urlopen(request, context=context) as response:  # noqa: S310
             return response.status, response.read()
     except HTTPError as error:
-        return error.code, error.read()
+        with error:
+            return error.code, error.read()
 
 
 def _write(pair: Pair, authority: trustme.CA) -> None:

@@ -57,7 +57,7 @@ def fails(error):
 @pytest.mark.parametrize(
     ("base", "answer", "problem"),
     [
-        pytest.param(Filter, lambda *_: 1 // 0, "ZeroDivisionError: integer division", id="raises"),
+        pytest.param(Filter, lambda *_: 1 / 0, "ZeroDivisionError: division by zero", id="raises"),
         pytest.param(Filter, lambda *_: sys.exit(2), "SystemExit: 2", id="exits"),
         pytest.param(Filter, fails(ValueError("a\n\x1b[2J")), "ValueError: a  [2J", id="control characters"),
         pytest.param(Filter, fails(ValueError("x" * 999)), f"ValueError: {'x' * 185}...", id="long"),
