@@ -11,7 +11,6 @@ clusters have. They also ignore networks in NO_PROXY, such as 10.0.0.0/8, and so
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from pathlib import Path
 from typing import Final
 
 from berth.extras import missing
@@ -21,7 +20,7 @@ try:
     from kubernetes_asyncio.client import ApiClient, Configuration
 
     from berth.manifests.limits import read_bytes
-    from berth.pem import client_context, trust_ca
+    from berth.pem import client_context, present_certificate, trust_ca
     from berth.proxies import proxy_of
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError(missing("berth.kube", "server"), name=error.name) from None
@@ -35,14 +34,15 @@ _BUFFER_BYTES: Final = 2**21
 @asynccontextmanager
 async def api_client(configuration: Configuration | None = None) -> AsyncIterator[ApiClient]:
     """Open an ApiClient with the server's rules for TLS and proxies. The configuration defaults to the loaded one."""
-    async with ApiClient(configuration) as api:
-        settings = api.configuration
+    settings = configuration or Configuration.get_default_copy()
+    context = _ssl_context(settings)  # first, because the library reads the same files without a limit
+    async with ApiClient(settings) as api:
         transport = api.rest_client
-        transport.proxy = proxy_of(settings.host, settings.proxy)
+        transport.proxy = proxy_of(settings.host or "", settings.proxy)
 
         # The library has no option that keeps its session from reading the proxy variables, so replace the session.
         await transport.pool_manager.close()
-        connector = TCPConnector(ssl=_ssl_context(settings), limit=settings.connection_pool_maxsize)
+        connector = TCPConnector(ssl=context, limit=settings.connection_pool_maxsize)
         transport.pool_manager = ClientSession(connector=connector, read_bufsize=_BUFFER_BYTES)
         yield api
 
@@ -53,9 +53,10 @@ def _ssl_context(settings: Configuration) -> ssl.SSLContext:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     elif settings.ssl_ca_cert:
-        trust_ca(context, read_bytes(Path(settings.ssl_ca_cert)))
+        trust_ca(context, read_bytes(settings.ssl_ca_cert))
     else:
         context.load_default_certs()
     if settings.cert_file:
-        context.load_cert_chain(settings.cert_file, settings.key_file)
+        key = read_bytes(settings.key_file) if settings.key_file else None
+        present_certificate(context, read_bytes(settings.cert_file), key)
     return context

@@ -1,6 +1,8 @@
-"""Sets up OpenSSL to trust the CA of an API server."""
+"""Sets up OpenSSL for connections to an API server, from the contents of PEM files."""
 
 import ssl
+import tempfile
+from pathlib import Path
 
 
 def client_context() -> ssl.SSLContext:
@@ -20,3 +22,15 @@ def trust_ca(context: ssl.SSLContext, ca: bytes) -> None:
     text = ca.decode("ascii", errors="ignore")  # only PEM's comments are not ASCII
     # With the added line end, an empty file raises SSLError, as any other invalid file does.
     context.load_verify_locations(cadata=text + "\n")
+
+
+def present_certificate(context: ssl.SSLContext, certificate: bytes, key: bytes | None) -> None:
+    """Load a client certificate. Without a separate key, its PEM must contain one. Raises OSError, such as SSLError."""
+    # `ssl` reads only files, and Windows cannot open a NamedTemporaryFile a second time.
+    with tempfile.TemporaryDirectory() as folder:
+        chain_file = Path(folder, "chain")
+        key_file = Path(folder, "key")
+        chain_file.write_bytes(certificate)
+        key_file.write_bytes(certificate if key is None else key)
+        # Without a password, OpenSSL would prompt on the terminal for an encrypted key.
+        context.load_cert_chain(chain_file, key_file, password="")

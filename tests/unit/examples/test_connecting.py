@@ -18,6 +18,7 @@ from kubernetes_asyncio import config
 from kubernetes_asyncio.client import Configuration
 
 import berth.kube
+from berth.manifests.limits import SETTINGS_LIMIT, TooLargeError
 from examples import gang_controller, placing_controller, runtime_scaler
 from examples.job_controller import __main__ as job_controller
 from testkit.cluster.connect_proxy import ConnectProxy
@@ -132,6 +133,20 @@ async def test_the_first_request_arrives(reach, example, situation, want_proxied
 async def test_a_certificate_of_another_ca_is_refused(reach):
     with pytest.raises(ClientConnectorCertificateError):
         await reach("gang_controller", trusted=trustme.CA())
+
+
+@pytest.mark.parametrize("setting", ["ssl_ca_cert", "cert_file", "key_file"])
+async def test_a_file_past_the_limit_is_refused_by_its_name(tmp_path, setting):
+    pair = tmp_path / "pair.pem"
+    trustme.CA().issue_cert("user.example").private_key_and_cert_chain_pem.write_to_path(pair)
+    large = tmp_path / "large.pem"
+    large.write_bytes(pair.read_bytes() + b"\n" * SETTINGS_LIMIT)
+    settings = Configuration()
+    settings.cert_file = settings.key_file = str(pair)
+    setattr(settings, setting, str(large))
+    with pytest.raises(TooLargeError, match=r"large\.pem"):
+        async with berth.kube.api_client(settings):
+            pass
 
 
 @pytest.mark.parametrize("library", ["aiohttp", "kubernetes_asyncio.client"])

@@ -4,11 +4,9 @@ The settings hold the contents of the files and not their paths, because a rotat
 """
 
 import ssl
-import tempfile
 from dataclasses import dataclass, field
-from pathlib import Path
 
-from berth.pem import client_context, trust_ca
+from berth.pem import client_context, present_certificate, trust_ca
 
 
 class TlsError(ValueError):
@@ -50,16 +48,8 @@ def _trust(context: ssl.SSLContext, authority: bytes) -> None:
 
 
 def _load_client_certificate(context: ssl.SSLContext, certificate: bytes, key: bytes | None) -> None:
-    """Load the client certificate. `ssl` reads only files, so they go into a private temporary folder."""
     try:
-        with tempfile.TemporaryDirectory() as folder:  # Windows cannot open a NamedTemporaryFile a second time
-            chain_file = Path(folder, "chain")
-            key_file = Path(folder, "key")
-            chain_file.write_bytes(certificate)
-            # Without a separate key, the certificate's PEM may contain it.
-            key_file.write_bytes(certificate if key is None else key)
-            # Without a password, OpenSSL would prompt on the terminal for an encrypted key.
-            context.load_cert_chain(chain_file, key_file, password="")
+        present_certificate(context, certificate, key)
     except OSError as error:  # includes SSLError
         raise TlsError(f"the client certificate and its key can't be used ({_reason(error)})") from None
 
