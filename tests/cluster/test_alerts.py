@@ -55,18 +55,22 @@ async def test_a_fault_fires_its_alert(chart, cluster, alert, tmp_path):
         cluster.call(
             "PUT", path, role | {"rules": [rule for rule in role["rules"] if resource not in rule["resources"]]}
         )
-    address, scrapes = f"127.0.0.1:{free_port()}", []
+    address = f"127.0.0.1:{free_port()}"
+    leads = alert != "BerthHasNoLeader"
 
     def shows_the_fault():
-        scrapes.append(scrape(address))
-        return any(name.startswith(sign) and value for name, value in scrapes[-1].items())
+        # A scrape can overlap the update of the gauges, of which berth_leader is the last.
+        series = scrape(address)
+        has_sign = any(name.startswith(sign) and value for name, value in series.items())
+        return has_sign and series["berth_leader"] == leads
 
     with serving(cluster, tmp_path, "--metrics-listen", address, *flags) as server:
-        server.until("cannot read or write the lease" if alert == "BerthHasNoLeader" else "leading")
+        server.until("leading" if leads else "cannot read or write the lease")
         first = scrape(address)
         add_pod(cluster, "web", "berth", "1")
         await until(shows_the_fault, "the metrics show the fault")
-    judged(chart, tmp_path, continued(first, scrapes[-1]), {alert}, among='severity="critical"')
+        second = scrape(address)
+    judged(chart, tmp_path, continued(first, second), {alert}, among='severity="critical"')
 
 
 async def test_an_outage_is_one_warning_and_one_recovery(cluster, tmp_path):
