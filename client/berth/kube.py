@@ -20,7 +20,7 @@ try:
     from kubernetes_asyncio.client import ApiClient, Configuration
 
     from berth.manifests.limits import read_bytes
-    from berth.pem import client_context, present_certificate, trust_ca
+    from berth.pem import client_context, present_certificate
     from berth.proxies import proxy_of
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError(missing("berth.kube", "server"), name=error.name) from None
@@ -48,14 +48,8 @@ async def api_client(configuration: Configuration | None = None) -> AsyncIterato
 
 
 def _ssl_context(settings: Configuration) -> ssl.SSLContext:
-    context = client_context()
-    if not settings.verify_ssl:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-    elif settings.ssl_ca_cert:
-        trust_ca(context, read_bytes(settings.ssl_ca_cert))
-    else:
-        context.load_default_certs()
+    ca = read_bytes(settings.ssl_ca_cert) if settings.verify_ssl and settings.ssl_ca_cert else None
+    context = client_context(ca, verify=settings.verify_ssl)
     if settings.cert_file:
         key = read_bytes(settings.key_file) if settings.key_file else None
         present_certificate(context, read_bytes(settings.cert_file), key)

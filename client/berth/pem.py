@@ -5,12 +5,22 @@ import tempfile
 from pathlib import Path
 
 
-def client_context() -> ssl.SSLContext:
-    """Return an SSL context that is exactly as strict as client-go, and trusts no CA yet."""
+def client_context(ca: bytes | None, *, verify: bool) -> ssl.SSLContext:
+    """Return an SSL context that is exactly as strict as client-go. Raises SSLError if `ca` is not PEM.
+
+    Without `ca`, the system's CAs are trusted. Without `verify`, any server certificate is accepted.
+    """
     # Avoid `create_default_context`: from Python 3.13 it rejects CAs without a key identifier or a key usage, and some
     # Kubernetes clusters have such CAs.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # Go also trusts an intermediate CA without its root
+    if not verify:
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+    elif ca is None:
+        context.load_default_certs()
+    else:
+        trust_ca(context, ca)
     return context
 
 

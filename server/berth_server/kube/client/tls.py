@@ -6,7 +6,7 @@ The settings hold the contents of the files and not their paths, because a rotat
 import ssl
 from dataclasses import dataclass, field
 
-from berth.pem import client_context, present_certificate, trust_ca
+from berth.pem import client_context, present_certificate
 
 
 class TlsError(ValueError):
@@ -27,31 +27,16 @@ class Tls:
 
     def context(self) -> ssl.SSLContext:
         """Return a new SSL context that is exactly as strict as client-go. Raises TlsError."""
-        context = client_context()
-        if not self.verify:
-            context.check_hostname = False
-            context.verify_mode = ssl.CERT_NONE
-        elif self.authority is None:
-            context.load_default_certs()
-        else:
-            _trust(context, self.authority)
+        try:
+            context = client_context(self.authority, verify=self.verify)
+        except ssl.SSLError as error:
+            raise TlsError(f"the certificate authority is not a PEM certificate ({_reason(error)})") from None
         if self.certificate is not None:
-            _load_client_certificate(context, self.certificate, self.key)
+            try:
+                present_certificate(context, self.certificate, self.key)
+            except OSError as error:  # includes SSLError
+                raise TlsError(f"the client certificate and its key can't be used ({_reason(error)})") from None
         return context
-
-
-def _trust(context: ssl.SSLContext, authority: bytes) -> None:
-    try:
-        trust_ca(context, authority)
-    except ssl.SSLError as error:
-        raise TlsError(f"the certificate authority is not a PEM certificate ({_reason(error)})") from None
-
-
-def _load_client_certificate(context: ssl.SSLContext, certificate: bytes, key: bytes | None) -> None:
-    try:
-        present_certificate(context, certificate, key)
-    except OSError as error:  # includes SSLError
-        raise TlsError(f"the client certificate and its key can't be used ({_reason(error)})") from None
 
 
 def _reason(error: Exception) -> str:
