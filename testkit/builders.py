@@ -51,6 +51,11 @@ def ago(seconds: float) -> str:
     return format_time(instant(NOW) - timedelta(seconds=seconds))
 
 
+def scheduled_ago(seconds: float) -> dict[str, Any]:
+    """Return the status of a Run that was assigned to its Runtime Pod that long ago."""
+    return {"conditions": [{"type": "Scheduled", "status": "True", "lastTransitionTime": ago(seconds)}]}
+
+
 # --- Kubernetes JSON -----------------------------------------------------------------------------------------------
 
 

@@ -18,7 +18,7 @@ from berth.cli.top.dashboard import Frame, lines_of
 from berth.v1 import inspection_service_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.framework.kinds import Kinds
-from testkit.builders import ago, run, runtime_pod
+from testkit.builders import run, runtime_pod, scheduled_ago
 from testkit.cli import Cluster, Terminal, berth
 from testkit.groups.group_objects import member_pod, pod_group
 from testkit.harness import new_metrics
@@ -46,14 +46,11 @@ def test_top_sums_the_candidates_that_are_ready(tmp_path: Path) -> None:
     ]
 
 
-LONG_SCHEDULED = {"conditions": [{"type": "Scheduled", "status": "True", "lastTransitionTime": ago(301)}]}
-
-
 @pytest.mark.parametrize(
     "progress",
     [
         pytest.param({}, id="a running Run"),
-        pytest.param({"phase": "Scheduled", "status": LONG_SCHEDULED}, id="an unclaimed Run, which hides the drain"),
+        pytest.param({"phase": "Scheduled", "status": scheduled_ago(301)}, id="an unclaimed Run hides the drain"),
     ],
 )
 def test_top_and_the_list_of_runtimes_count_alike(tmp_path, progress):

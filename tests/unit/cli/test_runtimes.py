@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from testkit.builders import ago, run, runtime_pod, workspace
+from testkit.builders import run, runtime_pod, scheduled_ago, workspace
 from testkit.cli import Cluster, ask_about, berth
 from testkit.e2e.process import serving
 from testkit.queueing.shares import priority_class, team_run
@@ -15,8 +15,7 @@ POD = runtime_pod(capacity={"runs": 1})
 FULL = [POD, team_run("busy", "red", on=POD)]
 DRAINING = runtime_pod("p2", capacity={"runs": 0})
 BUSY = [*FULL, DRAINING, team_run("a", "blue"), team_run("b", "blue"), run("c", requests={"gpu": 1})]
-SCHEDULED = {"conditions": [{"type": "Scheduled", "status": "True", "lastTransitionTime": ago(301)}]}
-UNCLAIMED = [POD, run(on=POD, phase="Scheduled", status=SCHEDULED)]
+UNCLAIMED = [POD, run(on=POD, phase="Scheduled", status=scheduled_ago(301))]
 ANNOTATED = run(annotations={"berth.dev/priority-class": "urgent"})
 
 

@@ -16,7 +16,7 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.related import Related
 from berth_server.objects.steps import ShortSteps
 from berth_server.state.pauses import PAUSE, PodPause
-from testkit.builders import NOW, RUN_POOL, ago, avoids, joins, run, runtime_pod, term, workspace
+from testkit.builders import NOW, RUN_POOL, ago, avoids, joins, run, runtime_pod, scheduled_ago, term, workspace
 from testkit.fakes.rights import Granting
 from testkit.groups.group_objects import member_run, pod_group
 from testkit.harness import Harness
@@ -38,8 +38,7 @@ async def only_pool(harness):
 
 
 def scheduled_run(pod, age):
-    condition = {"type": "Scheduled", "status": "True", "lastTransitionTime": ago(age)}
-    return run(on=pod, phase="Scheduled", status={"conditions": [condition]})
+    return run(on=pod, phase="Scheduled", status=scheduled_ago(age))
 
 
 def claimed_run(assigned, started):

@@ -7,7 +7,7 @@ import pytest
 from berth_server.api.ports import RefusedError
 from berth_server.config.file import PreemptionConfig
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS
-from testkit.builders import ago, run, runtime_pod
+from testkit.builders import ago, run, runtime_pod, scheduled_ago
 from testkit.cli import Cluster
 from testkit.fakes.runtimed import RetryingRuntimed
 from testkit.groups.group_objects import member_run, pod_group, stage
@@ -268,8 +268,7 @@ async def test_the_patience_starts_after_an_outage(are_watches_up):
 @cannot_claim
 def test_why_lists_the_runs_that_are_stuck(tmp_path, things):
     def on_healthy_pod(name, seconds):
-        condition = {"type": "Scheduled", "status": "True", "lastTransitionTime": ago(seconds)}
-        return run(name, on=runtime_pod("p1"), phase="Scheduled", status={"conditions": [condition]})
+        return run(name, on=runtime_pod("p1"), phase="Scheduled", status=scheduled_ago(seconds))
 
     runs = run("stuck", **UNCLAIMED), on_healthy_pod("overdue", 90), on_healthy_pod("fresh", 5)
     said = Cluster(tmp_path, runtime_pod("p1"), *things, *runs).ask("why").output
