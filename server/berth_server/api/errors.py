@@ -92,6 +92,9 @@ class PlacementError(Exception):
     marks one error of a reason that is otherwise final, as when a Pod's claim does not exist yet.
     """
 
+    is_wait = False
+    """True if the error only tells a driver that its entry goes on waiting. It does not fail a span of a trace."""
+
     def __init__(
         self,
         reason: Reason,

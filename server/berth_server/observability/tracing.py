@@ -28,7 +28,7 @@ class Tracer(Protocol):
         """Return a context manager for a span. It yields a value that a later span can pass as `default_parent`.
 
         `default_parent` applies only if no span is open and the caller sent no trace context. An Exception that
-        propagates out of the span marks it as failed.
+        propagates out of the span marks it as failed, unless its attribute `is_wait` is true.
         """
         ...
 
@@ -99,7 +99,8 @@ class OtelTracer(Tracer):
             try:
                 yield self._current_context()
             except Exception as error:
-                self.failed(error)
+                if not getattr(error, "is_wait", False):
+                    self.failed(error)
                 raise
 
     @override
