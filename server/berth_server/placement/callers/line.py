@@ -129,7 +129,7 @@ class Line:
         continues_turn = earlier_turn is not None and may_be_turn_of(earlier_turn, waiter.owner)
         # The quota limits how much of a pool one caller may hold or wait for. It reads these two fields of each turn.
         waiter.items = self._subjects.waiting_items(subject, waiter.member)
-        waiter.is_counted = self._quota.counts_against_share(waiter)
+        waiter.is_counted = self._counts_against_share(subject, waiter)
         self._quota.check_wait(waiter, subject.uid, continues_turn=continues_turn)
 
         if earlier_turn is not None and self._subjects.is_for_other_run(earlier_turn, waiter.member):
@@ -138,6 +138,12 @@ class Line:
             # The connection of that call has probably broken, and the server has yet to notice.
             open_call.fail(_another_call_waits(subject))
         self._turns.begin(subject.uid, waiter)
+
+    def _counts_against_share(self, subject: WaitSubject, waiter: Waiter) -> bool:
+        """A gang that could fit must count, or the caller's own small holds could keep it waiting for ever."""
+        if not self._quota.counts_against_share(waiter):
+            return False
+        return not self._subjects.is_too_large_tree(subject, waiter.member)
 
     def _require_driver(self) -> None:
         if not self._work.has_driver:
@@ -187,7 +193,7 @@ class Line:
         admitted_count = len(waiter.items)
         waiter.items = self._subjects.waiting_items(subject, waiter.member)
         if len(waiter.items) > admitted_count:
-            waiter.is_counted = self._quota.counts_against_share(waiter)
+            waiter.is_counted = self._counts_against_share(subject, waiter)
             self._quota.check_wait(waiter, subject.uid)
 
     def _leave_line(self, uid: str, waiter: Waiter, *, is_served: bool) -> None:

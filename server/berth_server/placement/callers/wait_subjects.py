@@ -9,8 +9,10 @@ from typing import Final
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ExistingItem, ReadOptions, WaitRequest, WaitScope
+from berth_server.framework.contracts import PluginError
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Member
-from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, root_of
+from berth_server.groups.algorithm.bounds import may_fit_empty_candidates
+from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree, root_of
 from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.headcount import headcount
 from berth_server.objects.group import Group
@@ -95,6 +97,21 @@ class WaitSubjects:
         uids_of_other_runs = self._trees.members_of_other_runs(named_member)
         waiting = [item for item in self._holds.members(subject) if is_waiting(item)]
         return [item for item in waiting if item.uid not in uids_of_other_runs]
+
+    def is_too_large_tree(self, subject: WaitSubject, named_member: Item | None) -> bool:
+        """Whether the subject is a tree that could not reach its minimum even if all candidates were empty.
+
+        For example, a gang needs three whole Nodes in one rack, and each rack has two.
+        """
+        if isinstance(subject, Item):
+            return False
+        assembled = self._trees.assembled(subject, self._trees.uid_selecting_run_of(named_member))
+        if not isinstance(assembled, ReadyTree):
+            return False
+        try:
+            return not may_fit_empty_candidates(self._trees.context(""), assembled.tree)
+        except PluginError:
+            return False  # its attempt reports that
 
     def is_for_other_run(self, turn: Waiter, named_member: Item | None) -> bool:
         """Whether a turn is for another gang run than that of `named_member`."""

@@ -6,7 +6,7 @@ from berth_server.api.errors import Reason
 from berth_server.api.requests import BindRequest
 from berth_server.placement.preemption.waits import RECHECK_SECONDS
 from testkit.calls.holders import ME, MINE, error_of, hold_on, waiting
-from testkit.groups.group_objects import member_pod, pod_group
+from testkit.groups.group_objects import composite, member_pod, pod_group
 from testkit.pods import node_json, node_of, pod_json
 from testkit.victims.preempting import Preempting
 
@@ -86,3 +86,58 @@ async def test_short_waits_keep_no_more_than_the_limit():
     h.put(pod_json("rival", cpu="3"))
     await h.run_for(3)
     assert (len(h.service.state.kept_places.nominees()), node_of(h, "rival")) == (1, "new")
+
+
+def workers(count, cpu="4", group="g", **spec):
+    return [member_pod(f"{group}{number}", group, cpu=cpu, **MINE, **spec) for number in range(count)]
+
+
+def two_groups(key):
+    """Return a tree of two gangs that each need two Nodes."""
+    groups = [pod_group(name, 2, parent="c") for name in "gh"]
+    return [composite("c", 2, key=key), *groups, *workers(2), *workers(2, group="h")]
+
+
+ONE_PER_RACK = {
+    "podAntiAffinity": {
+        "requiredDuringSchedulingIgnoredDuringExecution": [
+            {"labelSelector": {"matchLabels": {"app": "mine"}}, "topologyKey": "rack"}
+        ]
+    }
+}
+LAUNCHER = member_pod("launcher", cpu="2", **MINE)
+
+
+@pytest.mark.parametrize(
+    ("gang", "want_counted"),
+    [
+        pytest.param([pod_group("g", 2, key="rack"), *workers(2)], True, id="fits a rack"),
+        pytest.param([pod_group("g", 2, key="rack"), *workers(3)], True, id="its minimum fits a rack"),
+        pytest.param([pod_group("g", 4), *workers(4)], True, id="fits the cluster"),
+        pytest.param(two_groups(""), True, id="a tree fits the cluster"),
+        pytest.param([pod_group("g", 3, key="rack"), *workers(3)], False, id="too large for a rack"),
+        pytest.param([pod_group("g", 2, key="row"), *workers(2)], False, id="no Node has its topology key"),
+        pytest.param([pod_group("g", 3), *workers(3, nodeSelector={"rack": "r0"})], False, id="selects too few Nodes"),
+        pytest.param([pod_group("g", 5), *workers(5, cpu="3")], False, id="the sum fits, but no Node takes two"),
+        pytest.param([pod_group("g", 3, key="rack"), *workers(2), LAUNCHER], False, id="no place for its launcher"),
+        pytest.param([pod_group("g", 3), *workers(3, "2", affinity=ONE_PER_RACK)], False, id="anti-affinity"),
+        pytest.param(two_groups("rack"), False, id="a tree is too large for a rack"),
+    ],
+)
+async def test_the_wait_of_a_gang_counts_only_if_it_could_fit_on_empty_nodes(gang, want_counted):
+    """There are two racks of two Nodes with 5 CPUs, and only one Node is free."""
+    nodes = [node_json(f"n{number}", cpu="5", labels={"rack": f"r{number // 2}"}) for number in range(4)]
+    busy = [pod_json(f"busy{number}", cpu="4", on=f"n{number}", priority=100) for number in range(1, 4)]
+    h = await Preempting(*nodes, *busy, pod_json("small", cpu="1", **MINE), *gang).start()
+    await h.drive()
+    call = await waiting(h, "g0")
+    await h.run_for(3)
+    assert not call.done()
+    if want_counted:
+        error = await error_of(hold_on(h, "small", "n0"))
+        assert error.reason is Reason.TOO_MANY_HELD
+        assert "(reservations.maxPercentOfPool)" in error.message
+        assert "administrator" in error.message
+    else:
+        assert await hold_on(h, "small", "n0")
+    call.cancel()
