@@ -4,7 +4,8 @@
 - `model`: the rule of order in plain Python, which judges each placement. It imports nothing from Berth.
 - `gangs`: the same for a full cluster of GPU Nodes, with a backlog of gangs.
 - `setups`: that cluster with the settings of a set-up, and with failures.
-- `jobs`: the controllers and kubelets of both.
+- `stories`: a small GPU cluster, in which a test says what happens.
+- `jobs`: the controllers and kubelets of the last three.
 
 `python -m testkit.busy 0-199` plays a range of seeds for Runs. Add `gangs`, `all-pods` or `training` for the others.
 """

@@ -51,7 +51,7 @@ class Jobs:
         self.failed_nodes = set()
         self.on_start = lambda pod: None
         self.on_loss = lambda pod, cause: None
-        """The cause is evicted, failed or restarted."""
+        """The cause is evicted, drained, failed or restarted."""
         self.on_failure = lambda job: None
         self._failures = Counter()
         self._began = harness.clock.monotonic()
@@ -113,6 +113,13 @@ class Jobs:
         for thing in reversed([*job.stateful_sets(), *job.objects()]):
             if thing["kind"] not in ("Pod", CLAIM):
                 await self.harness.delete(thing["kind"], thing["metadata"]["name"])
+
+    async def succeed(self, pod):
+        """The Pod has done its task, and the Job starts its next task at once."""
+        del self.members[pod.job][pod.role]
+        del self.pods[pod.name]
+        await self.harness.set_status("Pod", pod.name, phase="Succeeded")
+        self.later(1, self._replace, pod.job)
 
     # --- losses -----------------------------------------------------------------------------------------------------
 

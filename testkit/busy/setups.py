@@ -12,6 +12,7 @@
 
 from collections import Counter
 from dataclasses import replace
+from functools import cache
 from random import Random
 
 from berth_server.state.reservation_records import End
@@ -30,10 +31,15 @@ MOST_ATTEMPTS = 3
 
 async def play(seed, setup) -> Counter:
     """Play one cluster, and count what has happened. Each fourth seed has GPUs by claim."""
-    config = config_of(*(ROOT / "examples/helm" / name for name in SETUPS[setup]))
+    config = config_of_setup(setup)
     if seed % 3 == 0:  # the default outlasts a play, so no replacement would get a reservation that blocks
         config = replace(config, queue=replace(config.queue, reserve_after=SHORT_RESERVE_AFTER))
     return await SetUp(Random(seed), config, claims=seed % 4 == 3).play()
+
+
+@cache
+def config_of_setup(setup):
+    return config_of(*(ROOT / "examples/helm" / name for name in SETUPS[setup]))
 
 
 class SetUp(World):
@@ -131,6 +137,10 @@ class SetUp(World):
                     self.taken[other] -= min(pod.gpus, gathered[node])
                     gathered[node] = 0
                 self.counts["replacements on kept room"] += is_replacement and node in gathered
+            elif self.claims and self.state.items[f"ns/{pod.name}"].nominated == node:
+                # A preemptor takes the devices that are free now, and leaves those of its victims to the reservation.
+                leaving = sum(each.gpus for each in self.jobs.pods.values() if each.node == node and each.is_leaving)
+                self.taken[other] += min(pod.gpus, leaving, gathered.get(node, 0))
         super().judge(pod, node)
 
     def is_quiet(self):

@@ -50,3 +50,8 @@ async def test_running_gangs_preemptors_and_kept_room_get_along_in_each_set_up(s
     assert counts["started"] >= 20
     want_events = ("preemptions", "replacements", "ticks with kept room", "reservations of running gangs")
     assert [event for event in want_events if not counts[event]] == []
+
+
+@pytest.mark.slow
+async def test_a_preemptor_may_exchange_gathered_devices_for_those_of_its_victim():
+    assert (await setups.play(74031, "training"))["preemptions"]
