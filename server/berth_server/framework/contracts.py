@@ -286,6 +286,10 @@ class Send(Frozen):
     """
 
     writes: Sequence[ObjectWrite | StatusPatch]
+    then_awaits: str = ""
+    """Set if the writes may tie the item to its candidate for good, as a local volume does. It is the message of the
+    `Await` that will follow. The item is then nominated before the writes, so that a new leader keeps its place.
+    """
 
 
 class Await(Frozen):

@@ -11,8 +11,8 @@ from functools import partial
 from math import inf
 from typing import Final
 
-from berth_server.objects.conditions import RESERVED_BY_CALLER
 from berth_server.objects.item import Item, Stage
+from berth_server.objects.stored_texts import RESERVED_BY_CALLER
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.status.wanted_status import StatusComparer, WantedStatus
@@ -80,9 +80,9 @@ class ItemStatusWrites:
         """Write the item's wanted status before all ordinary messages."""
         self._reconciler.reconcile((STATUS_MESSAGE, uid), partial(self.needed_write, uid), Lane.URGENT)
 
-    async def write_now(self, uid: str) -> None:
+    async def write_now(self, uid: str, lane: Lane) -> None:
         """Try once to write the item's wanted status, and wait for the answer."""
-        await self._reconciler.confirm((STATUS_MESSAGE, uid), partial(self.needed_write, uid))
+        await self._reconciler.confirm((STATUS_MESSAGE, uid), partial(self.needed_write, uid), lane)
 
     def cancel(self, uid: str) -> None:
         """Drop the item's unwritten status."""

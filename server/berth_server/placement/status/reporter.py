@@ -22,8 +22,9 @@ from berth_server.framework.contracts import PluginError
 from berth_server.framework.recheck import recheck
 from berth_server.kinds.pod.eligibility import why_declined
 from berth_server.kinds.pod.writes import shows_rejection
-from berth_server.objects.conditions import NO_CALLER, SCHEDULER_ERROR, says_no_caller
+from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.item import Item, Stage, is_waiting
+from berth_server.objects.stored_texts import NO_CALLER, says_no_caller
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.priorities import record_priority_warning
@@ -252,12 +253,12 @@ class Reporter:
         if item is not None:
             self._change_nomination(item, KeptPlace(candidate, KeepCause.PREEMPTION), message)
 
-    async def confirm(self, uid: str) -> bool:
-        """Write a preemptor's nomination, unless it is written already. Return False if that must be tried again.
+    async def confirm(self, uid: str, lane: Lane = Lane.EVICT) -> bool:
+        """Write an item's nomination, unless it is written already. Return False if that must be tried again.
 
         The write is conditional, so its success proves that the item still exists as the state shows it.
         """
-        await self._writes.write_now(uid)
+        await self._writes.write_now(uid, lane)
         # An item that is being bound needs no nomination, unless its bind fails.
         return not self._writes.owes_nomination(uid) or uid in self._reader.state.reserved
 
@@ -276,6 +277,8 @@ class Reporter:
         item = self._waiting_item(uid)
         if item is None:
             return
+        if item.nominated == candidate and item.message == message and uid not in self._writes.wanted:
+            return  # the status says so already
         cause = KeepCause.PREEMPTION if self._reader.state.kept_places.is_preempting(uid) else _SLOW_BIND
         self._change_nomination(item, KeptPlace(candidate, cause), message, reason)
         self._writes.schedule(item)

@@ -133,10 +133,11 @@ class Reconciler(Timed):
         work.due = min(due, work.due)
         self._requeue_or_drop(key, work)
 
-    async def confirm(self, key: Key, desired: Desired) -> bool:
-        """Try a key's write at once, in the lane of evictions, and wait for the answer. Return False if it fails.
+    async def confirm(self, key: Key, desired: Desired, lane: Lane = Lane.EVICT) -> bool:
+        """Try a key's write at once, and wait for the answer. Return False if it fails.
 
-        For example, a preemptor's nomination must be written before its victims are evicted.
+        `lane` is that of the write which depends on this one. For example, a preemptor's nomination must be written
+        before its victims are evicted.
         """
         self._abandon_if_awaiting_slot(key)
         work = await self._wait_until_not_sending(key, desired)
@@ -144,7 +145,7 @@ class Reconciler(Timed):
         work.desired = desired
         work.due = _NOT_SCHEDULED
         self._leave_heap(key)
-        work.sending = self._start(key, work, Lane.EVICT)
+        work.sending = self._start(key, work, lane)
         return await work.sending
 
     def _abandon_if_awaiting_slot(self, key: Key) -> None:

@@ -48,17 +48,18 @@ def next_step(assumed: Assumptions, view: View) -> PreBindStep:
     if failures:
         return failures[0]
 
-    writes = [step for step in steps if isinstance(step, PatchObject)]
-    if writes:
-        volume_writes = [write for write in writes if write.kind == VOLUME]
-        claim_writes = [write for write in writes if write.kind == CLAIM]
-        return Send(volume_writes + claim_writes)
+    sends = [step for step in steps if isinstance(step, Send)]
+    if sends:
+        writes = [write for send in sends for write in send.writes]
+        volume_writes = [write for write in writes if isinstance(write, PatchObject) and write.kind == VOLUME]
+        claim_writes = [write for write in writes if write not in volume_writes]
+        return Send(volume_writes + claim_writes, sends[0].then_awaits)
 
     waits = [step for step in steps if isinstance(step, Await)]
     return waits[0] if waits else None
 
 
-def _next_step_for_claim(use: ClaimUse, choice: Any, view: View) -> PatchObject | Await | Fail | None:
+def _next_step_for_claim(use: ClaimUse, choice: Any, view: View) -> PreBindStep:
     """Return the next step for one claim, or None if it is bound. `choice` is a VolumeChoice."""
     claim = view.related_object(CLAIM, use.namespace, use.name)
     if claim is None or claim.uid != choice.claim_uid or claim.value.is_deleting:
@@ -85,9 +86,7 @@ def _await_completed_binding(use: ClaimUse, claim: Related, choice: VolumeChoice
     return Await(f"{_claim_title(use)} to be bound to {VOLUME} {facts.volume}", uids=[claim.uid])
 
 
-def _bind_existing_volume(
-    use: ClaimUse, claim: Related, choice: VolumeChoice, view: View
-) -> PatchObject | Await | Fail:
+def _bind_existing_volume(use: ClaimUse, claim: Related, choice: VolumeChoice, view: View) -> Send | Await | Fail:
     """Return the next step in binding the chosen volume to the claim."""
     volume = view.related_object(VOLUME, namespace="", name=choice.volume)
     volume_title = f"{VOLUME} {choice.volume}"
@@ -95,13 +94,14 @@ def _bind_existing_volume(
         return Fail(f"{volume_title} was deleted")
 
     facts: VolumeFacts = volume.value
+    awaited = f"{_claim_title(use)} to be bound to {volume_title}"
     is_claim_ref_written = facts.claim == use and facts.claim_uid == claim.uid
     if is_claim_ref_written:
-        return Await(f"{_claim_title(use)} to be bound to {volume_title}", uids=[claim.uid, volume.uid])
+        return Await(awaited, uids=[claim.uid, volume.uid])
     if volume.version != choice.version:
         what = "was changed" if facts.claim in (None, use) else "was given to another claim"
         return Fail(f"{volume_title} {what} after it was chosen for {_claim_title(use)}")
-    return _write_claim_ref(volume, use, claim)
+    return Send([_write_claim_ref(volume, use, claim)], then_awaits=awaited)
 
 
 def _write_claim_ref(volume: Related, use: ClaimUse, claim: Related) -> PatchObject:
@@ -120,12 +120,13 @@ def _write_claim_ref(volume: Related, use: ClaimUse, claim: Related) -> PatchObj
     return PatchObject(VOLUME, namespace="", name=volume.name, uid=volume.uid, version=volume.version, body=body)
 
 
-def _provision_new_volume(use: ClaimUse, claim: Related, choice: VolumeChoice) -> PatchObject | Await | Fail:
+def _provision_new_volume(use: ClaimUse, claim: Related, choice: VolumeChoice) -> Send | Await | Fail:
     """Return the next step in having a volume provisioned for the claim."""
     title = _claim_title(use)
+    awaited = f"{title} to be provisioned"
     selected_node = claim.value.selected_node
     if selected_node == choice.node:
-        return Await(f"{title} to be provisioned", uids=[claim.uid])
+        return Await(awaited, uids=[claim.uid])
     if selected_node is not None:
         return Fail(f"{title} is being provisioned for another Node")
     if claim.version != choice.version:
@@ -133,7 +134,7 @@ def _provision_new_volume(use: ClaimUse, claim: Related, choice: VolumeChoice) -
         return Fail(f"{title} was changed, or its provisioner has refused Node {choice.node}", is_refusal=True)
 
     body = {"metadata": {"annotations": {SELECTED_NODE: choice.node}}}
-    return PatchObject(CLAIM, claim.namespace, claim.name, claim.uid, claim.version, body)
+    return Send([PatchObject(CLAIM, claim.namespace, claim.name, claim.uid, claim.version, body)], then_awaits=awaited)
 
 
 def _claim_title(use: ClaimUse) -> str:
