@@ -13,6 +13,7 @@ from typing import TypeVar
 from typing_extensions import override
 
 from berth_server.api import group_results, requests, results
+from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports import LEASE_SECONDS, Service
 from berth_server.api.verdict import FITS, NO_NAMED_CANDIDATE_FITS
 from berth_server.auth import rights
@@ -157,24 +158,18 @@ class AuthorizingService(Service):
         if reservation is None or reservation.owner == request.owner:
             return await self._service.release(request)
 
-        await self._check(rights.DELETE, reservation.namespace)
+        await self._check_for_id(rights.DELETE, reservation, request.owner)
         return await self._service.release(replace(request, of_others=True))
 
     @override
     async def bind(self, request: requests.BindRequest) -> results.BindResult:
         await self._check_attempt(request.attempt_id)
-        namespace = self._namespace_to_bind_in(request)
-        if namespace is not None:
-            await self._check(rights.BIND, namespace)
+        if not isinstance(request.what, str):
+            item, _candidate = request.what
+            await self._check(rights.BIND, item.namespace)
+        elif reservation := self._service.reservation(request.what):  # the service itself reports an unknown ID
+            await self._check_for_id(rights.BIND, reservation, request.owner)
         return await self._service.bind(request)
-
-    def _namespace_to_bind_in(self, request: requests.BindRequest) -> str | None:
-        """Return the item's namespace, or None for an unknown reservation ID, which the service reports itself."""
-        if isinstance(request.what, str):  # a reservation ID
-            reservation = self._service.reservation(request.what)
-            return None if reservation is None else reservation.namespace
-        item, _candidate = request.what
-        return item.namespace
 
     @override
     def reservation(self, reservation_id: str) -> results.ReservationInfo | None:
@@ -201,6 +196,17 @@ class AuthorizingService(Service):
 
     async def _check(self, right: Right, namespace: str) -> None:
         await self._authorizer.check(right.within(namespace))
+
+    async def _check_for_id(self, right: Right, reservation: results.ReservationInfo, owner: str) -> None:
+        """Like `_check`, for a call that gives only an ID. A denial names the namespace only to the owner."""
+        try:
+            await self._check(right, reservation.namespace)
+        except PlacementError as error:
+            if error.reason is not Reason.PERMISSION_DENIED or reservation.owner == owner:
+                raise
+            lacked = f"the caller cannot {right.verb} {right.resource} in its namespace"
+            message = f"the reservation {reservation.id} belongs to another owner, and {lacked}"
+            raise PlacementError(error.reason, message, metadata={**error.metadata, "namespace": ""}) from None
 
     async def _check_attempt(self, attempt_id: str) -> None:
         """Require a driver's right, because a call of an attempt changes the queue, has no quota, and may evict."""

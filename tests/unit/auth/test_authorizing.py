@@ -104,9 +104,10 @@ async def test_a_call_takes_its_right_and_no_other(
                 await server.call(rpc, request_)
             assert caught.value.code() is grpc.StatusCode.PERMISSION_DENIED
             info = details_of(caught.value)["ErrorInfo"]
+            want_namespace = "" if form in ("of-others", "own-by-another-token") else right.namespace
             assert (info.reason, dict(info.metadata)) == (
                 "PERMISSION_DENIED",
-                {"verb": right.verb, "resource": right.resource, "namespace": right.namespace},
+                {"verb": right.verb, "resource": right.resource, "namespace": want_namespace},
             )
             assert not server.rig.service.asked
             server.may(right)
