@@ -12,6 +12,7 @@ from berth.cli.arguments import options
 from berth.cli.arguments.lookup import candidate_for, with_uid
 from berth.cli.connection.session import Session
 from berth.cli.output.printing import print_data, print_line, to_json_dict
+from berth.commands import command
 
 if TYPE_CHECKING:
     from berth.client import Client
@@ -196,6 +197,6 @@ def _parse_reservation_id(value: str, session: Session) -> str:
     reservation_id = value.removeprefix("reservation/")
     # No ID has a slash. The server would take such a name for the ID of a reservation that has ended.
     if "/" in reservation_id:
-        listing_command = f"berth get reservations -n {session.settings.namespace}"
+        listing_command = command("berth get reservations -n {}", session.settings.namespace)
         raise click.UsageError(f"{value!r} is not a reservation ID; find the ID with `{listing_command}`")
     return reservation_id

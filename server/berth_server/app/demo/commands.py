@@ -2,12 +2,12 @@
 
 import json
 import os
-import shlex
 import shutil
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+from berth.commands import command
 from berth_server.api import results
 from berth_server.api.requests import ExistingItem
 from berth_server.config.addresses import ListenAddress, TcpAddress
@@ -15,11 +15,13 @@ from berth_server.config.addresses import ListenAddress, TcpAddress
 
 def grpcurl_call(item: results.ItemSummary | ExistingItem, target: str, method: str, **fields: object) -> str:
     """Return a blank line and the command that asks about an item. If grpcurl is missing, a hint comes first."""
-    command = shell_command_for("grpcurl")
-    hint = "" if command else "  (grpcurl is not installed; in a checkout, `make grpcurl` puts it into .venv/bin)\n"
+    grpcurl = shell_command_for("grpcurl")
+    hint = "" if grpcurl else "  (grpcurl is not installed; in a checkout, `make grpcurl` puts it into .venv/bin)\n"
     request = {"item": {item.kind.lower(): {"namespace": item.namespace, "name": item.name}}, **fields}
     body = json.dumps(request, separators=(",", ":"))
-    return f"{hint}\n  {command or '.venv/bin/grpcurl'} -plaintext -d '{body}' \\\n    {target} berth.v1.{method}"
+    first_line = command("{} -plaintext -d {}", grpcurl or ".venv/bin/grpcurl", body)
+    second_line = command("{} berth.v1.{}", target, method)
+    return f"{hint}\n  {first_line} \\\n    {second_line}"
 
 
 def target_of(addresses: Sequence[ListenAddress]) -> str:
@@ -37,6 +39,5 @@ def shell_command_for(program: str) -> str | None:
     is_same_program = on_path is not None and Path(on_path).resolve() == in_venv.resolve()  # pipx installs a link
     if os.access(in_venv, os.X_OK) and not is_same_program:
         # The bare name would not run the virtual environment's copy, so give its path.
-        path = os.path.relpath(in_venv) if in_venv.is_relative_to(Path.cwd()) else str(in_venv)
-        return shlex.quote(path)
+        return os.path.relpath(in_venv) if in_venv.is_relative_to(Path.cwd()) else str(in_venv)
     return program if on_path else None

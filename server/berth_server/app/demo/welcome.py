@@ -5,6 +5,7 @@ from typing import Final
 
 from berth.channel import DEFAULT_TARGET
 from berth.cli.output.table import Table, abridged_list, cut
+from berth.commands import command
 from berth_server.api.explanation import ExplainPendingRequest, ExplainPendingResult, PendingCause
 from berth_server.api.ports import Inspection
 from berth_server.api.requests import ExistingItem
@@ -72,7 +73,7 @@ def _describe_pending(waiting: ExplainPendingResult, causes: Sequence[PendingCau
 def _arguments_of_why(cause: PendingCause) -> str:
     """Return the first item with this cause, as the arguments of `berth why`."""
     item = cause.items[0]
-    return f"{item.kind.lower()}/{item.name} -n {item.namespace}"
+    return command("{}/{} -n {}", item.kind.lower(), item.name, item.namespace)
 
 
 def _first_left_to_caller(service: PlacementService) -> ExistingItem | None:
@@ -89,9 +90,10 @@ def _suggest_commands(target: str, to_score: ExistingItem | None, example: Pendi
     elif example:
         yield grpcurl_call(example.items[0], target, "InspectionService/Explain")
     yield ""
-    berth = shell_command_for("berth")
-    if berth is not None:
-        server_flag = "" if target == DEFAULT_TARGET else f" -s {target}"
+    program = shell_command_for("berth")
+    if program is not None:
+        berth = command("{}", program)
+        server_flag = "" if target == DEFAULT_TARGET else " " + command("-s {}", target)
         yield f"  {berth} why -A{server_flag}"
         if example:
             yield f"  {berth} why {_arguments_of_why(example)}{server_flag}"

@@ -14,6 +14,7 @@ from typing import Final
 
 import numpy as np
 
+from berth.commands import command
 from berth_server.kinds.pod.devices.pod_claims import pod_claims
 from berth_server.kinds.pod.devices.reasons import WORDS, DeviceRefusal
 from berth_server.kinds.pod.devices.stored import ResourceClaim
@@ -110,11 +111,11 @@ def _cause_of_missing_pods(controller: Related, policies: Policies) -> Cause:
     clause = (
         f"ResourceQuota {join_first_few(quotas, ' or ')} may refuse them" if quotas else "they have not been created"
     )
-    command = f"kubectl describe {controller.kind.lower()}/{controller.name} -n {controller.namespace}"
+    describe = command("kubectl describe {}/{} -n {}", controller.kind.lower(), controller.name, controller.namespace)
     return Cause(
         missing.reason,
         clause,
-        [*_describe_quota_usage(quotas), f"If the API server refuses them, `{command}` shows why."],
+        [*_describe_quota_usage(quotas), f"If the API server refuses them, `{describe}` shows why."],
     )
 
 
@@ -179,8 +180,9 @@ def _cause_of_provisioner(use: ClaimUse, claim: ClaimFacts, provisioner: str) ->
     # An in-tree name, such as kubernetes.io/aws-ebs, stands for a CSI driver that must be installed.
     driver = DRIVER_OF_PLUGIN.get(provisioner, provisioner)
     summary = f"provisioner {driver} has not created the volume"
+    describe = command("kubectl describe pvc/{} -n {}", use.name, use.namespace)
     facts = [
         f"The claim has the StorageClass {claim.storage_class}, and is to be used on {claim.selected_node}.",
-        f"Check that the provisioner runs, and see `kubectl describe pvc/{use.name} -n {use.namespace}`.",
+        f"Check that the provisioner runs, and see `{describe}`.",
     ]
     return Cause(PROVISIONING, f"{summary} of claim {use.name}", facts, summary=summary)

@@ -13,11 +13,11 @@ and `routing_of(pod)`, the Pod-specific part of an item's status, has them in th
 - `deletion`: the finalizers that keep a Pod that is being deleted.
 """
 
-import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
+from berth.commands import command
 from berth_server.inspection.advice.cause_text import describe_conditions
 from berth_server.kinds.pod.model import readiness
 from berth_server.kinds.pod.model.finalizers import held_by
@@ -105,8 +105,8 @@ def _with_node_conditions(pod: Item, pod_cause: Cause, node: Candidate) -> Cause
 
 def _terminating_on_unreachable_node(pod: Item, cause: Cause, conditions: list[str]) -> Cause:
     node_name = pod.assigned_name
-    delete_node = _kubectl("delete", "node", node_name)
-    advice = f"Bring {node_name} back or, only if its machine is shut down, run {delete_node}."
+    delete_node = command("kubectl delete node {}", node_name)
+    advice = f"Bring {node_name} back or, only if its machine is shut down, run `{delete_node}`."
 
     facts = list(conditions)
     if routing_of(pod).deletion:
@@ -196,8 +196,8 @@ def _cause_of_failed_pod(pod: Item, facts: list[str]) -> Cause:
     if stall:
         clause = f"it ended {_location(pod)} with {_reason_and_message(stall)}"
         return Cause(stall.reason, clause, facts, summary=f"failed with {stall.reason}")
-    logs = _kubectl("logs", pod.name, "--all-containers", "-n", pod.namespace)
-    return Cause("Terminal", f"it ended {_location(pod)}", facts or [f"See {logs}."], summary="failed")
+    logs = command("kubectl logs {} --all-containers -n {}", pod.name, pod.namespace)
+    return Cause("Terminal", f"it ended {_location(pod)}", facts or [f"See `{logs}`."], summary="failed")
 
 
 def _cause_of_terminating_pod(pod: Item, container_facts: Sequence[str]) -> Cause:
@@ -276,13 +276,8 @@ def _describe_last_exit(stall: Stall) -> str:
 
 
 def _point_to_log(pod: Item, stall: Stall) -> str:
-    command = _kubectl("logs", pod.name, "-c", stall.container, "-n", pod.namespace)
+    logs = command("kubectl logs {} -c {} -n {}", pod.name, stall.container, pod.namespace)
     # Until a container runs again, kubectl shows the log of the run that has ended.
     if stall.last_exit and stall.reason in _RUNS_AGAIN:
-        return f"See {command}, and with --previous the run before."
-    return f"See {command}."
-
-
-def _kubectl(*words: str) -> str:
-    """Format a command for the user to copy. It is quoted for a shell, because names may come from unchecked input."""
-    return f"`kubectl {shlex.join(words)}`"
+        return f"See `{logs}`, and with --previous the run before."
+    return f"See `{logs}`."

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from berth.commands import command
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
@@ -11,12 +12,11 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.recovery.rescue import PATIENCE_SECONDS
 from berth_server.state.pauses import Pauses
 
-_READ_LOG: Final = "Read `kubectl logs {name} -n {namespace} -c runtimed`"
-_CHECK_DRAIN: Final = "`berth simulate --drain candidate/{name} -n {namespace} --strict`"
+_LOGS: Final = "kubectl logs {} -n {} -c runtimed"
 _STEP_IF_UNAVAILABLE: Final[Mapping[str, str]] = {
     "RuntimePodTerminating": "Wait until it is gone.",
-    "RuntimePodNotReady": "See `kubectl describe pod {name} -n {namespace}`.",
-    "StaleHeartbeat": f"{_READ_LOG}.",
+    "RuntimePodNotReady": "See `{describe}`.",
+    "StaleHeartbeat": "Read `{logs}`.",
     "SkewedClock": "Correct the clock of its Node.",
     "InvalidCapacity": "Correct its annotations kruntimes.io/capacity.*.",
 }
@@ -33,19 +33,22 @@ def state_of(reader: Reader, pod: Candidate, now: int) -> PodState:
     """Return the first state that applies."""
     if not pod.pool.is_of_runs:
         return PodState()
-    names = {"name": pod.name, "namespace": pod.namespace}
     if reason := reader.kinds[pod.pool.kind].messages.unavailable[reader.state.availability(pod)]:
-        return PodState(reason, _STEP_IF_UNAVAILABLE[reason].format_map(names))
+        describe = command("kubectl describe pod {} -n {}", pod.name, pod.namespace)
+        logs = command(_LOGS, pod.name, pod.namespace)
+        return PodState(reason, _STEP_IF_UNAVAILABLE[reason].format(describe=describe, logs=logs))
 
     runs = reader.state.items_placed_on(pod.uid)
     if unclaimed := [run for run in runs if is_long_unclaimed(reader, run, now)]:
         fact = f"It has left {counted(len(unclaimed), 'Run')} unclaimed for over a minute."
         return PodState("Unclaimed", f"{fact} {step_for_unclaimed(unclaimed[0])}")
     if pod.is_draining:
-        return _state_of_drain(len(runs), _CHECK_DRAIN.format_map(names))
+        check_drain = command("berth simulate --drain candidate/{} -n {} --strict", pod.name, pod.namespace)
+        return _state_of_drain(len(runs), f"`{check_drain}`")
     if pause := reader.state.indexes.get(Pauses).of(pod.pool).get(pod.uid):
         fact = f"It takes one Run at a time until one succeeds, because {pause.cause}."
-        return PodState("Paused", f"{fact} {_READ_LOG.format_map(names)}, and repair or replace the Pod.")
+        logs = command(_LOGS, pod.name, pod.namespace)
+        return PodState("Paused", f"{fact} Read `{logs}`, and repair or replace the Pod.")
     return PodState()
 
 
@@ -74,5 +77,5 @@ def is_long_unclaimed(reader: Reader, run: Item, now: int) -> bool:
 
 def step_for_unclaimed(run: Item) -> str:
     """Return what to do about a Run that a ready Pod does not claim."""
-    read_log = _READ_LOG.format(name=run.assigned_name, namespace=run.namespace)
-    return f"{read_log}: it may only be slow. If you delete the Pod, Berth places its unclaimed Runs again."
+    logs = command(_LOGS, run.assigned_name, run.namespace)
+    return f"Read `{logs}`: it may only be slow. If you delete the Pod, Berth places its unclaimed Runs again."

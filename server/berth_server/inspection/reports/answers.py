@@ -16,6 +16,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final
 
+from berth.commands import command
 from berth_server.api.explanation import ExplainResult, PendingCause, Report, ReportMeaning, Stalled
 from berth_server.api.requests import ExistingItem
 from berth_server.api.results import Unschedulable
@@ -294,8 +295,8 @@ def of_failed_create(refusal: Report, namespace: str, state: ClusterState) -> Ca
     name = deleted_claim[1]
     stored = state.related.get((POD, PersistentVolumeClaim.kind, namespace, name))
     facts_about_finalizers = volumes.describe_deleted_claim(name, stored.value if stored else None)
-    command = f"kubectl get pvc/{name} -n {namespace} -o yaml"
-    advice = f"The claim is created again once its metadata.finalizers are empty: see `{command}`."
+    get_claim = command("kubectl get pvc/{} -n {} -o yaml", name, namespace)
+    advice = f"The claim is created again once its metadata.finalizers are empty: see `{get_claim}`."
     return Cause(NOT_CREATED, f"claim {name} is being deleted", [*facts_about_finalizers, advice])
 
 

@@ -7,6 +7,7 @@ say why. The reason is in the conditions of a Workload, which is the object that
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from berth.commands import command
 from berth_server.api.explanation import Report, ReportMeaning
 from berth_server.inspection.reports.events import plain_text
 from berth_server.inspection.reports.reading import NamespaceReading, field_selector
@@ -60,7 +61,8 @@ def _explain_without_workload(namespace: str, labels: Mapping[str, str]) -> Unad
     queue = plain_text(labels.get(f"{_PREFIX}queue-name"))
     if not queue:
         return None
-    fact = f"Berth sees no Workload for it: see `kubectl get workloads.kueue.x-k8s.io -n {namespace}`."
+    get_workloads = command("kubectl get workloads.kueue.x-k8s.io -n {}", namespace)
+    fact = f"Berth sees no Workload for it: see `{get_workloads}`."
     return Unadmitted(f"it waits for Kueue to admit it from LocalQueue {queue}", [fact])
 
 

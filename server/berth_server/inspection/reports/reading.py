@@ -22,6 +22,7 @@ from typing import Final, Generic, TypeVar
 
 import msgspec
 
+from berth.commands import command
 from berth_server.api.errors import PlacementError
 from berth_server.api.explanation import MayList
 from berth_server.api.ports import Found, KubeError, Lookup, RefusedError
@@ -73,7 +74,8 @@ class Reading:
 
     def note_limit(self, api: Api) -> None:
         """Record that a limit has left something out."""
-        self._notes.setdefault(api.name, f"Some {api.resource} are left out: see `kubectl get {api.resource}`.")
+        get_all = command("kubectl get {}", api.resource)
+        self._notes.setdefault(api.name, f"Some {api.resource} are left out: see `{get_all}`.")
 
     def note_if_without_events(self) -> None:
         """Add a note if the cluster's files have no Events.

@@ -18,6 +18,7 @@ from typing import Final
 import numpy as np
 
 from berth.amounts import rounded
+from berth.commands import command
 from berth_server.api.simulation import Completion, StepForecast, StepResult
 from berth_server.api.verdict import Verdict, VerdictCode
 from berth_server.inspection.advice.proposals import nodes_to_uncordon, propose_tolerations
@@ -120,7 +121,8 @@ def of_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
 def _of_pending_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
     if exists_in_cluster(pod) and (pod.item.gates or pod.item.group):
         awaited = "scheduling gates" if pod.item.gates else "group"
-        return _stuck("PodNotReady", f"{_title(pod)} waits for its {awaited}", f"see berth why pod/{pod.item.name}")
+        why = command("berth why pod/{}", pod.item.name)
+        return _stuck("PodNotReady", f"{_title(pod)} waits for its {awaited}", f"see {why}")
 
     owner = rehearsal.owner_of(pod)
     verdict = with_why_pending(rehearsal, owner.result, [pod]).last  # the verdict on this Pod
