@@ -3,12 +3,13 @@
 import asyncio
 import json
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
 
 from berth_server.api.requests import ReleaseRequest, ReserveRequest
 from berth_server.app.extender import extender_of
 from berth_server.objects.candidate import CandidateRef
 from berth_server.placement.extender.waker import ANNOTATION
-from testkit.pods import named, pod_json, stage
+from testkit.pods import SCHEDULING, named, pod_json, stage
 
 WITH_HOST_PORT = {"containers": [{"name": "main", "image": "main:1", "ports": [{"containerPort": 80, "hostPort": 80}]}]}
 
@@ -60,4 +61,4 @@ class Rig:
 
 
 async def rig_of(*things, **more):
-    return Rig(await stage(*things, **more))
+    return Rig(await stage(*things, claims=replace(SCHEDULING, has_extender=True), **more))

@@ -93,6 +93,7 @@ def _pod_ownership(settings: Settings, config: Config, pod_mode: str) -> Ownersh
         unsupported=unsupported,
         accepts_split=config.groups.accept_split,
         router=router_of(config),
+        has_extender=settings.extender_listen is not None,
     )
 
 

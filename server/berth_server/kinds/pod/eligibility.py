@@ -63,6 +63,7 @@ class Ownership(Frozen):
         unsupported: For each scheduler name, the parts of its profile that Berth cannot run. They are caveats.
         accepts_split: Whether the server places Pods that declare a gang which it cannot honour.
         router: Predicts which new Pods the routing policy gives one of `schedulers`.
+        has_extender: Whether other schedulers can ask this server about their Pods, as their extender.
     """
 
     schedulers: frozenset[str] = frozenset()
@@ -72,6 +73,7 @@ class Ownership(Frozen):
     unsupported: Mapping[str, Sequence[str]] = msgspec.field(default_factory=dict)
     accepts_split: bool = False
     router: Router = msgspec.field(default_factory=Router)
+    has_extender: bool = False
 
 
 class PodEligibility(KindEligibility):
@@ -299,5 +301,5 @@ def with_routing(copy: Item, ownership: Ownership) -> Item:
     needs = replace(needs_of(copy), scheduler_name=scheduler)
     if copy.declaration is not None:
         needs = replace(needs, caveats=(*needs.caveats, "Gang (it forms only when its Pods are created again)"))
-    status = replace(routing_of(copy), scheduler=scheduler, is_ours=True)
+    status = replace(routing_of(copy), scheduler=scheduler, is_ours=True, ignores_standings=False)
     return with_ownership(replace(copy, spec=needs, status=status), ownership)

@@ -71,9 +71,12 @@ class _PodDecoding(KindDecoding):
     def translate(self, resource: Resource, *, monotonic: float, before: Item | None) -> Seen:
         """Translate a watched object. For a Pod, `before` is the translation of its previous version, if any."""
         if isinstance(resource, Pod):
-            item = item_of(resource, before=before, schedulers=self._ownership.schedulers)
-            item = with_ownership(item, self._ownership)
-            item = with_gang(item, resource, self._is_ours, accepts_split=self._ownership.accepts_split)
+            ownership = self._ownership
+            item = item_of(
+                resource, before=before, schedulers=ownership.schedulers, has_extender=ownership.has_extender
+            )
+            item = with_ownership(item, ownership)
+            item = with_gang(item, resource, self._is_ours, accepts_split=ownership.accepts_split)
             return self.kept.added_to(item, resource)  # adds the annotations that custom plugins read
         if isinstance(resource, policies.PolicyResource):
             return policies.policy_of(resource)

@@ -67,6 +67,8 @@ class Routing(Frozen):
     """
     is_ours: bool = False
     """Whether the Pod names this server. If not, its nomination counts as in kube-scheduler: on its Node alone."""
+    ignores_standings: bool = False
+    """Whether the Pod's scheduler is not this server and does not ask it, and so knows no standing reservation."""
     failed_by_node: bool = False
     """Whether the kubelet has failed the Pod itself, as opposed to a container that failed or a deadline."""
     stall: Stall | None = None
@@ -100,12 +102,19 @@ def tolerations_of(item: Item) -> tuple[Toleration, ...]:
 
 
 def build_routing(
-    needs: PodNeeds, metadata: PodMeta, spec: PodSpec | None, status: PodStatus, schedulers: Container[str]
+    needs: PodNeeds,
+    metadata: PodMeta,
+    spec: PodSpec | None,
+    status: PodStatus,
+    schedulers: Container[str],
+    *,
+    has_extender: bool,
 ) -> Routing:
     """Read the Routing of a Pod. `schedulers` are the scheduler names of this server."""
     is_runtime = bool((metadata.labels or {}).get(RUNTIME_LABEL))
     is_ours = needs.scheduler_name in schedulers
-    routing = _shared_routing(needs.scheduler_name, needs.gates, is_runtime, is_ours)
+    ignores_standings = not is_ours and not has_extender
+    routing = _shared_routing(needs.scheduler_name, needs.gates, is_runtime, is_ours, ignores_standings)
 
     # The Pod's own status has a reason, such as OutOfcpu, only if the failure is not that of a container.
     if status.phase == "Failed" and status.reason and status.reason != "DeadlineExceeded":
@@ -123,8 +132,14 @@ def build_routing(
 
 
 @lru_cache(maxsize=1024)
-def _shared_routing(scheduler: str, gates: tuple[str, ...], is_runtime: bool, is_ours: bool) -> Routing:  # noqa: FBT001
-    return Routing(scheduler, gates, is_runtime, is_ours=is_ours)
+def _shared_routing(
+    scheduler: str,
+    gates: tuple[str, ...],
+    is_runtime: bool,  # noqa: FBT001 - the cache is faster with positional arguments
+    is_ours: bool,  # noqa: FBT001
+    ignores_standings: bool,  # noqa: FBT001
+) -> Routing:
+    return Routing(scheduler, gates, is_runtime, is_ours=is_ours, ignores_standings=ignores_standings)
 
 
 def _with_troubles(routing: Routing, metadata: PodMeta, spec: PodSpec | None, status: PodStatus) -> Routing:

@@ -4,7 +4,6 @@ The requirements in the Pod's spec become a `PodNeeds` in `Item.spec`. Anything 
 `Routing` in `Item.status`. `item_of` runs for every version of every Pod, so it skips what a Pod does not need.
 """
 
-import re
 from collections.abc import Container, Iterable, Sequence
 from functools import lru_cache
 from typing import Final
@@ -31,22 +30,17 @@ from berth_server.objects.candidate import NODES, POD
 from berth_server.objects.conditions import TRUE
 from berth_server.objects.gang_owners import JOB
 from berth_server.objects.item import Item, Requests, Stage
+from berth_server.objects.stored_texts import GROUP_EVICTION, mark_in
 from berth_server.objects.timestamps import micros
 from berth_server.objects.workload import direct_owner
-
-GROUP_EVICTION: Final = "berth.dev/GroupEviction"
-"""The condition that says that a Pod's whole group is being evicted. See `placement.preemption.marks`.
-
-Its message ends with the time and a digest of the members (see `placement.preemption.marks`). The condition
-DisruptionTarget cannot carry that mark, because Kubernetes resets it after two minutes.
-"""
-_MARK: Final = re.compile(r".*\((?P<mark>[0-9]{1,12}-[0-9a-f]{16})\)")
 
 _DEFAULT_GRACE_SECONDS: Final = 30
 _INT32_LIMIT: Final = 2**31
 
 
-def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] = ()) -> Item:
+def item_of(
+    pod: Pod, *, before: Item | None = None, schedulers: Container[str] = (), has_extender: bool = False
+) -> Item:
     """Translate a Pod. `before` is its previous version, if any, and `schedulers` are the names of this server."""
     metadata = pod.metadata
     spec = pod.spec or PodSpec()
@@ -86,7 +80,7 @@ def item_of(pod: Pod, *, before: Item | None = None, schedulers: Container[str] 
         labels=_intern_labels(tuple(sorted(labels.items()))),
         stage=stage,
         spec=needs,
-        status=build_routing(needs, metadata, pod.spec, status, schedulers),
+        status=build_routing(needs, metadata, pod.spec, status, schedulers, has_extender=has_extender),
         phase=_intern_text(phase),
         priority=needs.priority,
         arrival=micros(metadata.creation_timestamp) or 0,
@@ -163,9 +157,7 @@ def _read_eviction_mark(conditions: Iterable[PodCondition]) -> str:
     """Return the mark that `writes.eviction` has written, or "" if there is none."""
     for condition in conditions:
         if condition.type == GROUP_EVICTION and condition.status == TRUE:
-            match = _MARK.fullmatch(condition.message or "")
-            if match:
-                return match["mark"]
+            return mark_in(condition.message or "")
     return ""
 
 
