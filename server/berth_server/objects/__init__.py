@@ -27,6 +27,7 @@ Writing to the API server:
 
 - `writes`: binds, patches and deletions as values.
 - `conditions`: sets Berth's conditions, and keeps those of other controllers.
+- `stored_texts`: the messages of conditions from which a new leader reads state.
 - `wire`: edits one field of an object in protobuf.
 
 Simulating manifests that were never submitted:

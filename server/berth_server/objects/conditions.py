@@ -18,20 +18,6 @@ TRUE: Final = "True"
 FALSE: Final = "False"
 SCHEDULER_ERROR: Final = "SchedulerError"
 """The reason of a condition after an attempt that failed with an error."""
-NO_CALLER: Final = "; no caller waits in line"
-"""Ends the condition's message of a rejected item that a caller is to place, while no caller waits in line for it.
-
-After a failover, the new leader does not know who was waiting. It assumes a caller for each such item whose message
-lacks these words. The absence of a caller is marked, and not the presence, because a leader of version 0.2.0 marks
-nothing, and its waiting callers must keep their turns in an upgrade.
-"""
-RESERVED_BY_CALLER: Final = "Reserved"
-"""The reason of a PodScheduled condition whose message stores a caller's reservation.
-
-The next leader takes the reservation over from there. See `placement.callers.records`.
-"""
-RECORD_PREFIX: Final = "a controller has reserved its Node: "
-"""In the message for RESERVED_BY_CALLER, this text precedes the reservation as JSON."""
 _COUNTS: Final = re.compile(r"[0-9]+")
 
 
@@ -149,8 +135,3 @@ def _decode_conditions(raw: bytes) -> list[dict[str, Any]]:
     if not raw:
         return []
     return msgspec.json.decode(raw) or []
-
-
-def says_no_caller(message: str) -> bool:
-    """Whether a condition's message says that no caller waits in line for the item."""
-    return message.endswith(NO_CALLER)

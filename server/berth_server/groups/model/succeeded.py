@@ -5,29 +5,17 @@ condition of the PodGroup, which also survives a restart. Its message, the *reco
 make the record idempotent: a member that still exists is not counted twice.
 """
 
-import re
 from collections.abc import Set as AbstractSet
 from functools import lru_cache
 from typing import Final
 
 from berth_server.objects.conditions import TRUE, OwnCondition, read_conditions
-from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.objects.stored_texts import MEMBERS_SUCCEEDED, SucceededMembers, succeeded_in, succeeded_message
 
-MEMBERS_SUCCEEDED: Final = "berth.dev/MembersSucceeded"
 MAX_NAMES_LENGTH: Final = 32_000
 """The API server limits a condition's message to 32,768 characters."""
-_MESSAGE: Final = re.compile(r"([0-9]{1,9}) succeeded: (.*)")
-
-
-class SucceededMembers(Frozen):
-    """The content of the MembersSucceeded condition. `count` exceeds the number of names if not all names fit in it."""
-
-    count: int = 0
-    names: frozenset[str] = frozenset()
-
-
 _EMPTY: Final = SucceededMembers()
 
 
@@ -70,11 +58,11 @@ def condition_for(group: Group, succeeded: AbstractSet[str]) -> OwnCondition | N
     names = all_names[: group.minimum]  # the record only serves to reach the minimum, so it stops growing there
     if len(names) <= record.count:
         return None  # the record would not grow
-    message = f"{len(names)} succeeded: {_join_names_that_fit(names)}"
+    message = succeeded_message(len(names), _names_that_fit(names))
     return OwnCondition(MEMBERS_SUCCEEDED, TRUE, reason="Succeeded", message=message)
 
 
-def _join_names_that_fit(names: list[str]) -> str:
+def _names_that_fit(names: list[str]) -> list[str]:
     fitting = []
     length = 0
     for name in names:
@@ -82,16 +70,11 @@ def _join_names_that_fit(names: list[str]) -> str:
         if length > MAX_NAMES_LENGTH:
             break
         fitting.append(name)
-    return ",".join(fitting)
+    return fitting
 
 
 @lru_cache(maxsize=256)
 def _parse_record(conditions: bytes) -> SucceededMembers:
     """Read the record from a group's conditions in JSON. A missing or malformed message gives an empty record."""
     stored = read_conditions(conditions).get(MEMBERS_SUCCEEDED)
-    match = None if stored is None else _MESSAGE.fullmatch(stored.message)
-    if match is None:
-        return _EMPTY
-    count, listed = match.groups()
-    names = frozenset(name for name in listed.split(",") if name)
-    return SucceededMembers(int(count), names)
+    return _EMPTY if stored is None else succeeded_in(stored.message)

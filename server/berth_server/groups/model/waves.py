@@ -25,7 +25,7 @@ from berth_server.groups.model.forgone import count_forgone, has_non_job_control
 from berth_server.groups.model.gang_run import GangRun, Membership
 from berth_server.groups.model.leftovers import gone_owners, uids_of_finished_runs
 from berth_server.groups.model.runs import jobs_naming, runs_of
-from berth_server.groups.model.succeeded import MEMBERS_SUCCEEDED, count_succeeded, has_succeeded, record_of
+from berth_server.groups.model.succeeded import count_succeeded, has_succeeded, record_of
 from berth_server.objects.conditions import TRUE, transition_time
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.gang_owners import JOB, JobProgress, progress_of
@@ -33,6 +33,7 @@ from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.related import FORBIDDEN
 from berth_server.objects.resources import BasePod
+from berth_server.objects.stored_texts import MEMBERS_SUCCEEDED
 from berth_server.objects.workload import owner_of, revision_name
 from berth_server.state.cluster import ClusterState
 

@@ -13,17 +13,16 @@ from typing_extensions import override
 from berth_server.framework.kind import KindWrites
 from berth_server.kinds.pod.model.objects import EVALUATION_COMPLETED, PodCondition
 from berth_server.kinds.pod.model.pod import routing_of
-from berth_server.kinds.pod.model.pod_item import GROUP_EVICTION
 from berth_server.objects.candidate import POD, Candidate
-from berth_server.objects.conditions import (
-    FALSE,
-    RECORD_PREFIX,
-    RESERVED_BY_CALLER,
-    SCHEDULER_ERROR,
-    TRUE,
-    OwnCondition,
-)
+from berth_server.objects.conditions import FALSE, SCHEDULER_ERROR, TRUE, OwnCondition
 from berth_server.objects.item import Item
+from berth_server.objects.stored_texts import (
+    GROUP_EVICTION,
+    RESERVED_BY_CALLER,
+    eviction_message,
+    reservation_in,
+    reservation_message,
+)
 from berth_server.objects.writes import Binding, Deletion, EvictionWrites, StatusPatch
 
 POD_SCHEDULED: Final = "PodScheduled"
@@ -70,9 +69,9 @@ class PodWrites(KindWrites):
         if cause:
             unknown += f" ({cause})"
 
-        _, _, record = message.partition(RECORD_PREFIX)
+        record = reservation_in(message)
         if record:  # the message stores a caller's reservation, which must not be lost
-            return self.waiting(f"{unknown}; {RECORD_PREFIX}{record}", RESERVED_BY_CALLER)
+            return self.waiting(f"{unknown}; {reservation_message(record)}", RESERVED_BY_CALLER)
         return self.waiting(f"{unknown}: scheduling again", SCHEDULER_ERROR)
 
     @override
@@ -91,8 +90,7 @@ class PodWrites(KindWrites):
         announced = [OwnCondition(DISRUPTION_TARGET, TRUE, _PREEMPTION_REASON, message, observes=True)]
         called_off = "the preemption was called off"
         if mark:
-            group_message = f"its group is evicted as a whole ({mark})"
-            announced.append(OwnCondition(GROUP_EVICTION, TRUE, _PREEMPTION_REASON, group_message))
+            announced.append(OwnCondition(GROUP_EVICTION, TRUE, _PREEMPTION_REASON, eviction_message(mark)))
             # With the mark, the withdrawal always changes the Pod. So an announcement of unknown outcome can no longer
             # be applied after it.
             called_off += f" ({mark})"

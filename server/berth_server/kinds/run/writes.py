@@ -13,8 +13,9 @@ from berth_server.kinds.run.item import TAKEN_BACK, former_pods
 from berth_server.kinds.run.messages import MESSAGES, WAITING_SUFFIX
 from berth_server.kinds.run.spec import parsed
 from berth_server.objects.candidate import Candidate
-from berth_server.objects.conditions import NO_CALLER, OwnCondition, says_no_caller
+from berth_server.objects.conditions import OwnCondition
 from berth_server.objects.item import Item
+from berth_server.objects.stored_texts import NO_CALLER, says_no_caller
 from berth_server.objects.writes import NOW, StatusPatch
 
 _MAX_MESSAGE_BYTES: Final = 1024

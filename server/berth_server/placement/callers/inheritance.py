@@ -23,9 +23,9 @@ from berth_server.api.errors import PlacementError
 from berth_server.framework.contracts import PluginError
 from berth_server.kinds.pod.devices.reserved import devices_in, reserve_preferring
 from berth_server.objects.clock import SECOND
-from berth_server.objects.conditions import RECORD_PREFIX
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
+from berth_server.objects.stored_texts import reservation_in
 from berth_server.placement.callers.losses import LOSSES, NEW_LEADER, Losses
 from berth_server.placement.callers.records import ReservationRecords, StoredReservation, placed_members
 from berth_server.placement.context.parts import ContextParts
@@ -241,10 +241,10 @@ class StoredHoldReader:
 
     def _read_record(self, item: Item) -> StoredReservation | None:
         """Return the record in an item's status, or None if it has no valid one."""
-        if RECORD_PREFIX not in item.message or not self._reader.kind(item).eligibility.is_ours(item):
+        json_text = reservation_in(item.message)
+        if json_text is None or not self._reader.kind(item).eligibility.is_ours(item):
             return None
 
-        _, _, json_text = item.message.partition(RECORD_PREFIX)
         try:
             record = msgspec.json.decode(json_text, type=StoredReservation)
         except (msgspec.DecodeError, RecursionError) as error:

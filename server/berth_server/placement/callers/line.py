@@ -21,9 +21,9 @@ from berth_server.api.results import WaitResult
 from berth_server.framework.eligibility import Ineligible
 from berth_server.groups.model.assembly import IncompleteTree
 from berth_server.kinds.pod.writes import shows_rejection
-from berth_server.objects.conditions import NO_CALLER
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.objects.stored_texts import NO_CALLER
 from berth_server.placement.callers.turns import Turns, may_be_turn_of
 from berth_server.placement.callers.wait_subjects import WaitSubject, WaitSubjects
 from berth_server.placement.context.parts import ContextParts

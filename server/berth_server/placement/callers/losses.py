@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.groups.model.rank import rank_of
 from berth_server.objects.item import is_waiting
+from berth_server.objects.stored_texts import end_message
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import unknown_reservation
 from berth_server.placement.groups.trees import Trees
@@ -32,6 +33,8 @@ class Loss(NamedTuple):
 
     `End` has the server's own, finer causes. LOSSES maps each to a `Loss`, whose `cause` callers' code may compare. For
     example, the ends TAKEN, RESIZED and CROWDED all have the cause `Taken`, and differ only in their clause.
+
+    The clauses are a stored format, because a leader of another release may read them from an item's status.
     """
 
     cause: str
@@ -39,8 +42,7 @@ class Loss(NamedTuple):
 
     def status_message(self, reservation_id: str) -> str:
         """Return the message for the status of the item, from which a new leader reads the cause."""
-        message = f"its reservation has ended: {self.clause}"
-        return f"{message} (reservation {reservation_id})" if reservation_id else message
+        return end_message(self.clause, reservation_id)
 
 
 NEW_LEADER: Final = Loss("NewLeader", "it did not pass to the new leader")

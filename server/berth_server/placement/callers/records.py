@@ -21,8 +21,8 @@ from berth_server.api.requests import MAX_HOLD
 from berth_server.groups.model.assembly import members_below
 from berth_server.objects.assumptions import ReservedDevice
 from berth_server.objects.candidate import POD
-from berth_server.objects.conditions import RECORD_PREFIX, RESERVED_BY_CALLER
 from berth_server.objects.item import Item
+from berth_server.objects.stored_texts import RESERVED_BY_CALLER, reservation_message
 from berth_server.placement.binding.pre_bind import NOMINATE_SECONDS
 from berth_server.placement.callers.losses import LOSSES, Loss
 from berth_server.placement.context.parts import ContextParts
@@ -173,7 +173,7 @@ def _record_as_message(reservation: Reservation, *, hold_size: int, placed_count
         devices=reservation.devices,
         evicted_priority=reservation.evicted_priority,
     )
-    return RECORD_PREFIX + msgspec.json.encode(record).decode()
+    return reservation_message(msgspec.json.encode(record).decode())
 
 
 def placed_members(state: ClusterState, root_uid: str) -> int:

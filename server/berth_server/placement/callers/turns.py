@@ -20,8 +20,8 @@ from typing import Final
 
 from berth_server.groups.model.outcome import Placed
 from berth_server.kinds.pod.writes import shows_rejection
-from berth_server.objects.conditions import says_no_caller
 from berth_server.objects.item import Item, is_waiting
+from berth_server.objects.stored_texts import says_no_caller
 from berth_server.placement.callers.inheritance import RETURN_SECONDS
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.updates import Update

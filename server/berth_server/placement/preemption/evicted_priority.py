@@ -5,8 +5,8 @@ an item of priority 50, which could not have evicted those victims itself.
 """
 
 from berth_server.objects.item import Item
+from berth_server.objects.stored_texts import note_in
 from berth_server.placement.preemption.search.result import Preemption
-from berth_server.placement.status.victim_note import note_in
 from berth_server.state.cluster import ClusterState
 
 

@@ -10,7 +10,6 @@ it would withdraw the marks.
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from hashlib import sha256
 from typing import Final
 
 from berth_server.groups.model.assembly import members_below
@@ -18,6 +17,7 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
+from berth_server.objects.stored_texts import eviction_mark, is_mark_of, time_of_mark
 from berth_server.placement.preemption.search.units import disruption_root
 from berth_server.state.cluster import ClusterState
 
@@ -40,7 +40,7 @@ class Interrupted(Frozen):
 
 def mark_of(items: Iterable[Item], wall: int) -> str:
     """Return the mark for the members of a unit."""
-    return f"{wall // SECOND}-{_digest(items)}"
+    return eviction_mark(wall // SECOND, (item.uid for item in items))
 
 
 def running_members(state: ClusterState, group: Group) -> list[Item]:
@@ -77,21 +77,14 @@ def _collect_marked_items(state: ClusterState) -> dict[str, list[Item]]:
 
 
 def _has_expired(mark: str, wall: int) -> bool:
-    marked_at, _, _ = mark.partition("-")
-    age = wall // SECOND - int(marked_at)
+    age = wall // SECOND - time_of_mark(mark)
     # The age can be negative, because the last leader's clock may have been ahead of this one.
     return abs(age) > LIFETIME_SECONDS
 
 
 def _is_whole(mark: str, members: list[Item], marked: list[Item]) -> bool:
     """Whether all the items that the mark was made for still run. `members` are the group's running members."""
-    _, _, digest = mark.partition("-")
-    if digest == _digest(members):
+    if is_mark_of(mark, (member.uid for member in members)):
         return True
     # Members may have joined since. They do not have the mark.
-    original_members = [item for item in marked if item.eviction_mark == mark]
-    return digest == _digest(original_members)
-
-
-def _digest(items: Iterable[Item]) -> str:
-    return sha256(" ".join(sorted(item.uid for item in items)).encode()).hexdigest()[:16]
+    return is_mark_of(mark, (item.uid for item in marked if item.eviction_mark == mark))

@@ -4,7 +4,6 @@ For items:
 
 - `reporter`: the message and the nomination of a pending item.
 - `wanted_status`: whether a new status is worth a write, and whether that write is urgent.
-- `victim_note`: the end of a message that says how high a priority was evicted.
 - `item_writes`: keeps each status until it is written, and paces the writes.
 
 For groups:

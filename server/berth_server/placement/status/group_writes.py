@@ -9,7 +9,6 @@ from functools import partial
 from math import inf
 from typing import Final
 
-from berth_server.groups.model.succeeded import MEMBERS_SUCCEEDED
 from berth_server.groups.status.conditions import (
     EVENTS,
     INVALID,
@@ -17,6 +16,7 @@ from berth_server.groups.status.conditions import (
 from berth_server.objects.conditions import SCHEDULER_ERROR, TRUE, OwnCondition, read_conditions
 from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.group import Group
+from berth_server.objects.stored_texts import MEMBERS_SUCCEEDED
 from berth_server.objects.timestamps import instant
 from berth_server.objects.writes import StatusPatch
 from berth_server.placement.context.declared_groups import DeclaredGroups

@@ -13,12 +13,12 @@ from berth_server.groups.model.assembly import IncompleteReason
 from berth_server.kinds.pod.devices.reasons import WORDS, DeviceReason
 from berth_server.kinds.pod.writes import shows_reason
 from berth_server.objects.candidate import POD
-from berth_server.objects.conditions import NO_CALLER, says_no_caller, without_counts
+from berth_server.objects.conditions import without_counts
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
+from berth_server.objects.stored_texts import NO_CALLER, note_in, says_no_caller, without_note
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.status.victim_note import note_in, without_note
 
 _, _CLAIM_NOT_FOUND, _ = WORDS[DeviceReason.NOT_FOUND]
 """The words with which a message says that a ResourceClaim was not found."""

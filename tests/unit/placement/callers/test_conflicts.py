@@ -7,7 +7,7 @@ import pytest
 from berth_server.api.errors import Reason
 from berth_server.api.requests import RenewRequest
 from berth_server.config.file import ReservationsConfig
-from berth_server.objects.conditions import RECORD_PREFIX
+from berth_server.objects.stored_texts import reservation_message
 from testkit.calls.holders import (
     MINE,
     OnePod,
@@ -88,7 +88,7 @@ async def test_a_forged_record_harms_nobody(node, fields, is_restored):
     await h.run_for(2)
     uid = node_json(node)["metadata"]["uid"]
     record = {"id": "f" * 32, "owner": "user:third", "nodeUid": uid, "createdAt": h.clock.wall()} | fields
-    message = RECORD_PREFIX + json.dumps(record | {"id": record["id"] or caller.id})
+    message = reservation_message(json.dumps(record | {"id": record["id"] or caller.id}))
     await h.set_status("Pod", "forged", nominatedNodeName=node, conditions=[h.condition("mine") | {"message": message}])
     h = await successor(h)
     assert bool(h.nominated("forged")) == is_restored

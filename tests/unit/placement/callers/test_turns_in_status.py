@@ -7,8 +7,8 @@ import pytest
 from berth_server.api.requests import BindGroupRequest, WaitRequest
 from berth_server.kinds.run.messages import WAITING_SUFFIX
 from berth_server.kinds.run.writes import RunWrites
-from berth_server.objects.conditions import NO_CALLER
 from berth_server.objects.item import PLACED_BY
+from berth_server.objects.stored_texts import NO_CALLER
 from berth_server.placement.callers.inheritance import RETURN_SECONDS
 from testkit.builders import run, runtime_pod
 from testkit.calls.holders import ME, MINE, Gang, assert_served, full, running, successor, waiting
