@@ -9,6 +9,7 @@ groups:
         annotations:
           summary: Berth has no leader.
           description: Nothing is scheduled. Check Berth's Pods and their logs. `berth-server doctor` names the holder of the Lease.
+          runbook: docs/tasks/alerts.md#berthhasnoleader
       - alert: BerthStandsStill
         expr: >-
           max(berth_pending{queue="active",job="berth-metrics",namespace="berth"}) > 0
@@ -18,6 +19,7 @@ groups:
         annotations:
           summary: Berth has items in its queue but makes no scheduling attempts.
           description: Check that a driver is connected, if the server runs none itself. `berth doctor` checks the server.
+          runbook: docs/tasks/alerts.md#berthstandsstill
       - alert: BerthBindsNothing
         # A key leaves its reason during each retry, so one scrape may not show it.
         expr: >-
@@ -30,6 +32,7 @@ groups:
           description: >-
             `berth get pending -A` and Berth's log have the reason. Check Berth's rights, admission policies and webhooks
             on bindings, and custom plugins.
+          runbook: docs/tasks/alerts.md#berthbindsnothing
       - alert: BerthFails
         expr: >-
           (sum(rate(kruntimes_scheduler_sync_total{result=~"error|selection_error",job="berth-metrics",namespace="berth"}[5m])) > 0)
@@ -39,6 +42,7 @@ groups:
         annotations:
           summary: Berth's scheduling attempts or gRPC calls are failing.
           description: Berth logs a warning for each write that the API server refuses. A line of level error is a bug; please report it.
+          runbook: docs/tasks/alerts.md#berthfails
       - alert: BerthViewIsOld
         expr: max(berth_snapshot_age_seconds{job="berth-metrics",namespace="berth"}) > 60
         for: 2m
@@ -46,6 +50,7 @@ groups:
         annotations:
           summary: A Berth replica has received nothing from the API server for a minute.
           description: The replica's view of the cluster is stale. Check that its Node can reach the API server.
+          runbook: docs/tasks/alerts.md#berthviewisold
       - alert: BerthReservationIsStuck
         expr: max(berth_binding_oldest_age_seconds{job="berth-metrics",namespace="berth"}) > 300
         for: 5m
@@ -53,12 +58,14 @@ groups:
         annotations:
           summary: Berth has been binding a reservation for at least five minutes.
           description: A write of unknown outcome is not settled, or a volume or device is not ready. `berth get reservations -A` shows the state.
+          runbook: docs/tasks/alerts.md#berthreservationisstuck
       - alert: BerthMissedAWakeUp
         expr: sum(increase(berth_queue_activations_total{cause="sweep",job="berth-metrics",namespace="berth"}[10m])) > 0
         labels: {severity: warning}
         annotations:
           summary: Berth's periodic sweep found an item that an event should have requeued.
           description: The item was requeued, but this is a bug. Please report it with the log of that time.
+          runbook: docs/tasks/alerts.md#berthmissedawakeup
       - alert: BerthDecidesSlowly
         expr: >-
           histogram_quantile(0.99, sum by (le)
@@ -70,6 +77,7 @@ groups:
         annotations:
           summary: The 99th percentile of Berth's decisions exceeds 0.1 s, or the 90th for groups exceeds 0.5 s.
           description: Berth has too little CPU for this cluster. Raise the container's CPU request and remove any CPU limit.
+          runbook: docs/tasks/alerts.md#berthdecidesslowly
       - alert: BerthEventLoopStalls
         expr: >-
           sum(increase(berth_event_loop_lag_seconds_count{job="berth-metrics",namespace="berth"}[15m]))
@@ -78,6 +86,7 @@ groups:
         annotations:
           summary: Berth's event loop was blocked for more than 2.5 s.
           description: A leader that is blocked until its renew deadline exits. Remove any CPU limit, and check custom plugins.
+          runbook: docs/tasks/alerts.md#bertheventloopstalls
       - alert: BerthNearsItsMemoryLimit
         expr: >-
           max(process_resident_memory_bytes{job="berth-metrics",namespace="berth"}
@@ -86,6 +95,7 @@ groups:
         annotations:
           summary: A Berth replica uses over three quarters of its memory limit.
           description: All replicas hold the whole cluster, so at the limit all are killed and nothing is scheduled. Raise resources.limits.memory.
+          runbook: docs/tasks/alerts.md#berthnearsitsmemorylimit
       - alert: BerthCandidatesAreOvercommitted
         expr: max(berth_overcommitted_candidates{job="berth-metrics",namespace="berth"}) > 0
         for: 5m
@@ -93,12 +103,14 @@ groups:
         annotations:
           summary: The use of a Runtime Pod or Node exceeds its capacity.
           description: Its capacity was lowered, or a second scheduler assigns to it. `berth get nodes` or `berth get candidates -A` shows which one.
+          runbook: docs/tasks/alerts.md#berthcandidatesareovercommitted
       - alert: BerthGroupIsPartlyBound
         expr: max(berth_partly_bound_oldest_age_seconds{job="berth-metrics",namespace="berth"}) > 600
         labels: {severity: warning}
         annotations:
           summary: A gang has been bound below its minimum for ten minutes.
           description: Its members hold capacity and may be unable to work. `berth get groups -A` shows which gang.
+          runbook: docs/tasks/alerts.md#berthgroupispartlybound
       - alert: BerthFoundADeviceInTwoClaims
         expr: max(berth_device_conflicts{job="berth-metrics",namespace="berth"}) > 0
         for: 5m
@@ -106,6 +118,7 @@ groups:
         annotations:
           summary: An exclusive device is allocated to two ResourceClaims.
           description: Two schedulers probably allocate from one pool. Berth's log names the device and the claims.
+          runbook: docs/tasks/alerts.md#berthfoundadeviceintwoclaims
       - alert: BerthCannotReadObjects
         expr: max(berth_undecodable_objects{job="berth-metrics",namespace="berth"}) > 0
         for: 5m
@@ -113,24 +126,28 @@ groups:
         annotations:
           summary: Berth cannot decode some objects.
           description: Berth does not give out what these objects may hold. Its log names them; fix the objects or their CRD.
+          runbook: docs/tasks/alerts.md#berthcannotreadobjects
       - alert: BerthPreemptsInVain
         expr: sum(increase(berth_preemptions_limited_total{limit="repeats",job="berth-metrics",namespace="berth"}[30m])) > 0
         labels: {severity: warning}
         annotations:
           summary: A Pod or group has preempted several times and is still not scheduled.
           description: Berth has paused its preemptions. Another scheduler may be filling the freed capacity, or victims do not terminate.
+          runbook: docs/tasks/alerts.md#berthpreemptsinvain
       - alert: BerthEvictsAtItsLimit
         expr: sum(increase(berth_preemptions_limited_total{limit="rate",job="berth-metrics",namespace="berth"}[10m])) > 0
         labels: {severity: warning}
         annotations:
           summary: Berth is evicting as many Pods as its rate limit allows.
           description: Further preemptions are delayed. `berth watch decisions -A` shows the preemptors; check that their priority is intended.
+          runbook: docs/tasks/alerts.md#berthevictsatitslimit
       - alert: BerthCannotEvict
         expr: sum(increase(berth_preemptions_total{result=~"failed|timed_out",job="berth-metrics",namespace="berth"}[10m])) > 0
         labels: {severity: warning}
         annotations:
           summary: A preemption failed, or its victims did not terminate.
           description: Berth's log has the API server's reason. Check its right to delete Pods, admission webhooks, and Pods that stay Terminating.
+          runbook: docs/tasks/alerts.md#berthcannotevict
       - alert: BerthRunsWaitLong
         expr: max by (runtime_namespace, runtime) (berth_pool_oldest_wait_seconds{job="berth-metrics",namespace="berth"}) > 600
         for: 5m
@@ -138,3 +155,4 @@ groups:
         annotations:
           summary: Runs have been waiting for a Runtime Pod for over ten minutes.
           description: The labels name the runtime. `berth why -n NAMESPACE` says what the Runs lack, and how many more Runtime Pods would start them.
+          runbook: docs/tasks/alerts.md#berthrunswaitlong
