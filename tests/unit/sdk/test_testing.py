@@ -79,6 +79,39 @@ def test_each_change_is_visible_when_it_returns() -> None:
         assert cluster.client.explain(RUN).reason == "NoRuntimePods"
 
 
+THREE = {"reservations": {"maxPerCaller": 3, "maxPercentOfPool": 100}}
+
+
+@pytest.mark.parametrize(
+    ("options", "want_granted", "want_log"),
+    [
+        pytest.param({}, 8, "", id="no limits"),
+        pytest.param({"config": THREE}, 8, "limits=True", id="a configuration alone"),
+        pytest.param({"limits": True}, 2, "", id="the default limits"),
+        pytest.param({"limits": True, "config": THREE}, 3, "", id="the limits of a configuration"),
+    ],
+)
+def test_the_limits_on_reservations(options, want_granted, want_log, caplog):
+    refusals = []
+    with Cluster(**options) as cluster:
+        cluster.add_runtime_pod("p", runtime="py", capacity={"runs": 8})
+        for number in range(8):
+            stored = cluster.create(RUN | {"metadata": {"name": f"r{number}"}})
+            try:
+                cluster.client.plan(berth.ref(stored))
+            except berth.BerthError as error:
+                refusals.append((error.reason, error.retry_after, error.try_later))
+    assert refusals == [("TOO_MANY_HELD", 1, True)] * (8 - want_granted)
+    assert want_log in caplog.text
+    assert bool(caplog.text) == bool(want_log)
+
+
+def test_a_runtime_pod_can_have_labels():
+    with Cluster() as cluster:
+        pod = cluster.add_runtime_pod("p", runtime="py", labels={"zone": "a"})
+    assert pod["metadata"]["labels"] == {"runtime": "py", "zone": "a"}
+
+
 async def test_an_async_client_can_call_it() -> None:
     """The server does not need the test's event loop."""
     pod = {"kind": "Pod", "spec": {"containers": [{"resources": {"requests": {"cpu": "6"}}}]}}
