@@ -98,7 +98,12 @@ func (s *groupSubject) reserve(ctx context.Context, h *Hold) ([]*berthv1.Reserva
 	if verdict.GetCode() == berthv1.VerdictCode_VERDICT_CODE_PLACED {
 		return nil, notPlaced("AlreadyAssigned", fmt.Sprintf("the group of %s is already placed.", s.name()))
 	}
-	return nil, notPlaced(verdict.GetReason(), answer.GetPlan().GetMessage())
+	failure := notPlaced(verdict.GetReason(), answer.GetPlan().GetMessage())
+	// The reason only says that members are missing. The field tells TryLater that they will not come.
+	if invalid := verdict.GetInvalidFields(); verdict.GetCode() == berthv1.VerdictCode_VERDICT_CODE_INVALID && len(invalid) > 0 {
+		failure.Metadata["field"] = invalid[0].GetField()
+	}
+	return nil, failure
 }
 
 // bind repeats BindGroup while a member's error is transient, and while each answer shows further members as bound.

@@ -46,7 +46,11 @@ class GroupGrant(Grant[group_pb.BindGroupResponse]):
         verdict = answer.plan.verdict
         if verdict.code == pb.VERDICT_CODE_PLACED:
             raise not_placed_error("AlreadyAssigned", f"the group of {self._name} is already placed.")
-        raise not_placed_error(verdict.reason, answer.plan.message)
+        error = not_placed_error(verdict.reason, answer.plan.message)
+        if verdict.code == pb.VERDICT_CODE_INVALID and verdict.invalid_fields:
+            # The reason only says that members are missing. The field tells `try_later` that they will not come.
+            error.metadata["field"] = verdict.invalid_fields[0].field
+        raise error
 
     async def _wait_for_reservation(self, seconds: float) -> placement_pb.WaitForReservationResponse:
         return await self.client.wait_for_reservation(

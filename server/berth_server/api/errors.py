@@ -3,7 +3,8 @@
 "Nothing fits" is a result, not an error.
 
 Each error is either transient or final. After a transient error, such as NO_LEADER, the same call may succeed a moment
-later, so a client repeats it. After a final error, such as UNKNOWN_ITEM, the caller has to change something first.
+later, so a client repeats it. After a final error, such as UNKNOWN_ITEM, it does not. The SDKs' `try_later` says
+which final errors, such as TOO_MANY_HELD, are worth a new hold later.
 """
 
 from collections.abc import Mapping, Sequence

@@ -98,3 +98,31 @@ async def test_score_names_a_nomination():
     async with connected(await Preempting(node_json("n1"), node_json("n2"), pod).start()) as client:
         scored = await client.score(berth.pod("web", namespace="ns"), limit=1)
     assert (scored.chosen.name, scored.chosen_because) == ("n2", "the Pod is nominated to n2")
+
+
+TAKING_TWO_NAMES = {
+    "reserve": lambda client, item, name: client.reserve(item, name),
+    "bind": lambda client, item, name: client.bind((item, name)),
+}
+
+
+@pytest.mark.parametrize("call", TAKING_TWO_NAMES.values(), ids=TAKING_TWO_NAMES)
+class TestTwoNames:
+    @pytest.mark.parametrize(("item", "name"), [("ns/a", "p1"), ("pod/ns/web", "n1")], ids=["a Run", "a Pod"])
+    async def test_are_enough(self, call, item, name):
+        harness = await Preempting(run(), runtime_pod(), pod_json("web"), node_json("n1")).start()
+        async with connected(harness) as client:
+            await call(client, item, name)
+        assert [held.candidate.name for held in harness.reservations] == [name]
+
+    async def test_a_given_uid_is_never_replaced(self, call):
+        async with connected(await Harness(run(), runtime_pod()).start()) as client:
+            with pytest.raises(BerthError) as raised:
+                await call(client, berth.run("a", namespace="ns", uid="of its predecessor"), "p1")
+        assert raised.value.reason == "STALE_ITEM"
+
+    async def test_a_deleted_candidate_is_a_berth_error(self, call):
+        async with connected(await Harness(run(), runtime_pod()).start()) as client:
+            with pytest.raises(berth.errors.NotFoundError) as raised:
+                await call(client, "ns/a", "gone")
+        assert raised.value.reason == "UNKNOWN_CANDIDATE"
