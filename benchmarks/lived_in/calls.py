@@ -125,7 +125,7 @@ async def _connected(cluster: Cluster, world: LivedIn, setup: str) -> AsyncItera
             )
             async with channel, berth.Client(address, deadline=60, credentials=credentials) as client:
                 yield track, _calls(client, channel)
-                assert client._leader is None, "the calls were redirected, not forwarded"  # noqa: SLF001
+                assert client._to_leader is None, "the calls were redirected, not forwarded"  # noqa: SLF001
 
 
 def _secured(cluster: Cluster) -> tuple[list[str], grpc.ChannelCredentials]:

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -20,24 +21,41 @@ import (
 	"berth.dev/go/berthv1"
 )
 
-// replica answers Score, unless it names another leader.
+// replica answers Score and WatchQueueStats, unless it has a refusal.
 type replica struct {
 	berthv1.UnimplementedPlacementServiceServer
-	leader string
+	berthv1.UnimplementedQueueServiceServer
+	refusal error
 }
 
 func (r replica) Score(context.Context, *berthv1.ScoreRequest) (*berthv1.ScoreResponse, error) {
-	if r.leader == "" {
-		return &berthv1.ScoreResponse{}, nil
-	}
-	info := &errdetails.ErrorInfo{Reason: "NOT_LEADER", Metadata: map[string]string{"leader_address": r.leader}}
-	return nil, must(status.New(codes.FailedPrecondition, "a standby").WithDetails(info)).Err()
+	return &berthv1.ScoreResponse{}, r.refusal
 }
 
-func serveReplica(t *testing.T, leader string) (*grpc.Server, string) {
-	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+func (r replica) WatchQueueStats(_ *berthv1.WatchQueueStatsRequest, stream berthv1.QueueService_WatchQueueStatsServer) error {
+	for r.refusal == nil && sleep(stream.Context(), 10*time.Millisecond) {
+		stream.Send(&berthv1.WatchQueueStatsResponse{})
+	}
+	return r.refusal
+}
+
+func refusal(code codes.Code, reason string, metadata map[string]string) error {
+	return must(status.New(code, "refused").WithDetails(&errdetails.ErrorInfo{Reason: reason, Metadata: metadata})).Err()
+}
+
+func redirectTo(leader string) error {
+	return refusal(codes.FailedPrecondition, "NOT_LEADER", map[string]string{"leader_address": leader})
+}
+
+func serveReplica(t *testing.T, refusal error) (*grpc.Server, string) {
+	return serveReplicaAt(t, "127.0.0.1:0", refusal)
+}
+
+func serveReplicaAt(t *testing.T, address string, refusal error) (*grpc.Server, string) {
+	listener := must(net.Listen("tcp", address))
 	server := grpc.NewServer()
-	berthv1.RegisterPlacementServiceServer(server, replica{leader: leader})
+	berthv1.RegisterPlacementServiceServer(server, replica{refusal: refusal})
+	berthv1.RegisterQueueServiceServer(server, replica{refusal: refusal})
 	go server.Serve(listener)
 	t.Cleanup(server.Stop)
 	return server, listener.Addr().String()
@@ -64,8 +82,8 @@ func TestACallerThatReachesOnlyTheServiceFindsTheLeader(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			_, standby := serveReplica(t, leadersOwnAddress)
-			_, leader := serveReplica(t, "")
+			_, standby := serveReplica(t, redirectTo(leadersOwnAddress))
+			_, leader := serveReplica(t, nil)
 			var connections atomic.Int32
 			dial := func(ctx context.Context, address string) (net.Conn, error) {
 				switch {
@@ -101,7 +119,7 @@ type slowNames struct {
 }
 
 func (n *slowNames) Build(_ resolver.Target, conn resolver.ClientConn, _ resolver.BuildOptions) (resolver.Resolver, error) {
-	if address, ok := n.address.Load().(string); ok {
+	if address, ok := n.address.Load().(string); ok && address != "" {
 		conn.UpdateState(resolver.State{Addresses: []resolver.Address{{Addr: address}}})
 	} else {
 		conn.ReportError(errors.New("no such host"))
@@ -121,9 +139,9 @@ func TestAClientFollowsTheAddressesOfItsTarget(t *testing.T) {
 				t.Fatalf("without the name: %v", err)
 			}
 
-			time.Sleep(failedConnectionAge)
+			time.Sleep(spareInterval)
 			for round := range 2 {
-				server, address := serveReplica(t, "")
+				server, address := serveReplica(t, nil)
 				names.address.Store(address)
 				if _, err := client.Score(t.Context(), nil); err != nil {
 					t.Fatalf("replica %d: %v", round, err)
@@ -131,6 +149,142 @@ func TestAClientFollowsTheAddressesOfItsTarget(t *testing.T) {
 				server.Stop()
 			}
 		})
+	}
+}
+
+func TestAClientKeepsItsAddressWhileTheNameServerIsDown(t *testing.T) {
+	t.Parallel()
+	names := &slowNames{Resolver: manual.NewBuilderWithScheme("dns")}
+	server, address := serveReplica(t, nil)
+	names.address.Store(address)
+	options := []grpc.DialOption{grpc.WithResolvers(names), grpc.WithNoProxy()}
+	client := openClient(t, Config{Target: "dns:///berth.test:1", DialOptions: options, Timeout: 20 * time.Second})
+	must(client.Score(t.Context(), nil))
+
+	names.address.Store("")
+	server.Stop()
+	time.AfterFunc(2*spareInterval, func() { serveReplicaAt(t, address, nil) })
+	if _, err := client.Score(t.Context(), nil); err != nil {
+		t.Error(err)
+	}
+}
+
+// behindService returns a client whose connections go to the replicas in turn, and then all to the last one. The number
+// counts those connections.
+func behindService(t *testing.T, replicas ...string) (*Client, *atomic.Int32) {
+	const service = "127.0.0.1:1" // the dialer below does not connect to it
+	var connections atomic.Int32
+	dial := func(_ context.Context, address string) (net.Conn, error) {
+		if address == service {
+			address = replicas[min(int(connections.Add(1)), len(replicas))-1]
+		}
+		return net.Dial("tcp", address)
+	}
+	options := []grpc.DialOption{grpc.WithContextDialer(dial)}
+	return openClient(t, Config{Target: service, DialOptions: options, Timeout: 20 * time.Second}), &connections
+}
+
+func TestAReplicaIsLeftIfAnotherMayDoBetter(t *testing.T) {
+	for reason, want := range map[string]int32{
+		"NO_LEADER": 2, "ACCESS_UNKNOWN": 2, "NOT_SYNCED": 2, "SHUTTING_DOWN": 2, "KUBE": 1,
+	} {
+		t.Run(reason, func(t *testing.T) {
+			t.Parallel()
+			_, troubled := serveReplica(t, refusal(codes.Unavailable, reason, nil))
+			_, leader := serveReplica(t, nil)
+			client, connections := behindService(t, troubled, leader)
+			if want == 1 {
+				client.config.Timeout = 2 * spareInterval
+			}
+			_, err := client.Score(t.Context(), nil)
+			if got := connections.Load(); got != want || (err == nil) != (want == 2) {
+				t.Errorf("%d connections, and %v", got, err)
+			}
+		})
+	}
+}
+
+func TestAllCallsShareOneSpareASecond(t *testing.T) {
+	t.Parallel()
+	_, standby := serveReplica(t, refusal(codes.Unavailable, "NO_LEADER", nil))
+	began := time.Now()
+	client, connections := behindService(t, standby)
+	client.config.Timeout = 3 * spareInterval
+	var calls sync.WaitGroup
+	for range 20 {
+		calls.Go(func() { client.Score(t.Context(), nil) })
+	}
+	calls.Wait()
+	if got := connections.Load(); got < 2 || got > 1+int32(time.Since(began)/spareInterval) {
+		t.Errorf("%d connections", got)
+	}
+}
+
+func watch(t *testing.T, client *Client) (berthv1.QueueService_WatchQueueStatsClient, error) {
+	stream, err := berthv1.NewQueueServiceClient(client).WatchQueueStats(t.Context(), nil)
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	return stream, err
+}
+
+func TestAStreamThatIsOpenedAgainReachesTheLeader(t *testing.T) {
+	_, leader := serveReplica(t, nil)
+	_, redirecting := serveReplica(t, redirectTo(leader))
+	_, cutOff := serveReplica(t, refusal(codes.Unavailable, "NO_LEADER", nil))
+	_, redirectingToCutOff := serveReplica(t, redirectTo(cutOff))
+	stopped, gone := serveReplica(t, nil)
+	stopped.Stop()
+	_, redirectingToGone := serveReplica(t, redirectTo(gone))
+	for _, test := range []struct {
+		name     string
+		replicas []string
+		failures int
+	}{
+		{"at its own address", []string{redirecting}, 1},
+		{"only through the Service", []string{redirectingToGone, leader}, 1},
+		{"after two standbys", []string{redirectingToGone, redirectingToGone, leader}, 2},
+		{"past a standby that is cut off", []string{cutOff, leader}, 1},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			client, _ := behindService(t, test.replicas...)
+			for range test.failures {
+				time.Sleep(spareInterval)
+				if _, err := watch(t, client); err == nil {
+					t.Fatal("a standby has served the stream")
+				}
+			}
+			time.Sleep(spareInterval)
+			for range 2 {
+				if _, err := watch(t, client); err != nil {
+					t.Fatal(err)
+				}
+			}
+		})
+	}
+	t.Run("the target is asked again when the leader fails", func(t *testing.T) {
+		client, _ := behindService(t, redirectingToCutOff)
+		for _, want := range []string{"NOT_LEADER", "NO_LEADER", "NOT_LEADER"} {
+			if _, err := watch(t, client); asError(err).Reason != want {
+				t.Fatalf("got %v, want %s", err, want)
+			}
+		}
+	})
+}
+
+func TestAStreamOutlastsASwitch(t *testing.T) {
+	t.Parallel()
+	_, leader := serveReplica(t, nil)
+	client, connections := behindService(t, leader)
+	stream := must(watch(t, client))
+	old := client.connections.target.current
+	client.connections.searchForLeader(t.Context(), old)
+	for range 50 {
+		must(stream.Recv())
+	}
+	if got := connections.Load(); got != 2 {
+		t.Errorf("%d connections", got)
 	}
 }
 
@@ -151,7 +305,7 @@ func TestOnlyDNSIsNotAskedForAServiceConfig(t *testing.T) {
 		dns := askedNames{manual.NewBuilderWithScheme("dns"), wantsConfig}
 		mesh := askedNames{manual.NewBuilderWithScheme("mesh"), wantsConfig}
 		options := []grpc.DialOption{grpc.WithResolvers(dns, mesh), grpc.WithNoProxy()}
-		openClient(t, Config{Target: target, DialOptions: options}).connections.target.Connect()
+		openClient(t, Config{Target: target, DialOptions: options}).connections.target.current.Connect()
 		if got := <-wantsConfig; got != want {
 			t.Errorf("%s: got %v", target, got)
 		}

@@ -88,23 +88,28 @@ class ScriptedServer:
 
 
 class ScriptedChannel:
-    """`closed_with` is None while the channel is open, and then has the arguments of `close`."""
+    """A channel whose state the server dictates, unless `state` is set."""
 
     def __init__(self, server: ScriptedServer, target: str, settings: dict[str, Any]) -> None:
         self.target = target
         self.settings = settings
-        self.closed_with: dict[str, Any] | None = None
+        self.is_closed = False
+        self.state: grpc.ChannelConnectivity | None = None
+        self.calls = 0
+        """How many unary calls it has carried."""
         self._server = server
 
     def get_state(self, *, try_to_connect: bool = False) -> grpc.ChannelConnectivity:
         usual = grpc.ChannelConnectivity.READY if self._server.is_connected else grpc.ChannelConnectivity.CONNECTING
-        return self._server.states.get(self.target, usual)
+        return self.state or self._server.states.get(self.target, usual)
 
-    async def close(self, grace: float | None = None) -> None:
-        self.closed_with = {} if grace is None else {"grace": grace}
+    async def close(self) -> None:
+        assert not self.is_closed
+        self.is_closed = True
 
     def unary_unary(self, path, response_deserializer, **_):
         async def call(request, *, timeout):  # noqa: ASYNC109 - gRPC's name
+            self.calls += 1
             answer = self._server.receive(path, request, timeout, self.target)
             try:
                 async with asyncio.timeout(timeout):

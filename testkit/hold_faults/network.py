@@ -89,7 +89,7 @@ class Channel:
     def get_state(self, **_):
         return grpc.ChannelConnectivity.READY
 
-    async def close(self, grace=None):
+    async def close(self):
         for call in self._calls:
             call.cancel()
 

@@ -6,7 +6,8 @@
 
 The client makes no scheduling decisions and caches no results. `Client` inherits its methods from these files:
 
-- `connections`: opens, replaces and closes the connections.
+- `connections`: opens and closes the client. It has a route to its target, and one to the leader after a redirect.
+- `routes`: replaces a connection that seems bad.
 - `transport`: deadlines, retries, and following a redirect to the leader.
 - `placement`, `groups`, `queue`, `inspection`: the methods for the RPCs, in one file for each gRPC service.
 - `holding`: `hold` and `hold_group`, which keep a reservation during an `async with` block.

@@ -68,7 +68,7 @@ async def test_a_write_that_meets_the_end_of_its_stream_is_repeated(tmp_path):
         call = asyncio.create_task(client.plan(RUN))
         await rig.service.entered.wait()
         # This is what grpc.aio does when the failure of a write arrives before the status of the stream.
-        client._connection._pipe._stream._grpc_call._cython_call.set_internal_error("the write has failed")
+        client._to_target.connection._pipe._stream._grpc_call._cython_call.set_internal_error("the write has failed")
         await rig.server.stop(0)
         async with serving(address):
             await call

@@ -6,8 +6,12 @@ from itertools import chain, repeat
 import pytest
 
 import berth
-from berth.client import connections, transport
+from berth.client import routes, transport
+from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.requests import ExistingItem
+from berth_server.api.results import PoppedItem
 from berth_server.config.addresses import TcpAddress
+from testkit.cluster.berth import until
 from testkit.rpc.errors import not_leader
 from testkit.rpc.replicas import name_server, service, unreachable
 from testkit.rpc.rig import ANY_PORT, serving
@@ -21,7 +25,7 @@ CLIENTS = [berth.Client, berth.StreamClient]
 def short_pauses(monkeypatch):
     monkeypatch.setattr(transport, "_RETRY_PAUSE_SECONDS", 0.01)
     monkeypatch.setattr(transport, "_CONNECT_SECONDS", 0.01)
-    monkeypatch.setattr(connections, "_FAILED_CHANNEL_SECONDS", 0.05)
+    monkeypatch.setattr(routes, "SPARE_INTERVAL_SECONDS", 0.05)
 
 
 @pytest.mark.parametrize("policy", ["pick_first", "round_robin"])
@@ -51,7 +55,7 @@ async def test_the_first_call_after_the_name_is_back_succeeds():
         with pytest.raises(berth.errors.UnavailableError):
             await client.score("a")
         names.hosts = ["127.0.0.1"]
-        await asyncio.sleep(2 * connections._FAILED_CHANNEL_SECONDS)
+        await asyncio.sleep(2 * routes.SPARE_INTERVAL_SECONDS)
         await client.score("a")
 
 
@@ -78,3 +82,41 @@ async def test_a_caller_that_reaches_only_the_service_finds_the_leader(tmp_path,
         for _ in range(5):
             await client.score("a")
         assert len(leader.service.asked) == 5
+
+
+@pytest.mark.parametrize("reason", [Reason.NO_LEADER, Reason.ACCESS_UNKNOWN])
+@pytest.mark.parametrize("kind", CLIENTS)
+async def test_a_caller_leaves_a_standby_that_is_cut_off(kind, reason):
+    async with (
+        serving(ANY_PORT) as standby,
+        serving(ANY_PORT) as leader,
+        service(chain(repeat(standby.server.addresses[0], 3), repeat(leader.server.addresses[0]))) as target,
+        kind(target, deadline=20, options=NO_RETRIES) as client,
+    ):
+        standby.service.failure = PlacementError(reason, "wait.")
+        await client.release("r")
+        assert len(leader.service.asked) == 1
+
+
+@pytest.mark.parametrize(("lease", "want_requeued"), [(0, False), (30, False), (0.01, True)])
+async def test_a_driver_keeps_what_it_has_popped_through_a_switch(lease, want_requeued):
+    """The server requeues what was popped on a stream as soon as that stream ends."""
+    async with (
+        serving(ANY_PORT) as first,
+        serving(ANY_PORT) as second,
+        service(chain([first.server.addresses[0]], repeat(second.server.addresses[0]))) as target,
+        berth.StreamClient(target, deadline=20, options=NO_RETRIES) as client,
+    ):
+        first.service.popped = [PoppedItem("attempt", ExistingItem("Run", "default", "train", "train"), 1, 10**9)]
+        await client.pop(lease=lease)
+        first.service.failure = PlacementError(Reason.ACCESS_UNKNOWN, "wait.")
+        await client.release("r")
+
+        def is_requeued():
+            return ("abandoned", "attempt") in first.service.asked
+
+        if want_requeued:
+            await until(is_requeued, "the old stream ends")
+        else:
+            await asyncio.sleep(5 * routes.SPARE_INTERVAL_SECONDS)
+            assert not is_requeued()

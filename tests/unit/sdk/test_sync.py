@@ -1,7 +1,9 @@
 """Behavior specific to SyncClient: opening, closing, iterating over lists, and parity with Client."""
 
 import asyncio
+import copy
 import inspect
+import pickle
 import threading
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
@@ -74,6 +76,19 @@ async def test_leaves_no_thread(rig: Rig) -> None:
 
     await asyncio.to_thread(use)
     assert "berth client" not in {each.name for each in threading.enumerate()}
+
+
+def pickled(client):
+    return pickle.loads(pickle.dumps(client))  # noqa: S301 - the test's own bytes
+
+
+@pytest.mark.parametrize("duplicate", [copy.deepcopy, pickled])
+async def test_a_client_that_was_never_opened_can_be_sent_to_a_worker(rig: Rig, duplicate) -> None:
+    def use() -> str:
+        with duplicate(berth.SyncClient(str(rig.server.addresses[0]))) as client, client:
+            return client.score("train").chosen.name
+
+    assert await asyncio.to_thread(use) == "py-1"
 
 
 async def test_closing_ends_calls_of_other_threads(rig: Rig) -> None:

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import berth
-from berth.client import connections, grants, groups, holding, placement, renewing, transport, uids
+from berth.client import connections, grants, groups, holding, placement, renewing, routes, transport, uids
 from testkit.fakes.scripted_server import ScriptedServer
 from testkit.hold_faults.virtual_time import LoopClock, VirtualLoop
 
@@ -18,7 +18,7 @@ def pytest_asyncio_loop_factories():
 async def server(monkeypatch):
     scripted = ScriptedServer()
     monkeypatch.setattr(connections, "open_channel", scripted.open_channel)
-    for module in (connections, grants, groups, holding, placement, renewing, transport, uids):
+    for module in (connections, grants, groups, holding, placement, renewing, routes, transport, uids):
         monkeypatch.setattr(module, "time", LoopClock(asyncio.get_running_loop()))
     return scripted
 

@@ -149,9 +149,9 @@ async def test_the_channel_to_the_leader_is_reused_until_another_leads(server, c
     for _ in range(3):
         await client.score(POD)
     assert [call.target for call in server.calls] == ["berth:1", "a:1"] * 2 + ["berth:1", "b:1"] * 2
-    assert [channel.closed_with for channel in server.channels] == [None, {"grace": 10}, None]
+    assert [channel.is_closed for channel in server.channels] == [False, True, False]
     await client.close()
-    assert [channel.closed_with for channel in server.channels] == [{}, {"grace": 10}, {}]
+    assert all(channel.is_closed for channel in server.channels)
 
 
 @pytest.mark.parametrize(
@@ -213,7 +213,7 @@ async def test_a_leader_that_stays_out_of_reach_is_named(server, state, answer, 
     assert (raised.value.metadata, raised.value.passing) == ({"leader_address": "leader:1"}, True)
     assert now() <= deadline
     assert 1 < len(channels_to(server, "berth:1")) < 40
-    assert all(channel.closed_with is not None for channel in server.channels)
+    assert all(channel.is_closed for channel in server.channels)
 
 
 async def test_concurrent_calls_search_together(server, client):
@@ -228,14 +228,6 @@ async def test_a_slow_leader_is_not_called_unreachable(server, client):
     with pytest.raises(errors.DeadlineExceededError):
         await client.score(POD)
     assert len(channels_to(server, "berth:1")) == 1
-
-
-async def test_a_channel_that_cannot_connect_is_replaced_once_a_second(server, client):
-    """The new channel looks the name up at once, however long it has been absent."""
-    server.states["berth:1"] = grpc.ChannelConnectivity.TRANSIENT_FAILURE
-    server.on("Score", BROKEN)
-    await asyncio.gather(*(client.score(POD) for _ in range(5)), return_exceptions=True)
-    assert len(server.channels) == 9
 
 
 # --- a bind whose reservation has ended -------------------------------------------------------------------------------
