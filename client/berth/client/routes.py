@@ -176,7 +176,7 @@ class SideConnections:
 
     def close_when_unused(self, connection: Connection) -> None:
         """Close a connection in the background, however long its calls and streams last."""
-        self.look_after(connection, _close_when_unused(connection))
+        _ = self.look_after(connection, _close_when_unused(connection))
 
     def take_all(self) -> list[Connection]:
         """End the work in the background, and return the connections that the caller must now close."""
