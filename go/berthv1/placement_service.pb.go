@@ -226,7 +226,10 @@ type FilterRequest struct {
 	// The attempt of QueueService.Pop that this call belongs to, if any. If the item cannot be placed, Filter then does
 	// what Plan does: it records why, settles a cancelled or invalid item, and may preempt. Go on to Score and Reserve
 	// only if `diagnosis.feasible` is not 0. The call needs the leader, a driver's rights and the item's uid.
-	AttemptId     string `protobuf:"bytes,7,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
+	AttemptId string `protobuf:"bytes,7,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
+	// Leave out `rows`, and the nearest misses and caveats of `diagnosis`, which cost more than its counts. A server
+	// before 0.10 ignores this.
+	CountsOnly    bool `protobuf:"varint,8,opt,name=counts_only,json=countsOnly,proto3" json:"counts_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -308,6 +311,13 @@ func (x *FilterRequest) GetAttemptId() string {
 		return x.AttemptId
 	}
 	return ""
+}
+
+func (x *FilterRequest) GetCountsOnly() bool {
+	if x != nil {
+		return x.CountsOnly
+	}
+	return false
 }
 
 // The filters' result for one candidate.
@@ -516,7 +526,10 @@ type ScoreRequest struct {
 	// item fits, and `diagnosis` has only its caveats.
 	Brief bool `protobuf:"varint,5,opt,name=brief,proto3" json:"brief,omitempty"`
 	// Let each score say in words what it measured.
-	Details       bool `protobuf:"varint,6,opt,name=details,proto3" json:"details,omitempty"`
+	Details bool `protobuf:"varint,6,opt,name=details,proto3" json:"details,omitempty"`
+	// Leave out the ranking, which costs more than the choice. `rows` and `chosen_because` are empty, and `diagnosis` has
+	// no nearest misses or caveats. A server before 0.10 ignores this.
+	ChosenOnly    bool `protobuf:"varint,7,opt,name=chosen_only,json=chosenOnly,proto3" json:"chosen_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -589,6 +602,13 @@ func (x *ScoreRequest) GetBrief() bool {
 func (x *ScoreRequest) GetDetails() bool {
 	if x != nil {
 		return x.Details
+	}
+	return false
+}
+
+func (x *ScoreRequest) GetChosenOnly() bool {
+	if x != nil {
+		return x.ChosenOnly
 	}
 	return false
 }
@@ -2853,7 +2873,7 @@ var File_berth_v1_placement_service_proto protoreflect.FileDescriptor
 
 const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\n" +
-	" berth/v1/placement_service.proto\x12\bberth.v1\x1a\x18berth/v1/resources.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf0\x01\n" +
+	" berth/v1/placement_service.proto\x12\bberth.v1\x1a\x18berth/v1/resources.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x91\x02\n" +
 	"\rFilterRequest\x12\"\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemR\x04item\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\x12\x1f\n" +
@@ -2864,7 +2884,9 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"page_token\x18\x05 \x01(\tR\tpageToken\x12\x14\n" +
 	"\x05brief\x18\x06 \x01(\bR\x05brief\x12\x1d\n" +
 	"\n" +
-	"attempt_id\x18\a \x01(\tR\tattemptId\"\x92\x01\n" +
+	"attempt_id\x18\a \x01(\tR\tattemptId\x12\x1f\n" +
+	"\vcounts_only\x18\b \x01(\bR\n" +
+	"countsOnly\"\x92\x01\n" +
 	"\tFilterRow\x124\n" +
 	"\tcandidate\x18\x01 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12\x1a\n" +
 	"\bfeasible\x18\x02 \x01(\bR\bfeasible\x123\n" +
@@ -2883,7 +2905,7 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\x05brief\x18\t \x03(\tR\x05brief\x12\x1d\n" +
 	"\n" +
 	"attempt_id\x18\n" +
-	" \x01(\tR\tattemptId\"\xc3\x01\n" +
+	" \x01(\tR\tattemptId\"\xe4\x01\n" +
 	"\fScoreRequest\x12\"\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemR\x04item\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\x12\x14\n" +
@@ -2892,7 +2914,9 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"candidates\x18\x04 \x03(\tR\n" +
 	"candidates\x12\x14\n" +
 	"\x05brief\x18\x05 \x01(\bR\x05brief\x12\x18\n" +
-	"\adetails\x18\x06 \x01(\bR\adetails\"\xc7\x04\n" +
+	"\adetails\x18\x06 \x01(\bR\adetails\x12\x1f\n" +
+	"\vchosen_only\x18\a \x01(\bR\n" +
+	"chosenOnly\"\xc7\x04\n" +
 	"\rScoreResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\"\n" +
 	"\x04pool\x18\x02 \x01(\v2\x0e.berth.v1.PoolR\x04pool\x121\n" +

@@ -651,7 +651,7 @@ type DriveCall_Filter struct {
 }
 
 type DriveCall_Score struct {
-	// A call of Score.
+	// A call of Score. If its item has a uid, and an open attempt on this stream, it does not wait behind other reads.
 	Score *ScoreRequest `protobuf:"bytes,6,opt,name=score,proto3,oneof"`
 }
 
@@ -672,7 +672,9 @@ type DriveCall_Release struct {
 }
 
 type DriveCall_Bind struct {
-	// A call of Bind.
+	// A call of Bind. To save a round trip, send it right after the Reserve of an attempt that was popped on this
+	// stream, with the `attempt_id` and no `reservation_id`. It binds what that Reserve returns. It fails with
+	// INVALID_FIELD if the Reserve has failed, or if the server is older than 0.10.
 	Bind *BindRequest `protobuf:"bytes,10,opt,name=bind,proto3,oneof"`
 }
 

@@ -129,6 +129,7 @@ class FilterRequest(_message.Message):
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     BRIEF_FIELD_NUMBER: _builtins.int
     ATTEMPT_ID_FIELD_NUMBER: _builtins.int
+    COUNTS_ONLY_FIELD_NUMBER: _builtins.int
     all_plugins: _builtins.bool
     """Run every filter on every candidate instead of stopping at the first rejection."""
     page_size: _builtins.int
@@ -143,6 +144,10 @@ class FilterRequest(_message.Message):
     """The attempt of QueueService.Pop that this call belongs to, if any. If the item cannot be placed, Filter then does
     what Plan does: it records why, settles a cancelled or invalid item, and may preempt. Go on to Score and Reserve
     only if `diagnosis.feasible` is not 0. The call needs the leader, a driver's rights and the item's uid.
+    """
+    counts_only: _builtins.bool
+    """Leave out `rows`, and the nearest misses and caveats of `diagnosis`, which cost more than its counts. A server
+    before 0.10 ignores this.
     """
     @_builtins.property
     def item(self) -> _resources_pb2.Item:
@@ -162,10 +167,11 @@ class FilterRequest(_message.Message):
         page_token: _builtins.str = ...,
         brief: _builtins.bool = ...,
         attempt_id: _builtins.str = ...,
+        counts_only: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["item", b"item", "read", b"read"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_plugins", b"all_plugins", "attempt_id", b"attempt_id", "brief", b"brief", "item", b"item", "page_size", b"page_size", "page_token", b"page_token", "read", b"read"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_plugins", b"all_plugins", "attempt_id", b"attempt_id", "brief", b"brief", "counts_only", b"counts_only", "item", b"item", "page_size", b"page_size", "page_token", b"page_token", "read", b"read"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -289,6 +295,7 @@ class ScoreRequest(_message.Message):
     CANDIDATES_FIELD_NUMBER: _builtins.int
     BRIEF_FIELD_NUMBER: _builtins.int
     DETAILS_FIELD_NUMBER: _builtins.int
+    CHOSEN_ONLY_FIELD_NUMBER: _builtins.int
     limit: _builtins.int
     """The most rows to return. Defaults to 10; at most 1000."""
     brief: _builtins.bool
@@ -297,6 +304,10 @@ class ScoreRequest(_message.Message):
     """
     details: _builtins.bool
     """Let each score say in words what it measured."""
+    chosen_only: _builtins.bool
+    """Leave out the ranking, which costs more than the choice. `rows` and `chosen_because` are empty, and `diagnosis` has
+    no nearest misses or caveats. A server before 0.10 ignores this.
+    """
     @_builtins.property
     def item(self) -> _resources_pb2.Item:
         """A Run or Pod of the cluster, or a manifest."""
@@ -318,10 +329,11 @@ class ScoreRequest(_message.Message):
         candidates: _abc.Iterable[_builtins.str] | None = ...,
         brief: _builtins.bool = ...,
         details: _builtins.bool = ...,
+        chosen_only: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["item", b"item", "read", b"read"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "candidates", b"candidates", "details", b"details", "item", b"item", "limit", b"limit", "read", b"read"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "candidates", b"candidates", "chosen_only", b"chosen_only", "details", b"details", "item", b"item", "limit", b"limit", "read", b"read"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -319,7 +319,7 @@ class DriveCall(_message.Message):
 
     @_builtins.property
     def score(self) -> _placement_service_pb2.ScoreRequest:
-        """A call of Score."""
+        """A call of Score. If its item has a uid, and an open attempt on this stream, it does not wait behind other reads."""
 
     @_builtins.property
     def plan(self) -> _placement_service_pb2.PlanRequest:
@@ -337,7 +337,10 @@ class DriveCall(_message.Message):
 
     @_builtins.property
     def bind(self) -> _placement_service_pb2.BindRequest:
-        """A call of Bind."""
+        """A call of Bind. To save a round trip, send it right after the Reserve of an attempt that was popped on this
+        stream, with the `attempt_id` and no `reservation_id`. It binds what that Reserve returns. It fails with
+        INVALID_FIELD if the Reserve has failed, or if the server is older than 0.10.
+        """
 
     def __init__(
         self,

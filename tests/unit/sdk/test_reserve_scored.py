@@ -126,3 +126,30 @@ class TestTwoNames:
             with pytest.raises(berth.errors.NotFoundError) as raised:
                 await call(client, "ns/a", "gone")
         assert raised.value.reason == "UNKNOWN_CANDIDATE"
+
+
+@pytest.mark.parametrize("brief", [False, True], ids=["full", "brief"])
+@pytest.mark.parametrize("named", [[], ["a", "c", "absent"], ["absent"]], ids=["all", "named", "unknown"])
+@pytest.mark.parametrize(
+    "shape",
+    [
+        pytest.param({}, id="fits"),
+        pytest.param({"mode": {"session": {}}}, id="a rule overrides the scores"),
+        pytest.param({"requests": {"gpu": 1}}, id="fits nowhere"),
+        pytest.param({"requests": {"gpu": -1}}, id="invalid"),
+    ],
+)
+async def test_short_answers_have_the_same_counts_and_choice(shape, named, brief):
+    harness = await Harness(*map(runtime_pod, "abc"), workspace(bound="a"), run("r", **shape)).start()
+    async with connected(harness) as client:
+        filtered = [await client.filter("ns/r", brief=brief, counts_only=is_short) for is_short in (False, True)]
+        scored = [
+            await client.score("ns/r", candidates=named, brief=brief, chosen_only=is_short)
+            for is_short in (False, True)
+        ]
+    for whole, short in (filtered, scored):
+        assert not short.rows
+        assert (short.verdict, short.item) == (whole.verdict, whole.item)
+        assert short.diagnosis.feasible == whole.diagnosis.feasible
+    assert scored[1].chosen == scored[0].chosen
+    assert scored[1].unknown_candidates == scored[0].unknown_candidates
