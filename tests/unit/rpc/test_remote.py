@@ -154,7 +154,7 @@ async def test_a_server_that_is_away_is_waited_for(monkeypatch: pytest.MonkeyPat
             monkeypatch.setattr("berth_server.rpc.remote.asyncio.sleep", sleep)
             popped = await RemotePlacing(client, harness.clock, log, lease=LEASE).pop(max_items=1, wait=0)
     assert [each.item.name for each in popped] == ["a"]
-    assert pauses == [1.0, 2.0, 5.0]
+    assert pauses == [0.5] * 3
     assert [event for event, _ in log.lines] == ["cannot pop from the server; retrying", "the server answers again"]
 
 
@@ -238,7 +238,7 @@ async def test_a_driver_without_a_server_keeps_logging_errors(failures, want_err
             clock.advance(10)
             raise berth.BerthError(grpc.StatusCode.UNAVAILABLE, "bad certificate")
 
-    monkeypatch.setattr("berth_server.rpc.remote._RETRY_PAUSES", (0,))
+    monkeypatch.setattr("berth_server.rpc.remote._RETRY_SECONDS", 0)
     await RemotePlacing(Unreachable(), clock, log, lease=LEASE).pop(max_items=1, wait=20)
     assert [values for _, values in errors.lines] == [{"reason": "bad certificate"}] * want_errors
     assert log.lines[-1] == ("the server answers again", {})
