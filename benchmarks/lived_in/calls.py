@@ -8,12 +8,12 @@ from statistics import median, quantiles
 from typing import Any, Final, NamedTuple
 
 import grpc.aio
-import trustme
 
 import berth
 from benchmarks.lived_in.holds import left_to_callers, ref_of
 from benchmarks.lived_in.track import PATIENCE_SECONDS, Track, started
 from benchmarks.peers import schedulers
+from benchmarks.support.credentials import new_credentials
 from testkit.builders import Json
 from testkit.cluster.processes import Cluster
 from testkit.e2e.process import process
@@ -129,20 +129,6 @@ async def _connected(cluster: Cluster, world: LivedIn, setup: str) -> AsyncItera
 
 
 def _secured(cluster: Cluster) -> tuple[list[str], grpc.ChannelCredentials]:
-    """Return the flags for TLS, and the credentials of a new ServiceAccount that may do everything."""
-    accounts, named = "/api/v1/namespaces/default/serviceaccounts", {"metadata": {"generateName": "caller-"}}
-    name = cluster.call("POST", accounts, named)["metadata"]["name"]
-    binding = {
-        "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"},
-        "subjects": [{"kind": "ServiceAccount", "name": name, "namespace": "default"}],
-    }
-    cluster.call("POST", "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", named | binding)
-    granted = cluster.call("POST", f"{accounts}/{name}/token", {"spec": {"audiences": ["berth"]}})
-    authority = trustme.CA()
-    issued = authority.issue_cert("localhost", "127.0.0.1")
-    ca, certificate, key, token = (cluster.folder / f"berth.{end}" for end in ("ca", "crt", "key", "token"))
-    ca.write_bytes(authority.cert_pem.bytes())
-    certificate.write_bytes(issued.cert_chain_pems[0].bytes())
-    key.write_bytes(issued.private_key_pem.bytes())
-    token.write_text(granted["status"]["token"])
-    return [f"--tls-cert-file={certificate}", f"--tls-key-file={key}"], berth.tls_credentials(ca, token_file=token)
+    """Return the server's flags for TLS, and the credentials of its caller."""
+    files = new_credentials(cluster)
+    return files.server_flags, berth.tls_credentials(files.ca_file, token_file=files.token_file)

@@ -46,9 +46,22 @@ def _race(ours: Sequence[Mapping[str, float]], theirs: Sequence[Mapping[str, flo
     return race
 
 
-def _runs(case: str, rounds: int = 1, contenders: Sequence[str] = (runs.BERTH, runs.LEAST)) -> Race:
-    turns = [[{case: runs.measure(case, who)} for who in contenders] for _ in range(rounds)]
+def _runs(case: str, rounds: int = 1) -> Race:
+    turns = [[{case: runs.measure(case, who)} for who in (runs.BERTH, runs.LEAST)] for _ in range(rounds)]
     return _race(*zip(*turns, strict=True))
+
+
+def _separate_driver(case: str, driver: str) -> Race:
+    """Race a separate driver against the built-in one. The round trips have no peer."""
+    separate = []
+    built_in = []
+    round_trips = []
+    for _ in range(_ROUNDS):
+        figures = runs.figures_of(case, driver)
+        separate.append({case: figures[0].value})
+        round_trips += [figure.value for figure in figures if figure.name == runs.ROUND_TRIPS]
+        built_in.append({case: runs.measure(case, runs.BERTH)})
+    return _race(separate, built_in) | {runs.ROUND_TRIPS: [median(round_trips)]}
 
 
 def _varied_pods() -> Race:
@@ -86,7 +99,8 @@ def _waiting_gangs() -> Race:
 MEASUREMENTS: Final[Mapping[str, Callable[[], Any]]] = {
     **{case: partial(_runs, case) for case in runs.CASES},
     "stream": partial(_runs, runs.STREAM, runs.STREAM_ROUNDS),
-    "drivers": partial(_runs, "one-pool", contenders=tuple(runs.DRIVER_FLAGS)),
+    **{f"four-calls-{case}": partial(_separate_driver, case, runs.FOUR_CALLS) for case in (*runs.CASES, runs.STREAM)},
+    "driver-with-plan": partial(_separate_driver, "one-pool", runs.WITH_PLAN),
     "varied-pods": _varied_pods,
     **{key: partial(_uniform_pods, key) for key in ("daemons", "preempt", "extender")},
     "calls": _calls,

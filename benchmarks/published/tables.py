@@ -6,7 +6,7 @@ from math import floor, log10
 from typing import Any, Final, NamedTuple
 
 from benchmarks.lived_in import full_size, headline
-from benchmarks.real_cluster import sizing
+from benchmarks.real_cluster import runs, sizing
 
 Results = Mapping[str, Any]
 
@@ -30,6 +30,10 @@ _RUNS: Final = (
     _Row("with affinity, in groups of five", "affinity"),
     _Row("when only a tenth fit at a time, and each ends at once", "a-tenth-fits"),
     _Row("median wait in a stream of 25 Runs a second, ms", "stream", more_is_better=False, unit=1000),
+)
+_DRIVERS: Final = (
+    *(row._replace(measurement=f"four-calls-{row.measurement}", figure=row.measurement) for row in _RUNS),
+    _Row("Runs a second in one pool, with Plan in place of the first three calls", "driver-with-plan", "one-pool"),
 )
 _PODS: Final = (
     _Row("1,000 Nodes: varied Pods bound per second", "varied-pods", headline.RATE),
@@ -56,18 +60,22 @@ def filled(page: str, results: Results) -> str:
 
 
 def _race(heading: str, peer: str, rows: Sequence[_Row], results: Results) -> Iterator[str]:
-    cells = []
-    for row in rows:
-        ours, theirs, ratio = results[row.measurement][row.figure or row.measurement]
-        lead = ratio if row.more_is_better else 1 / ratio
-        cells.append((row.title, _rounded(ours * row.unit), _rounded(theirs * row.unit), _rounded(lead, digits=2)))
-    return _table((heading, "Berth", peer, "Berth's lead"), cells)
+    return _table((heading, "Berth", peer, "Berth's lead"), (_cells(row, results) for row in rows))
+
+
+def _cells(row: _Row, results: Results) -> Sequence[str]:
+    ours, theirs, ratio = results[row.measurement][row.figure or row.measurement]
+    lead = ratio if row.more_is_better else 1 / ratio
+    return row.title, _rounded(ours * row.unit), _rounded(theirs * row.unit), _rounded(lead, digits=2)
 
 
 def _drivers(results: Results) -> Iterator[str]:
-    with_plan, with_four_calls, _ratio = results["drivers"]["one-pool"]
-    rows = [("Plan and Bind", _rounded(with_plan)), ("Filter, Score, Reserve and Bind", _rounded(with_four_calls))]
-    return _table(("the separate driver calls", "Runs a second"), rows)
+    rows = []
+    for row in _DRIVERS:
+        round_trips = results[row.measurement][runs.ROUND_TRIPS][0]
+        rows.append((*_cells(row, results), _rounded(round_trips, digits=2)))
+    heads = ("2,000 Runs on 100 Runtime Pods", "separate driver", "built-in driver", "relative speed", "round trips")
+    return _table(heads, rows)
 
 
 def _extender(results: Results) -> Iterator[str]:

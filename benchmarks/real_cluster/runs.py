@@ -3,8 +3,8 @@
 Each scheduler is a process with its defaults, and gets a new API server. The Runs of a burst exist before the scheduler
 starts, and one watch times them from the first assignment to the last. All Runtime Pods send heartbeats.
 
-In the case `stream`, Runs arrive at random, and their waits are compared. The case `four-calls` compares the separate
-driver with and without `--four-calls`, on the burst of `one-pool`.
+In the case `stream`, Runs arrive at random, and their waits are compared. Berth runs each case twice: with its built-in
+driver, and with the separate driver that makes the four calls, as the chart installs it.
 """
 
 import argparse
@@ -21,6 +21,7 @@ from statistics import median
 from typing import Final
 
 from benchmarks.peers import schedulers
+from benchmarks.real_cluster import separate_driver
 from benchmarks.real_cluster.live import on_api_server
 from benchmarks.support.measure import Figure
 from berth_server.kinds.run.objects import Run
@@ -30,8 +31,6 @@ from testkit.cluster.kruntimes import add_pod, beating, in_parallel, run_manifes
 from testkit.cluster.observer import changes
 from testkit.cluster.processes import Cluster
 from testkit.cluster.rate import AT_ONCE, PODS, RUNS, assign
-from testkit.e2e.process import COMMAND
-from testkit.programs.ports import free_port
 
 BARE: Final = "bare loop"
 """This program itself, which writes the assignments without watching anything."""
@@ -52,10 +51,14 @@ STREAM_WARM_UP: Final = 200
 """The first Runs of a stream, which do not count."""
 STREAM_GOAL: Final = 1.7
 """Berth's longest median wait in a stream, as a multiple of the least scheduler's."""
-FOUR_CALLS: Final = "four-calls"
-DRIVER_FLAGS: Final = {"separate driver": (), "separate driver with four calls": ("--four-calls",)}
+FOUR_CALLS: Final = "separate driver with four calls"
+WITH_PLAN: Final = "separate driver with Plan"
+DRIVER_FLAGS: Final = {FOUR_CALLS: ("--four-calls",), WITH_PLAN: ()}
 FOUR_CALLS_GOAL: Final = 0.5
-"""The least rate with `--four-calls`, as a multiple of the rate without."""
+"""The least rate with the four calls in each burst, as a multiple of the built-in driver's."""
+FOUR_CALLS_STREAM_LIMIT: Final = 2.5
+"""The longest median wait with the four calls in a stream, as a multiple of the built-in driver's."""
+ROUND_TRIPS: Final = "round trips"
 
 
 @dataclass(frozen=True)
@@ -143,6 +146,8 @@ async def _race(case: Case, who: str, cluster: Cluster) -> list[Figure]:
                 if who == BARE:
                     await in_parallel((assign(api, run) for run in runs), AT_ONCE)
                 figures = [await _rate(seen, must_finish=who in (BERTH, *DRIVER_FLAGS))]
+                if who in DRIVER_FLAGS:
+                    figures.append(await _round_trips(cluster, pids, RUNS))
                 if pids:
                     mebibytes = schedulers.peak_bytes(pids) / 2**20
                     figures.append(Figure("memory", mebibytes, f"{mebibytes:.0f} MiB"))
@@ -167,7 +172,7 @@ async def _stream(who: str, cluster: Cluster) -> list[Figure]:
             seen = Assignments(api, RUNS, tasks, ends_runs=True)
             following = tasks.create_task(seen.follow(cluster, cluster.revision()))
             with ExitStack() as stack:
-                _start(who, cluster, stack)
+                pids = _start(who, cluster, stack)
                 await create("first")
                 await seen.reach(1)
                 draw = Random(1)
@@ -177,10 +182,11 @@ async def _stream(who: str, cluster: Cluster) -> list[Figure]:
                     await asyncio.sleep(due - time.monotonic())
                     tasks.create_task(create(f"r{number}"))
                 await seen.reach(STREAM_RUNS)
+                of_driver = [await _round_trips(cluster, pids, STREAM_RUNS)] if who in DRIVER_FLAGS else []
             following.cancel()
     waits = [seen.times[name] - at for name, at in created_at.items()]
     wait = median(waits[STREAM_WARM_UP:])
-    return [Figure("wait", wait, f"the median Run waits {1000 * wait:.1f} ms")]
+    return [Figure("wait", wait, f"the median Run waits {1000 * wait:.1f} ms"), *of_driver]
 
 
 def _start(who: str, cluster: Cluster, stack: ExitStack) -> Sequence[int]:
@@ -189,11 +195,7 @@ def _start(who: str, cluster: Cluster, stack: ExitStack) -> Sequence[int]:
     if who == BERTH:
         return stack.enter_context(schedulers.berth(cluster, {"kinds": {}, "groups": {}}))
     if who in DRIVER_FLAGS:
-        address = f"127.0.0.1:{free_port()}"
-        server = schedulers.berth(cluster, {"kinds": {}, "groups": {}}, "--driver=off", listen=address)
-        command = [COMMAND, "drive", f"--target={address}", *DRIVER_FLAGS[who]]
-        driver = schedulers.running(command, cluster.folder / "driver.log")
-        return [*stack.enter_context(server), stack.enter_context(driver)]
+        return stack.enter_context(separate_driver.running(cluster, *DRIVER_FLAGS[who]))
     if who == LEAST:
         command = [sys.executable, "-m", "benchmarks.real_cluster.least_scheduler", str(cluster.kubeconfig())]
         return [stack.enter_context(schedulers.running(command, cluster.folder / "least.log"))]
@@ -211,6 +213,12 @@ async def _rate(seen: Assignments, *, must_finish: bool) -> Figure:
     return Figure("rate", rate, f"{count} Runs, {rate:.0f}/s")
 
 
+async def _round_trips(cluster: Cluster, pids: Sequence[int], runs: int) -> Figure:
+    _server, driver = pids
+    for_each_run = await separate_driver.round_trips(cluster, driver) / runs
+    return Figure(ROUND_TRIPS, for_each_run, f"{for_each_run:.2f} round trips in sequence for each Run")
+
+
 async def _single_wait(api: Api, namespace: str, seen: Assignments) -> Figure:
     """Time single Runs after the burst, each from the start of its POST."""
     waits = []
@@ -225,14 +233,19 @@ async def _single_wait(api: Api, namespace: str, seen: Assignments) -> Figure:
 
 def measure(name: str, who: str) -> float:
     """Print the figures of one race, and return its rate, or for a stream its median wait."""
+    return figures_of(name, who)[0].value
+
+
+def figures_of(name: str, who: str) -> list[Figure]:
+    """Print and return the figures of one race. The first is the one that `measure` returns."""
     figures = on_api_server(partial(_stream, who) if name == STREAM else partial(_race, CASES[name], who))
     print(f"{name}, {who}: {', '.join(figure.text for figure in figures)}", flush=True)
-    return figures[0].value
+    return figures
 
 
 def main() -> int:
     """Return 1 if Berth misses a goal."""
-    names = [*CASES, STREAM, FOUR_CALLS]
+    names = [*CASES, STREAM]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("cases", nargs="*", help=f"some of {', '.join(names)}")
     parser.add_argument("--kruntimes", metavar="PROGRAM", help="also race this scheduler of kruntimes")
@@ -244,34 +257,38 @@ def main() -> int:
     bursts = [name for name in chosen if name in CASES]
     are_bursts_fast = not bursts or _race_bursts(bursts, arguments.kruntimes)
     is_stream_fast = STREAM not in chosen or _race_stream()
-    are_four_calls_fast = FOUR_CALLS not in chosen or _race_drivers()
-    return int(not (are_bursts_fast and is_stream_fast and are_four_calls_fast))
-
-
-def _race_drivers() -> bool:
-    with_plan, with_four_calls = (measure("one-pool", who) for who in DRIVER_FLAGS)
-    ratio = with_four_calls / with_plan
-    print(f"  The four calls are {ratio:.2f} times as fast as Plan, and the goal is {FOUR_CALLS_GOAL}")
-    return ratio >= FOUR_CALLS_GOAL
+    return int(not (are_bursts_fast and is_stream_fast))
 
 
 def _race_stream() -> bool:
-    ratio = median(measure(STREAM, BERTH) / measure(STREAM, LEAST) for _ in range(STREAM_ROUNDS))
-    print(f"  A Run waits {ratio:.2f} times as long under Berth, and the limit is {STREAM_GOAL}")
-    return ratio <= STREAM_GOAL
+    rounds = [{who: measure(STREAM, who) for who in (LEAST, BERTH, FOUR_CALLS)} for _ in range(STREAM_ROUNDS)]
+    built_in = median(waits[BERTH] / waits[LEAST] for waits in rounds)
+    print(f"  A Run waits {built_in:.2f} times as long under Berth, and the limit is {STREAM_GOAL}")
+    four_calls = median(waits[FOUR_CALLS] / waits[BERTH] for waits in rounds)
+    print(
+        f"  It waits {four_calls:.2f} times as long again with four calls, and the limit is {FOUR_CALLS_STREAM_LIMIT}"
+    )
+    return built_in <= STREAM_GOAL and four_calls <= FOUR_CALLS_STREAM_LIMIT
 
 
 def _race_bursts(names: Sequence[str], kruntimes: str | None) -> bool:
     bare_rate = measure("one-pool", BARE)
-    ratios = {}
+    are_goals_met = True
     for name in names:
         rate = measure(name, BERTH)
-        ratios[name] = rate / bare_rate
-        print(f"  Berth is {ratios[name]:.2f} times as fast as the bare loop")
+        print(f"  Berth is {rate / bare_rate:.2f} times as fast as the bare loop")
         print(f"  Berth is {rate / measure(name, LEAST):.2f} times as fast as the least scheduler")
+        four_calls_rate = measure(name, FOUR_CALLS)
+        print(f"  The four calls keep {four_calls_rate / rate:.2f} of that rate, and the goal is {FOUR_CALLS_GOAL}")
         if kruntimes:
-            print(f"  Berth is {rate / measure(name, kruntimes):.1f} times as fast as kruntimes")
-    return ratios.get("one-pool", GOAL) >= GOAL
+            peer_rate = measure(name, kruntimes)
+            print(f"  Berth is {rate / peer_rate:.1f} times as fast as kruntimes")
+            print(f"  With four calls, it is {four_calls_rate / peer_rate:.1f} times as fast")
+
+        are_goals_met &= four_calls_rate >= FOUR_CALLS_GOAL * rate
+        if name == "one-pool":
+            are_goals_met &= rate >= GOAL * bare_rate
+    return are_goals_met
 
 
 if __name__ == "__main__":
