@@ -89,11 +89,41 @@ async def test_the_commands_for_kruntimes(bare_cluster_of, tmp_path):
     find_account, allow_account = commands_of("ask-from-a-pod.md")
 
     assert (await terminal.output(find_account)).split() == ["data", "kruntimes-runtimed"]
-    install_scaler = commands_of("scale-a-runtime.md")[-3:]  # test_runtime_scaler.py runs the others
-    scaling = *commands_of("change-a-runtime.md"), *install_scaler
+    # test_runtime_scaler.py runs the other commands of these two pages.
+    install_scaler = commands_of("scale-a-runtime.md")[-3:]
+    scaling = *commands_of("change-a-runtime.md")[:2], *install_scaler
     for command in (*there_and_back, allow_account, *scaling, keep_for_pods, uninstall):
         await terminal.output(command)
     assert "hello" in await terminal.output("berth get runs -A --cluster cluster.json")
+
+
+async def test_the_switch_back_outlasts_the_next_deployment_of_kruntimes(bare_cluster_of, tmp_path):
+    """Berth has its separate driver. A manifest stands in for kruntimes, and the test edits it where the page does."""
+    cluster = bare_cluster_of("1.38", flags=FLAGS)
+    terminal = Terminal(cluster, tmp_path)
+    (tmp_path / "charts").symlink_to(markdown.ROOT / "charts")
+    _copy, _check_lease, install, stop_old, *switch_back, _keep_for_pods = commands_of("migrating.md")
+    in_namespace = "kubectl -n kruntimes-system"
+    list_pods = f"{in_namespace} get pods -o jsonpath={{..containers[*].name}}"
+
+    async def deploy_kruntimes(replicas):
+        create = f"{in_namespace} create deployment kruntimes-scheduler --image scheduler --replicas {replicas}"
+        await terminal.output(f"{create} --dry-run=client -o yaml | {in_namespace} apply -f -")
+
+    with controlling(cluster, "deployment", "replicaset", "serviceaccount", "garbage-collector"):
+        await terminal.output("kubectl create namespace kruntimes-system")
+        await deploy_kruntimes(replicas=2)
+        await terminal.output(f"{install} --values examples/helm/separate-driver.yaml")
+        await terminal.output(stop_old)
+        await deploy_kruntimes(replicas=0)
+        await until_prints(terminal, list_pods, "^(?!.*scheduler).*driver")
+
+        before_commands = (TASKS / "migrating.md").read_text().partition("## Switch back")[2].partition("```")[0]
+        restored = 2 if "restore the old scheduler's replicas" in before_commands else 0
+        for command in switch_back:
+            await terminal.output(command)
+        await deploy_kruntimes(replicas=restored)
+        await until_prints(terminal, list_pods, "^scheduler scheduler$")
 
 
 def choose_ports(terminal):

@@ -3,8 +3,11 @@
 Each step builds on those before it. To run them: `make node SCENARIO=separate_driver`.
 """
 
+import asyncio
 import re
+import time
 from collections import Counter
+from itertools import count
 from typing import Final
 
 import pytest
@@ -20,6 +23,8 @@ __all__ = ["node", "release"]  # fixtures
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(3 * PATIENCE)]
 NAMESPACE: Final = "kruntimes-system"
 RUNS: Final = 200
+LONGEST_PAUSE_SECONDS: Final = 15
+"""Half of the pause that a single upgrade causes. A handover takes about two seconds."""
 PAGE: Final = (markdown.ROOT / "docs/tasks/inspect-scores.md").read_text()
 (FORWARD,) = map(str.strip, markdown.blocks(PAGE, "sh"))
 _PARTS: Final = markdown.PROMPTED.split("".join(markdown.blocks(PAGE, "console")))
@@ -63,9 +68,9 @@ async def calls_served(release: Release) -> Counter[str]:
     calls = Counter[str]()
     for pod in await release.items("Pod", NAMESPACE, "app.kubernetes.io/name=berth"):
         page = await sh(f"kubectl get --server http://{pod['status']['podIP']}:9464 --raw /metrics")
-        for labels, count in re.findall(r'^grpc_server_handled_total\{(.*"OK".*)\} (.+)$', page, re.MULTILINE):
+        for labels, total in re.findall(r'^grpc_server_handled_total\{(.*"OK".*)\} (.+)$', page, re.MULTILINE):
             (method,) = re.findall(r'grpc_method="(\w+)"', labels)
-            calls[method] += int(float(count))
+            calls[method] += int(float(total))
     return calls
 
 
@@ -104,3 +109,29 @@ async def test_a_mistake_gives_the_error_that_the_page_names(right: str, wrong: 
 async def test_each_error_of_the_page_has_a_mistake() -> None:
     named = {row[0] for row in markdown.table(PAGE, "grpcurl prints")}
     assert named == {error for _, _, error in MISTAKES.values()}
+
+
+async def test_going_back_to_the_built_in_driver_pauses_only_for_the_handovers(release: Release) -> None:
+    upgrades = markdown.examples("tasks/choose-a-setup", "sh")
+    (script,) = (block for block in upgrades if "--driver=in-process" in block)
+    waits = []
+
+    async def time_runs() -> None:
+        for number in count():
+            began = time.monotonic()
+            await release.until_assigned([await release.api.create(run_manifest("load", f"r{number}"))])
+            waits.append(time.monotonic() - began)
+
+    async with asyncio.TaskGroup() as tasks:
+        timing = tasks.create_task(time_runs())
+        await sh(script.replace("--set image.repository=registry.example.com/berth-server", ""))
+        await until_prints(f"kubectl -n {NAMESPACE} get pods -l app.kubernetes.io/name=berth-driver", "No resources")
+        await release.replicas()
+        placed_before = len(waits)
+
+        async def has_placed_more() -> None:
+            assert len(waits) > placed_before + 1
+
+        await eventually(has_placed_more)
+        timing.cancel()
+    assert max(waits) < LONGEST_PAUSE_SECONDS, sorted(waits)[-5:]

@@ -132,7 +132,7 @@ async def test_a_bind_that_outlasts_its_deadline_is_repeated(monkeypatch: pytest
 
 
 async def test_a_server_that_is_away_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The driver logs one warning, and retries with backoff until the server is available."""
+    """The driver logs one warning, and retries until the server is available."""
     pauses: list[float] = []
 
     async def sleep(seconds: float) -> None:
