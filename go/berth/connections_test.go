@@ -21,7 +21,7 @@ import (
 	"berth.dev/go/berthv1"
 )
 
-// replica answers Score and WatchQueueStats, unless it has a refusal.
+// replica answers the calls below, unless it has a refusal.
 type replica struct {
 	berthv1.UnimplementedPlacementServiceServer
 	berthv1.UnimplementedQueueServiceServer
@@ -30,6 +30,18 @@ type replica struct {
 
 func (r replica) Score(context.Context, *berthv1.ScoreRequest) (*berthv1.ScoreResponse, error) {
 	return &berthv1.ScoreResponse{}, r.refusal
+}
+
+// errSilence is the refusal of a replica that answers no renewal.
+var errSilence = errors.New("silence")
+
+func (r replica) RenewReservations(
+	ctx context.Context, _ *berthv1.RenewReservationsRequest,
+) (*berthv1.RenewReservationsResponse, error) {
+	if r.refusal == errSilence {
+		<-ctx.Done()
+	}
+	return &berthv1.RenewReservationsResponse{}, r.refusal
 }
 
 func (r replica) WatchQueueStats(_ *berthv1.WatchQueueStatsRequest, stream berthv1.QueueService_WatchQueueStatsServer) error {
@@ -201,6 +213,20 @@ func TestAReplicaIsLeftIfAnotherMayDoBetter(t *testing.T) {
 				t.Errorf("%d connections, and %v", got, err)
 			}
 		})
+	}
+}
+
+func TestAHoldLeavesAReplicaThatAnswersNoRenewal(t *testing.T) {
+	t.Parallel()
+	_, silent := serveReplica(t, errSilence)
+	_, leader := serveReplica(t, nil)
+	client, _ := behindService(t, silent, leader)
+	hold := &Hold{client: client, options: HoldOptions{Term: shortestTerm}, reservations: []*berthv1.Reservation{{Id: "1"}}}
+	hold.renewals = make(chan *Error, 1)
+	client.register(hold)
+	defer client.unregister(hold)
+	if failure := <-hold.renewals; failure != nil {
+		t.Errorf("the first renewal to end has failed: %v", failure)
 	}
 }
 

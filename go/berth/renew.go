@@ -62,6 +62,7 @@ func (c *Client) keepRenewing() {
 func (c *Client) renew(holds []*Hold) {
 	request := &berthv1.RenewReservationsRequest{}
 	ids := map[*Hold]string{}
+	patience := c.config.TryTimeout / 2 // it must end before the call does
 	for _, h := range holds {
 		unbound := h.Unbound()
 		if len(unbound) == 0 {
@@ -70,6 +71,7 @@ func (c *Client) renew(holds []*Hold) {
 		ids[h] = unbound[0].GetId() // the ID of any member stands for its group
 		renewal := &berthv1.Renewal{ReservationIds: []string{ids[h]}, Hold: h.term(), OwnerToken: h.options.OwnerToken}
 		request.Renewals = append(request.Renewals, renewal)
+		patience = min(patience, h.options.Term/3)
 	}
 	if len(ids) == 0 {
 		return
@@ -77,7 +79,7 @@ func (c *Client) renew(holds []*Hold) {
 
 	ctx, cancel := context.WithTimeout(c.open, c.config.TryTimeout)
 	defer cancel()
-	answer, err := c.placement.RenewReservations(ctx, request)
+	answer, err := c.placement.RenewReservations(ctx, request, silentAfter{patience: patience})
 	var trouble *Error
 	for h, id := range ids {
 		var result *Error

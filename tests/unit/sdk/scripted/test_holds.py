@@ -236,6 +236,17 @@ async def test_the_pace_of_renewals(server, client, term, answer, want_times):
     assert server.times("RenewReservations") == want_times
 
 
+@pytest.mark.parametrize(
+    ("answer", "want_calls"),
+    [pytest.param(Late(1.5), [5], id="slow"), pytest.param(SILENCE, [3, 1], id="silent")],
+)
+async def test_a_renewal_that_follows_a_lost_one_gets_a_new_connection(server, client, answer, want_calls):
+    server.on("RenewReservations", answer)
+    async with client.hold(A, hold=9):
+        await asyncio.sleep(6.5)
+        assert [channel.calls for channel in server.channels] == want_calls
+
+
 async def test_a_short_term_does_not_wait_for_the_period_of_a_longer_one(server, client):
     async with client.hold(A):
         await asyncio.sleep(0.1)
