@@ -24,6 +24,8 @@ pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(3 * 
 CHANGES: Final = 10
 LONGEST_WAIT_SECONDS: Final = 5
 AFTER_NEW_LEADER_SECONDS: Final = 3
+TWO_HANDOVERS_SECONDS: Final = 3 + 5 + 3
+"""A handover, the `preStop` hook of a leader that has left the Service, and the next handover."""
 WAYS: Final = (
     Way("service", f"{SERVICE}:50051"),
     Way("headless", f"dns:///{HEADLESS_SERVICE}:50051", policy="round_robin"),
@@ -75,14 +77,31 @@ async def test_no_caller_notices_an_orderly_change(release: Release, callers: St
         await change(release)
         await release.leader()
         assert (await release.replicas()).keys() != before.keys()
-    await asyncio.sleep(LONGEST_WAIT_SECONDS)  # so that a wait from the last change can exceed the limit
-    ended = time.time()
+        await callers.until_all_are_answered()  # else the next change could be the case of the next test
 
-    experiences = await callers.experiences()
-    waits = {name: round(each.longest_wait(began, ended), 1) for name, each in experiences.items()}
-    print(f"\n  the longest waits, in seconds: {waits}", end=" ")
-    assert {name: each.failures for name, each in experiences.items() if each.failures} == {}
+    waits = await longest_waits(callers, began)
+    assert {name: each.failures for name, each in (await callers.experiences()).items() if each.failures} == {}
     assert max(waits.values()) <= LONGEST_WAIT_SECONDS
+
+
+async def test_a_leader_is_deleted_as_soon_as_it_leads(release: Release, callers: SteadyCallers) -> None:
+    """It leaves the Service before a caller that cannot follow a redirect has found it, so that caller waits."""
+    began = time.time()
+    await delete_leader(release)
+    await delete_leader(release)
+    await release.leader()
+    await callers.until_all_are_answered()
+
+    for name, wait in (await longest_waits(callers, began)).items():
+        must_search = name.startswith("outside") and callers.identity is CERTIFICATE
+        assert wait <= (TWO_HANDOVERS_SECONDS if must_search else LONGEST_WAIT_SECONDS), name
+
+
+async def longest_waits(callers: SteadyCallers, since: float) -> dict[str, float]:
+    now = time.time()
+    waits = {name: round(each.longest_wait(since, now), 1) for name, each in (await callers.experiences()).items()}
+    print(f"\n  the longest waits, in seconds: {waits}", end=" ")
+    return waits
 
 
 async def test_every_caller_finds_the_successor_of_a_killed_leader(release: Release, callers: SteadyCallers) -> None:
