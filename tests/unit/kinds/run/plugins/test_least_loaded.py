@@ -9,7 +9,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from berth_server.kinds.run.plugins.least_loaded import LeastLoaded, best_beside
+from berth_server.kinds.run.plugins.least_loaded import LeastLoaded
+from berth_server.kinds.run.plugins.load_tiers import best_beside
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from testkit.builders import candidate, cycle_of, item, state_of
