@@ -103,7 +103,7 @@ class Story:
     async def fail_over(self):
         self.jobs.harness = await Preempting(after=self.harness, config=self.config).start()
         self.harness.service.run_due_timers()
-        await self.harness.service.standing.take_over()
+        await self.harness.service.scheduler.standing.take_over()
 
     async def wait(self, seconds):
         end = self.jobs.now + seconds
@@ -114,7 +114,7 @@ class Story:
             await self.harness.advance(max(min(end, next_check, self.jobs.next_due) - self.jobs.now, 0))
             if self.jobs.now >= self._next_check:
                 self._next_check = self.jobs.now + CHECK_SECONDS
-                await self.harness.service.standing.check(self.config.queue)
+                await self.harness.service.scheduler.standing.check(self.config.queue)
             await self._drive()
 
     async def wait_for_reservation(self):
