@@ -99,7 +99,7 @@ class Pool:
                 return False
         return True
 
-    def pass_time(self, now):
+    def run_expired_timers(self, now):
         """Start the clocks of the Runs that have become the oldest, and check that no due Run waits too long."""
         seconds = now - self.now
         viable = [run for run in self.waiting.values() if any(self.could_fit(run, pod) for pod in self.pods.values())]

@@ -6,8 +6,8 @@ from math import inf
 from berth_server.objects.candidate import PoolKey
 from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.events import ClusterEvent, QueueingHints, Scope
-from berth_server.queue.precedence import BURST_WORK, REJECTED_WORK, Allowance
 from berth_server.queue.wait import Wait, WaitReason
+from berth_server.queue.woken_entries import BURST_WORK, REJECTED_WORK, WastedWorkLimiter
 
 JITTER = 0.5
 ACTIVE, BACKOFF, UNSCHEDULABLE = EntryState.ACTIVE, EntryState.BACKOFF, EntryState.UNSCHEDULABLE
@@ -58,14 +58,14 @@ class Record:
 
 
 class Model:
-    """The expected behavior of PendingQueue."""
+    """The expected behavior of SchedulingQueue."""
 
     def __init__(self, hints: QueueingHints) -> None:
         self.hints = hints
         self.records: dict[str, Record] = {}
         self.history: list[ClusterEvent] = []
         self.rounds: dict[int, list[PoolKey]] = {}
-        self.allowance = Allowance()
+        self.allowance = WastedWorkLimiter()
         """The real one, which `test_precedence.py` tests."""
 
     def among(self, *states: EntryState) -> list[Record]:
@@ -73,7 +73,7 @@ class Model:
         return [record for record in self.records.values() if record.state in states]
 
     def add(self, entry: QueueEntry, now: float, *, reset: bool) -> None:
-        """See PendingQueue."""
+        """See SchedulingQueue."""
         if entry.uid not in self.records:
             self.records[entry.uid] = Record(entry)
             return
@@ -87,7 +87,7 @@ class Model:
         record.activate(now, reset=reset)
 
     def happened(self, event: ClusterEvent, now: float) -> int:
-        """See PendingQueue."""
+        """See SchedulingQueue."""
         self.history.append(event)
         cured = [record for record in self.among(UNSCHEDULABLE) if self.cured(record, [event])]
         for record in cured:
@@ -106,7 +106,7 @@ class Model:
         )
 
     def pop(self, now: float) -> Record | None:
-        """See PendingQueue. Pops a single entry."""
+        """See SchedulingQueue. Pops a single entry."""
         self.end_timers(now)
         record = self.next_active() or self.earliest_backoff()
         if record is None:
@@ -164,7 +164,7 @@ class Model:
         return min(ready, key=lambda record: (record.until, record.entry.order), default=None)
 
     def done(self, record: Record, outcome: Wait | None, now: float) -> None:
-        """See PendingQueue."""
+        """See SchedulingQueue."""
         if outcome is None:
             del self.records[record.entry.uid]
             return

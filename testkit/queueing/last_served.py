@@ -7,8 +7,8 @@ class LastServed(dict):
     def meet(self, team, waiting, placed):
         """Call this before a team gets a Run. `waiting` and `placed` are the Runs so far."""
         if team not in self:
-            empty_handed = {run.team for run in waiting} - {run.team for run in placed}
-            self[team] = max((self[other] for other in empty_handed), default=0)
+            waiting_without_usage = {run.team for run in waiting} - {run.team for run in placed}
+            self[team] = max((self[other] for other in waiting_without_usage), default=0)
 
     def serve(self, team):
         self[team] = max(self.values()) + 1

@@ -6,7 +6,7 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.events import ClusterEvent, QueueingHint, Scope
-from berth_server.queue.pending import PendingQueue
+from berth_server.queue.scheduling_queue import SchedulingQueue
 from berth_server.queue.wait import Wait
 from testkit.queueing.waits import delayed, rejected
 
@@ -42,28 +42,28 @@ RELEASED = event(ChangeKind.CAPACITY_RELEASED)
 FOREIGN = event(ChangeKind.CAPACITY_RELEASED, "ns/js")
 
 
-def queue_of(*entries: QueueEntry, jitter: Callable[[], float] = lambda: 0.0, now: float = NOW) -> PendingQueue:
+def queue_of(*entries: QueueEntry, jitter: Callable[[], float] = lambda: 0.0, now: float = NOW) -> SchedulingQueue:
     """Build a queue in which `entries` are active."""
-    queue = PendingQueue(HINTS, jitter)
+    queue = SchedulingQueue(HINTS, jitter)
     for one in entries:
         queue.add(one, now)
     return queue
 
 
-def attempt(queue: PendingQueue, now: float, want_uid: str = "a") -> int:
+def attempt(queue: SchedulingQueue, now: float, want_uid: str = "a") -> int:
     """Begin the next attempt, which must be that of `want_uid`."""
     (popped,) = queue.pop(now)
     assert popped.entry.uid == want_uid
     return popped.attempt
 
 
-def fail(queue: PendingQueue, now: float, outcome: Wait | None = FULL) -> None:
+def fail(queue: SchedulingQueue, now: float, outcome: Wait | None = FULL) -> None:
     """Pop the next entry and end its attempt with `outcome`."""
     (popped,) = queue.pop(now)
     queue.done(popped.attempt, outcome, now)
 
 
-def queue_in(state: EntryState) -> tuple[PendingQueue, int]:
+def queue_in(state: EntryState) -> tuple[SchedulingQueue, int]:
     """Return a queue with entry `a` in `state` at NOW, and its last attempt. Any backoff is still running."""
     queue = queue_of(entry("a"))
     if state is EntryState.ACTIVE:
@@ -79,7 +79,7 @@ def queue_in(state: EntryState) -> tuple[PendingQueue, int]:
     return queue, number
 
 
-def drain(queue: PendingQueue, now: float = NOW) -> list[str]:
+def drain(queue: SchedulingQueue, now: float = NOW) -> list[str]:
     """Pop everything, one by one."""
     uids: list[str] = []
     while popped := queue.pop(now):

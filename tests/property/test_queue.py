@@ -14,7 +14,7 @@ from berth_server.objects.changes import ChangeKind
 from berth_server.placement.context.attempts import CONFLICT, RESERVED_FOR_OTHER
 from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.events import ClusterEvent, QueueingHint, Scope
-from berth_server.queue.pending import PendingQueue
+from berth_server.queue.scheduling_queue import SchedulingQueue
 from berth_server.queue.wait import Wait
 from testkit.property.queue_model import JITTER, Model, Record
 from testkit.queueing.waits import delayed, failed, not_eligible, rejected
@@ -53,7 +53,7 @@ class Queue(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.now = 1000.0
-        self.queue = PendingQueue(HINTS, lambda: JITTER)
+        self.queue = SchedulingQueue(HINTS, lambda: JITTER)
         self.model = Model(HINTS)
         self.over: list[int] = []
         """Attempts that ended."""

@@ -15,7 +15,7 @@ from berth_server.kinds.pod.devices.index import conflicts
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.cycle.sharing import Sharing
 from berth_server.placement.service import PlacementService
-from berth_server.queue.entry import Rank
+from berth_server.queue.entry import GroupBoost
 from berth_server.state.reservation_records import State
 
 _NAMESPACE: Final = "Namespace"
@@ -79,7 +79,7 @@ async def count_objects(service: PlacementService, process_counts: Callable[[], 
     partly_bound_groups = 0
     async for group in ShortSteps(service.clock).each(groups):
         # Only a group that has bound members, but fewer than its minimum, has another rank in the queue.
-        if rank_of(state, service.kinds, group) is not Rank.FRESH:
+        if rank_of(state, service.kinds, group) is not GroupBoost.FRESH:
             partly_bound_groups += 1
 
     return {

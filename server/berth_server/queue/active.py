@@ -15,7 +15,7 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.entry import QueueEntry
 from berth_server.queue.heap import EntryHeap
-from berth_server.queue.order import Shares
+from berth_server.queue.order import FairShareOrder
 
 
 class _Level:
@@ -23,7 +23,7 @@ class _Level:
 
     __slots__ = ("_shares", "pools", "rest_of_round")
 
-    def __init__(self, shares: Shares) -> None:
+    def __init__(self, shares: FairShareOrder) -> None:
         self._shares = shares
         self.pools: dict[PoolKey, EntryHeap] = {}
         self.rest_of_round: deque[PoolKey] = deque()
@@ -58,7 +58,7 @@ class _Level:
             if pool in self.pools:
                 return pool
 
-    def copy(self, shares: Shares) -> "_Level":
+    def copy(self, shares: FairShareOrder) -> "_Level":
         copied = _Level(shares)
         copied.pools = {pool: heap.copy(shares) for pool, heap in self.pools.items()}
         copied.rest_of_round = self.rest_of_round.copy()
@@ -70,11 +70,11 @@ class _Level:
 
 
 class ActiveQueue:
-    """The active sub-queue. Only `PendingQueue` changes it, and it holds each entry at most once."""
+    """The active sub-queue. Only `SchedulingQueue` changes it, and it holds each entry at most once."""
 
     __slots__ = ("_level_numbers", "_levels", "_shares", "_size")
 
-    def __init__(self, shares: Shares) -> None:
+    def __init__(self, shares: FairShareOrder) -> None:
         self._shares = shares
         self._levels: dict[int, _Level] = {}
         """The non-empty levels, by `QueueEntry.level`."""

@@ -19,7 +19,7 @@ _LAST: Final = 2**64
 """A sort key above all others."""
 
 
-class Rank(IntEnum):
+class GroupBoost(IntEnum):
     """A boost in queue order for a group that is below its minimum."""
 
     FRESH = 0
@@ -59,7 +59,7 @@ class QueueEntry:
     """Whether the entry represents a tree of groups. `uid` is then the root's."""
     others: tuple[PoolKey, ...] = ()
     """The pools of the tree's members, other than `pool`."""
-    rank: Rank = Rank.FRESH
+    rank: GroupBoost = GroupBoost.FRESH
     sort_key: int = 0
     """The result of a custom QueueSort plugin, or 0 without such a plugin. Smaller values go first."""
     ordinal: int = 0
@@ -91,9 +91,9 @@ class QueueEntry:
         # Doubling leaves a gap for DEGRADED. At priority 5 a fresh entry has level 10 and a degraded group has 11,
         # which is still below the 12 of priority 6.
         level = 2 * self.priority
-        if self.rank is Rank.FRESH:
+        if self.rank is GroupBoost.FRESH:
             return level
-        if self.rank is Rank.DEGRADED:
+        if self.rank is GroupBoost.DEGRADED:
             return level + 1
         return level + _ABOVE_ALL
 

@@ -41,7 +41,7 @@ class ClusterEvent(Struct, frozen=True):
     pool: PoolKey
 
 
-class Place(Struct, frozen=True):
+class EventLocation(Struct, frozen=True):
     """Where an event has happened. Only the entries that are costly to try look at this."""
 
     candidate: str
@@ -50,7 +50,7 @@ class Place(Struct, frozen=True):
     """The items that have come or gone there, or None if the candidate itself has changed."""
 
 
-ANYWHERE: Final = Place("")
+ANYWHERE: Final = EventLocation("")
 
 EventIndexKey = tuple[ChangeKind, str, str]
 """An index key: (type of change, kind of the affected items, namespace of their pools)."""

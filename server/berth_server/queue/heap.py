@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator
 
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.entry import QueueEntry
-from berth_server.queue.order import Order, Shares, Track
+from berth_server.queue.order import FairShareOrder, OrderKey, SubHeapKey
 
 
 class EntryHeap:
@@ -16,14 +16,14 @@ class EntryHeap:
 
     __slots__ = ("_entries", "_front", "_outdated", "_shares", "_tracks", "_version")
 
-    def __init__(self, shares: Shares) -> None:
+    def __init__(self, shares: FairShareOrder) -> None:
         self._shares = shares
         self._entries: dict[str, QueueEntry] = {}
-        self._tracks: dict[Track, LazyHeap[str, tuple[int, int, str]]] = {}
-        self._front: LazyHeap[Track, Order] = LazyHeap()
+        self._tracks: dict[SubHeapKey, LazyHeap[str, tuple[int, int, str]]] = {}
+        self._front: LazyHeap[SubHeapKey, OrderKey] = LazyHeap()
         """The tracks, by the order of their first entries as of `_version`. A single track does not need it."""
         self._version = 0
-        self._outdated: dict[Track, None] = {}
+        self._outdated: dict[SubHeapKey, None] = {}
         """The tracks that may have another first entry than `_front` says."""
 
     def __len__(self) -> int:
@@ -34,23 +34,23 @@ class EntryHeap:
         return iter(self._entries)
 
     @property
-    def tracks(self) -> Collection[Track]:
+    def tracks(self) -> Collection[SubHeapKey]:
         """The tracks that have entries here."""
         return self._tracks.keys()
 
-    def push(self, entry: QueueEntry) -> Track:
+    def push(self, entry: QueueEntry) -> SubHeapKey:
         """Add an entry that is not yet here, and return its track."""
         self._entries[entry.uid] = entry
-        track = self._shares.track_of(entry)
+        track = self._shares.sub_heap_of(entry)
         if track not in self._tracks:
             self._tracks[track] = LazyHeap()
         self._tracks[track].push(entry.uid, entry.order)
         self._outdated[track] = None
         return track
 
-    def discard(self, uid: str) -> Track:
+    def discard(self, uid: str) -> SubHeapKey:
         """Remove an entry, which must be here, and return its track."""
-        track = self._shares.track_of(self._entries.pop(uid))
+        track = self._shares.sub_heap_of(self._entries.pop(uid))
         self._tracks[track].discard(uid)
         self._outdated[track] = None
         if not self._tracks[track]:
@@ -66,7 +66,7 @@ class EntryHeap:
         self._update_front()
         return self.first_of(self._front.first())
 
-    def first_of(self, track: Track) -> QueueEntry:
+    def first_of(self, track: SubHeapKey) -> QueueEntry:
         """Return the first entry of one of the `tracks`."""
         return self._entries[self._tracks[track].first()]
 
@@ -85,7 +85,7 @@ class EntryHeap:
         self.discard(entry.uid)
         return entry
 
-    def copy(self, shares: Shares) -> "EntryHeap":
+    def copy(self, shares: FairShareOrder) -> "EntryHeap":
         """Return an independent copy, whose order follows `shares`."""
         copied = EntryHeap(shares)
         copied._entries = self._entries.copy()

@@ -7,7 +7,15 @@ from typing import TYPE_CHECKING, Final
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.entry import QueueEntry
-from berth_server.queue.events import ANYWHERE, ClusterEvent, EventIndexKey, Place, QueueingHint, Scope, index_key
+from berth_server.queue.events import (
+    ANYWHERE,
+    ClusterEvent,
+    EventIndexKey,
+    EventLocation,
+    QueueingHint,
+    Scope,
+    index_key,
+)
 
 if TYPE_CHECKING:
     from berth_server.objects.changes import ChangeKind
@@ -17,18 +25,18 @@ _NEVER: Final = 0
 _MOST_PLACES: Final = 256
 
 
-class InFlightLog:
+class InFlightEvents:
     """Logs the events that happen during scheduling attempts, so that a requeued item does not miss its wake-up.
 
     For example, a Plan finds no Node for a Pod, and another Pod ends before the driver calls Done. That event cannot
-    wake the first Pod, which is not yet among the waiting entries. So `PendingQueue.done` asks this log what the
+    wake the first Pod, which is not yet among the waiting entries. So `SchedulingQueue.done` asks this log what the
     attempt has missed.
 
     Each attempt decides on a snapshot of the cluster. The log keeps only the events that are newer than the oldest such
     snapshot, and stores equal events once. Its size is therefore bounded by the number of distinct events, and it is
     empty while no attempt is in flight.
 
-    A position is a sequence number of events. Only `PendingQueue` changes the log.
+    A position is a sequence number of events. Only `SchedulingQueue` changes the log.
     """
 
     __slots__ = ("_events", "_newest", "_places", "_position", "_snapshots")
@@ -41,7 +49,7 @@ class InFlightLog:
         """The latest position of each event, in ascending order."""
         self._newest: dict[EventIndexKey, int] = {}
         """The latest position for each (type of change, kind of item, namespace)."""
-        self._places: deque[tuple[ChangeKind, Place]] = deque(maxlen=_MOST_PLACES)
+        self._places: deque[tuple[ChangeKind, EventLocation]] = deque(maxlen=_MOST_PLACES)
         """The type and the place of the latest events, the newest first."""
 
     def __len__(self) -> int:
@@ -57,7 +65,7 @@ class InFlightLog:
         self._snapshots.discard(attempt)
         self._trim()
 
-    def append(self, event: ClusterEvent, place: Place = ANYWHERE) -> None:
+    def append(self, event: ClusterEvent, place: EventLocation = ANYWHERE) -> None:
         """Keep `event` for the attempts in flight, if any."""
         if not self._snapshots:
             return
@@ -67,7 +75,7 @@ class InFlightLog:
         self._newest[index_key(event.kind, event.pool)] = self._position
         self._places.appendleft((event.kind, place))
 
-    def missed_places(self, attempt: int, hints: frozenset[QueueingHint]) -> list[Place]:
+    def missed_places(self, attempt: int, hints: frozenset[QueueingHint]) -> list[EventLocation]:
         """Return where changes of the hints' types have happened after the attempt's snapshot."""
         missed_count = self._position - self._snapshots[attempt]
         if missed_count > len(self._places):

@@ -10,21 +10,21 @@ from heapq import heapify, heappop
 from typing import TYPE_CHECKING, Any, Final
 
 from berth_server.queue.entry import EntryState, PendingRow
+from berth_server.queue.entry_info import QueuedEntryInfo
 from berth_server.queue.heap import EntryHeap
-from berth_server.queue.order import Shares
-from berth_server.queue.record import EntryRecord
+from berth_server.queue.order import FairShareOrder
 from berth_server.queue.subqueues import SubQueues
 
 if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
 
-ListedEntry = tuple[EntryRecord, int, int]
+ListedEntry = tuple[QueuedEntryInfo, int, int]
 """A record, its position among the entries of its state, and its position among those of its state and pool, from 1."""
 _PAUSE: Final = None
 """Yielded in place of an entry, so that the caller can yield to the event loop."""
 _STATES_AFTER_ACTIVE: Final = (EntryState.IN_FLIGHT, EntryState.BACKOFF, EntryState.RETRY_DELAY)
-_RecordHeap = list[tuple[Any, int, EntryRecord]]
-"""A heap of (`EntryRecord.order`, a serial number that breaks ties, record)."""
+_RecordHeap = list[tuple[Any, int, QueuedEntryInfo]]
+"""A heap of (`QueuedEntryInfo.order`, a serial number that breaks ties, record)."""
 
 
 def list_entries(queues: SubQueues, must_pause: Callable[[], bool]) -> Iterator[ListedEntry | None]:
@@ -36,7 +36,7 @@ def list_entries(queues: SubQueues, must_pause: Callable[[], bool]) -> Iterator[
     yield from _list_active(queues, must_pause)
 
     heaps: dict[EntryState, _RecordHeap] = {state: [] for state in _STATES_AFTER_ACTIVE}
-    unschedulable: dict[str, EntryRecord] = {}
+    unschedulable: dict[str, QueuedEntryInfo] = {}
     for serial, record in enumerate(inactive_records):
         if record.state is EntryState.UNSCHEDULABLE:
             unschedulable[record.entry.uid] = record
@@ -73,7 +73,7 @@ def _list_in_order(heap: _RecordHeap, must_pause: Callable[[], bool]) -> Iterato
 
 
 def _list_unschedulable(
-    records: dict[str, EntryRecord], shares: Shares, must_pause: Callable[[], bool]
+    records: dict[str, QueuedEntryInfo], shares: FairShareOrder, must_pause: Callable[[], bool]
 ) -> Iterator[ListedEntry | None]:
     """Yield the entries in the order in which they would get new capacity, if nothing ended meanwhile."""
     heap = EntryHeap(shares)
@@ -92,7 +92,7 @@ def _list_unschedulable(
             yield _PAUSE
 
 
-def pending_row(queues: SubQueues, record: EntryRecord, position: int, pool_position: int) -> PendingRow:
+def pending_row(queues: SubQueues, record: QueuedEntryInfo, position: int, pool_position: int) -> PendingRow:
     """Return the listing row of an entry. An entry that waits with a class shows the class's reasons and message."""
     current_wait = queues.wait_of(record)
     latest_wait = current_wait or record.wait

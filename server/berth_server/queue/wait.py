@@ -1,8 +1,8 @@
 """Why an entry waits after a scheduling attempt, and what ends the wait.
 
-An attempt that leaves something to do ends with a `Wait`, which `placement` passes to `PendingQueue.done`. The reason
-decides where the entry goes. Three sets of reasons are defined below: REJECTED, FAILED and IMMEDIATE. With any other
-reason, the entry waits until `Wait.until` or until it is activated, for example because its item changed.
+An attempt that leaves something to do ends with a `Wait`, which `placement` passes to `SchedulingQueue.done`. The
+reason decides where the entry goes. Three sets of reasons are defined below: REJECTED, FAILED and IMMEDIATE. With any
+other reason, the entry waits until `Wait.until` or until it is activated, for example because its item changed.
 
 docs/design/queue.md has a table of all reasons.
 """

@@ -8,7 +8,7 @@ from berth_server.api.errors import PlacementError
 from berth_server.api.requests import PlanRequest
 from berth_server.driver.four_calls import FourCallDriver
 from berth_server.driver.loop import BATCH, OWNER, Driver
-from berth_server.queue.record import SILENCE_SECONDS
+from berth_server.queue.entry_info import DRIVER_RESPONSE_SECONDS
 from testkit.builders import run, runtime_pod
 from testkit.groups.group_objects import member_pod, pod_group, stage
 from testkit.harness import Harness
@@ -19,7 +19,7 @@ from testkit.rpc.remote_driver import CHANNELS
 from testkit.rpc.served_harness import served
 
 PRIORITIES = {f"{name}{n}": priority for name, priority in (("late", 0), ("first", 10)) for n in range(BATCH)}
-MOMENT = SILENCE_SECONDS / 4
+MOMENT = DRIVER_RESPONSE_SECONDS / 4
 
 
 async def runs():
@@ -89,7 +89,7 @@ async def test_a_pop_waits_while_another_driver_makes_progress(last_step):
     waiting = pop(harness, "b", wait=20)
     for key in keys:
         await plan(harness, key)
-        await harness.advance(SILENCE_SECONDS - MOMENT)
+        await harness.advance(DRIVER_RESPONSE_SECONDS - MOMENT)
     assert not waiting.done()
     await last_step(harness, last)
     await harness.rest()
@@ -122,7 +122,7 @@ async def test_a_missing_done_postpones_later_runs_for_only_a_second():
     (key,) = await pop(harness, "b")
     with pytest.raises(PlacementError, match="an earlier item"):
         await plan(harness, key)
-    await harness.advance(SILENCE_SECONDS)
+    await harness.advance(DRIVER_RESPONSE_SECONDS)
     assert (await plan(harness, key)).reservation_id
 
 

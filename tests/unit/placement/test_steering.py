@@ -19,7 +19,7 @@ from berth_server.inspection.replay.restore import load_dump
 from berth_server.kube.memory.edits import merge_patch
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
-from berth_server.queue.precedence import BURST_WORK
+from berth_server.queue.woken_entries import BURST_WORK
 from berth_server.rpc.codec.simulation import simulate_request
 from testkit.builders import run, runtime_pod
 from testkit.fakes.clock import no_pause

@@ -4,12 +4,12 @@ import pytest
 
 from berth_server.queue.active import ActiveQueue
 from berth_server.queue.entry import QueueEntry
-from berth_server.queue.order import Shares
+from berth_server.queue.order import FairShareOrder
 from testkit.queueing.queue_entries import entry
 
 
 def active_of(*entries: QueueEntry) -> ActiveQueue:
-    active = ActiveQueue(Shares())
+    active = ActiveQueue(FairShareOrder())
     for one in entries:
         active.push(one)
     return active

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from berth_server.placement.context.attempts import CONFLICT, RESERVED_FOR_OTHER
 from berth_server.queue.backoff import LIMIT
 from berth_server.queue.entry import EntryState
-from berth_server.queue.pending import PendingQueue
+from berth_server.queue.scheduling_queue import SchedulingQueue
 from berth_server.queue.wait import Wait
 from testkit.queueing.queue_entries import FULL, HINTS, LONELY, NOW, RELEASED, entry
 from testkit.queueing.waits import delayed, failed, not_eligible, rejected
@@ -18,15 +18,15 @@ LATER = NOW + 60.0
 HELD = not_eligible("MemberOfGroup", "waits for its group")
 
 
-def alike(*uids: str, unlike: tuple[str, ...] = ()) -> PendingQueue:
+def alike(*uids: str, unlike: tuple[str, ...] = ()) -> SchedulingQueue:
     """Build a queue with `uids` in one class, in that order, followed by the `unlike` entries, which are not in it."""
-    queue = PendingQueue(HINTS, lambda: 0.0, signature=lambda uid: None if uid in unlike else ("runs", 1))
+    queue = SchedulingQueue(HINTS, lambda: 0.0, signature=lambda uid: None if uid in unlike else ("runs", 1))
     for arrival, uid in enumerate((*uids, *unlike)):
         queue.add(entry(uid, arrival=arrival), NOW)
     return queue
 
 
-def full(*uids: str, unlike: tuple[str, ...] = ()) -> PendingQueue:
+def full(*uids: str, unlike: tuple[str, ...] = ()) -> SchedulingQueue:
     """Build the same queue with every entry waiting for capacity. Only the first entry of the class was tried."""
     queue = alike(*uids, unlike=unlike)
     assert attempt(queue, NOW, FULL) == uids[0]
@@ -35,7 +35,7 @@ def full(*uids: str, unlike: tuple[str, ...] = ()) -> PendingQueue:
     return queue
 
 
-def attempt(queue: PendingQueue, now: float, outcome: Wait | None) -> str | None:
+def attempt(queue: SchedulingQueue, now: float, outcome: Wait | None) -> str | None:
     """Try the next entry and return its UID, or None if there is none. For `Forget`, capacity is reserved first."""
     popped = queue.pop(now)
     if not popped:
@@ -48,7 +48,7 @@ def attempt(queue: PendingQueue, now: float, outcome: Wait | None) -> str | None
     return popped[0].entry.uid
 
 
-def told(queue: PendingQueue) -> list[str]:
+def told(queue: SchedulingQueue) -> list[str]:
     """Take the UIDs of all entries whose result has not been reported yet."""
     found = []
     while queue.has_unreported:
@@ -130,17 +130,17 @@ def test_a_conflict_keeps_its_turn() -> None:
     assert attempt(queue, LATER, None) == "b"
 
 
-def _deleted(queue: PendingQueue) -> None:
+def _deleted(queue: SchedulingQueue) -> None:
     queue.remove("a", LATER)
 
 
-def _moved(queue: PendingQueue) -> None:
+def _moved(queue: SchedulingQueue) -> None:
     queue.add(entry("a", pool="ns/js"), LATER)
 
 
 @pytest.mark.parametrize("change", [_deleted, _moved])
 @pytest.mark.parametrize("in_flight", [False, True], ids=["active", "in flight"])
-def test_a_turn_is_not_lost_with_its_entry(change: Callable[[PendingQueue], None], *, in_flight: bool) -> None:
+def test_a_turn_is_not_lost_with_its_entry(change: Callable[[SchedulingQueue], None], *, in_flight: bool) -> None:
     """If the head is deleted or changes pool before it reserves capacity, the next entry is tried."""
     queue = full("a", "b")
     queue.happened(RELEASED, LATER)
@@ -185,7 +185,7 @@ def test_an_entry_that_changed_is_tried_itself() -> None:
 def test_likeness_is_that_of_the_moment() -> None:
     """An entry whose signature has changed is evaluated alone, and the next entry of its old class is still tried."""
     signature = dict.fromkeys("abc", ("plain",))
-    queue = PendingQueue(HINTS, lambda: 0.0, signature=lambda uid: signature[uid])
+    queue = SchedulingQueue(HINTS, lambda: 0.0, signature=lambda uid: signature[uid])
     for arrival, uid in enumerate("abc"):
         queue.add(entry(uid, arrival=arrival), NOW)
     attempt(queue, NOW, FULL)
@@ -249,7 +249,7 @@ def test_every_slot_is_used_in_queue_order(rooms: list[int], asides: list[Wait |
 def test_important_entries_that_never_fit_delay_nobody_for_long() -> None:
     """200 high-priority entries of distinct classes are woken ten times a second, and each decision takes 10 ms."""
     never = [f"never{number}" for number in range(200)]
-    queue = PendingQueue(HINTS, lambda: 0.0)
+    queue = SchedulingQueue(HINTS, lambda: 0.0)
     for uid in never:
         queue.add(entry(uid, priority=9), NOW)
     now, fits_since, tick = NOW, NOW + 20.0, 0

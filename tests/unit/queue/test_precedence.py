@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from berth_server.queue.precedence import BURST_WORK, POSTPONED_WORK, WORK_PER_SECOND, Allowance
 from berth_server.queue.wait import Wait, WaitReason
+from berth_server.queue.woken_entries import BURST_WORK, POSTPONED_WORK, WORK_PER_SECOND, WastedWorkLimiter
 from testkit.queueing.queue_entries import FULL, NOW, RELEASED, attempt, drain, entry, fail, pool_of, queue_of
 from testkit.queueing.waits import failed
 
@@ -76,7 +76,7 @@ def test_the_work_of_failed_early_attempts_spends_the_budget(share, priority, wa
 
 
 def test_the_budget_recovers():
-    allowance = Allowance()
+    allowance = WastedWorkLimiter()
     allowance.charge(100 * BURST_WORK, NOW - 50, NOW)
     assert [allowance.work_left(NOW + seconds) for seconds in (30, 31, 99)] == [0, WORK_PER_SECOND, BURST_WORK]
 
@@ -92,12 +92,12 @@ def test_an_attempt_is_postponed_for_an_entry_that_is_woken_after_its_pop(kind, 
     fail(queue, NOW)
     queue.add(replace(entry("b", arrival=1), pool=pool), NOW)
     number = attempt(queue, NOW, "b")
-    assert not queue.is_outranked(number, NOW)
+    assert not queue.must_postpone(number, NOW)
     queue.happened(type(RELEASED)(RELEASED.kind, pool), NOW)
-    assert queue.is_outranked(number, NOW) is want
+    assert queue.must_postpone(number, NOW) is want
     queue.done(number, Wait(WaitReason.POSTPONED), NOW)
     popped = queue.pop(NOW, 1) + queue.pop(NOW, 1)
-    assert [(each.entry.uid, queue.is_outranked(each.attempt, NOW)) for each in popped] == [("a", False), ("b", False)]
+    assert [(each.entry.uid, queue.must_postpone(each.attempt, NOW)) for each in popped] == [("a", False), ("b", False)]
 
 
 @pytest.mark.parametrize("batches", [1, 2], ids=["one batch at a time", "two batches in flight"])
@@ -111,7 +111,7 @@ def test_a_batch_passes_none_of_several_woken_entries(is_group, batches):
     planned = []
     for _ in range(4):
         for popped in [one for _ in range(batches) for one in queue.pop(NOW, 2)]:
-            if queue.is_outranked(popped.attempt, NOW):
+            if queue.must_postpone(popped.attempt, NOW):
                 queue.done(popped.attempt, Wait(WaitReason.POSTPONED), NOW)
             else:
                 planned.append(popped.entry.uid)
@@ -170,7 +170,7 @@ def test_an_entry_whose_done_is_late_still_goes_first(wait, then, other, want):
     queue.placed_nothing(late, wait, NOW)
     then(queue)
     queue.add(other, NOW)
-    assert queue.is_outranked(attempt(queue, NOW, "b"), NOW) is want
+    assert queue.must_postpone(attempt(queue, NOW, "b"), NOW) is want
 
 
 def test_a_done_that_never_comes_delays_others_only_within_the_budget():
@@ -179,6 +179,6 @@ def test_a_done_that_never_comes_delays_others_only_within_the_budget():
     freed(queue)
     for _ in range(BURST_WORK // POSTPONED_WORK):
         postponed = attempt(queue, NOW, "b")
-        assert queue.is_outranked(postponed, NOW)
+        assert queue.must_postpone(postponed, NOW)
         queue.done(postponed, Wait(WaitReason.POSTPONED), NOW)
-    assert not queue.is_outranked(attempt(queue, NOW, "b"), NOW)
+    assert not queue.must_postpone(attempt(queue, NOW, "b"), NOW)

@@ -2,7 +2,7 @@
 
 from berth_server.objects.changes import ChangeKind
 from berth_server.placement.context.attempts import CONFLICT
-from berth_server.queue.in_flight import InFlightLog
+from berth_server.queue.in_flight import InFlightEvents
 from testkit.queueing.queue_entries import FOREIGN, FULL, HINTS, NOW, RELEASED, entry, event, fail, queue_of
 
 ADDED = event(ChangeKind.TARGET_ADDED, "ns/js")
@@ -11,7 +11,7 @@ FULL_CURES = HINTS["Full"]
 
 def test_keeps_nothing_while_nothing_is_in_flight() -> None:
     """No attempt could need the event."""
-    log = InFlightLog()
+    log = InFlightEvents()
     log.append(RELEASED)
     assert len(log) == 0
     log.mark_snapshot(1)
@@ -20,7 +20,7 @@ def test_keeps_nothing_while_nothing_is_in_flight() -> None:
 
 def test_keeps_what_the_oldest_attempt_has_not_seen() -> None:
     """The log is trimmed when the oldest attempt takes a new snapshot or ends, regardless of newer attempts."""
-    log = InFlightLog()
+    log = InFlightEvents()
     log.mark_snapshot(1)
     log.append(RELEASED)
     log.mark_snapshot(2)
@@ -47,7 +47,7 @@ def test_keeps_what_the_oldest_attempt_has_not_seen() -> None:
 
 def test_a_repeated_event_counts_at_its_newest_place() -> None:
     """Otherwise an attempt that took its snapshot between the two would miss the second."""
-    log = InFlightLog()
+    log = InFlightEvents()
     log.mark_snapshot(1)
     log.append(RELEASED)
     log.append(FOREIGN)
@@ -62,7 +62,7 @@ def test_a_repeated_event_counts_at_its_newest_place() -> None:
 
 def test_newest_of_a_kind_survives_the_trimming_of_older_ones() -> None:
     """A namespace-wide hint uses the newest event of its kind, from any runtime."""
-    log = InFlightLog()
+    log = InFlightEvents()
     log.mark_snapshot(1)
     log.append(event(ChangeKind.TARGET_ADDED, "ns/py"))
     log.mark_snapshot(2)

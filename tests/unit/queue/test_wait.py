@@ -8,7 +8,7 @@ import pytest
 from berth_server.placement.context.attempts import CONFLICT, RESERVED_FOR_OTHER
 from berth_server.queue.backoff import backoff
 from berth_server.queue.entry import EntryState, PendingRow
-from berth_server.queue.pending import PendingQueue
+from berth_server.queue.scheduling_queue import SchedulingQueue
 from berth_server.queue.wait import Wait
 from testkit.queueing.queue_entries import FULL, LONG, NOW, RELEASED, attempt, entry, fail, queue_in, queue_of
 from testkit.queueing.waits import delayed, failed, not_eligible
@@ -16,7 +16,7 @@ from testkit.queueing.waits import delayed, failed, not_eligible
 FIGURES = [1.0, 2.0, 4.0, 8.0, 10.0, 10.0, 10.0, 10.0, 10.0, 10.0]
 
 
-def only_row(queue: PendingQueue) -> PendingRow:
+def only_row(queue: SchedulingQueue) -> PendingRow:
     """Return the row of a queue with one entry."""
     (row,) = queue.rows()
     return row
@@ -162,17 +162,17 @@ def test_an_earlier_backoff_holds_back_no_other_wait(outcome: Wait | None) -> No
     assert queue.state_of("a") is EntryState.ACTIVE
 
 
-def _by_add(queue: PendingQueue) -> None:
+def _by_add(queue: SchedulingQueue) -> None:
     queue.add(entry("a"), NOW, reset=True)
 
 
-def _by_activate(queue: PendingQueue) -> None:
+def _by_activate(queue: SchedulingQueue) -> None:
     queue.activate("a", NOW, reset=True)
 
 
 @pytest.mark.parametrize("change", [_by_add, _by_activate])
 @pytest.mark.parametrize("outcome", [FULL, failed()], ids=["unschedulable", "error"])
-def test_a_new_spec_starts_anew(outcome: Wait | None, change: Callable[[PendingQueue], None]) -> None:
+def test_a_new_spec_starts_anew(outcome: Wait | None, change: Callable[[SchedulingQueue], None]) -> None:
     """The counters and the backoff belonged to the old spec, so they are reset."""
     queue = queue_of(entry("a"))
     fail(queue, NOW, outcome)

@@ -38,7 +38,7 @@ from berth_server.api.ports.service import (
     Decided,
     GroupDecided,
     Placing,
-    PopsBystanders,
+    PopsNonCompeting,
     Service,
 )
 
@@ -63,7 +63,7 @@ __all__ = [
     "OutcomeUnknownError",
     "Outgoing",
     "Placing",
-    "PopsBystanders",
+    "PopsNonCompeting",
     "Recorder",
     "RefusedError",
     "Service",

@@ -154,10 +154,10 @@ class GroupDecided(Protocol):
 
 
 @runtime_checkable
-class PopsBystanders(Protocol):
+class PopsNonCompeting(Protocol):
     """What a driver can also use if it runs inside the server."""
 
-    def pop_bystanders(self, max_items: int) -> "Sequence[results.PoppedItem]":
+    def pop_non_competing(self, max_items: int) -> "Sequence[results.PoppedItem]":
         """Pop the items whose plans cannot affect the earlier entries, and so need not wait for theirs."""
         ...
 

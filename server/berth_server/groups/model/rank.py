@@ -8,11 +8,11 @@ from berth_server.groups.model.headcount import (
 )
 from berth_server.groups.model.seats import counted_seat
 from berth_server.objects.group import Group
-from berth_server.queue.entry import Rank
+from berth_server.queue.entry import GroupBoost
 from berth_server.state.cluster import ClusterState
 
 
-def rank_of(state: ClusterState, kinds: Kinds, root: Group) -> Rank:
+def rank_of(state: ClusterState, kinds: Kinds, root: Group) -> GroupBoost:
     """Return the boost in the queue that a tree's headcount earns it.
 
     For example, a crash has left 3 of 4 Pods bound. Their capacity is useless until the fourth has a Node, so the gang
@@ -26,18 +26,18 @@ def rank_of(state: ClusterState, kinds: Kinds, root: Group) -> Rank:
     Every other tree is FRESH, which means no boost.
     """
     if root.parent:
-        return Rank.FRESH  # the topmost group names a parent that does not exist, so the tree cannot be placed
+        return GroupBoost.FRESH  # the topmost group names a parent that does not exist, so the tree cannot be placed
     if fault_of(state, root):
-        return Rank.FRESH  # the tree is invalid, and cannot be placed either
+        return GroupBoost.FRESH  # the tree is invalid, and cannot be placed either
     members = (state.items[uid] for uid in members_below(state, root))
     # `counted_seat` is the member's candidate. It is None if the member waits, has ended or is being deleted.
     scheduled = [item for item in members if counted_seat(state, item) is not None]
     if not scheduled:
-        return Rank.FRESH
+        return GroupBoost.FRESH
     has_minimum_once_reservations_are_bound = headcount(state, root).has_minimum_soon
     if has_minimum_once_reservations_are_bound:
-        return Rank.FRESH
+        return GroupBoost.FRESH
     has_unstarted_member = any(
         item.uid in state.reserved or kinds.of(item).eligibility.is_unstarted(item) for item in scheduled
     )
-    return Rank.PARTLY_BOUND if has_unstarted_member else Rank.DEGRADED
+    return GroupBoost.PARTLY_BOUND if has_unstarted_member else GroupBoost.DEGRADED

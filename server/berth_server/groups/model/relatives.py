@@ -12,7 +12,7 @@ from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState
 
 
-def top_of(state: ClusterState, group: Group) -> Group:
+def topmost_group_of(state: ClusterState, group: Group) -> Group:
     """Return the topmost existing ancestor of a group, or the group itself. All its relatives have the same top.
 
     If the parents form a cycle, the top is the group with the least UID in that cycle.

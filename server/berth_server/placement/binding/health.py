@@ -41,7 +41,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.timers import Deadlines, Timers
 from berth_server.placement.status.item_writes import NOTE_PAUSE_SECONDS
 from berth_server.queue.entry import EntryState
-from berth_server.queue.pending import PendingQueue
+from berth_server.queue.scheduling_queue import SchedulingQueue
 from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.reservation_records import Reservation
 
@@ -69,7 +69,7 @@ class BindHealth:
       brake of any further tenant. That helps if Berth has lost a right in the whole cluster.
     """
 
-    def __init__(self, reader: Reader, ingest: Ingest, queue: PendingQueue, timers: Timers) -> None:
+    def __init__(self, reader: Reader, ingest: Ingest, queue: SchedulingQueue, timers: Timers) -> None:
         self._clock = reader.clock
         self.refused_candidates = RefusedCandidates(reader, ingest, timers)
         """The candidates on which binds have failed, so that similar items try others first."""
@@ -313,7 +313,7 @@ class BrakeBacklogs:
     success has released one tenant's brake, the next round lifts the second limit for the tenants with the same cause.
     """
 
-    def __init__(self, records: ScopeRecords, queue: PendingQueue, clock: Clock, timers: Timers) -> None:
+    def __init__(self, records: ScopeRecords, queue: SchedulingQueue, clock: Clock, timers: Timers) -> None:
         self._records = records
         self._queue = queue
         self._clock = clock

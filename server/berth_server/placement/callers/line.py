@@ -35,7 +35,7 @@ from berth_server.placement.cycle.left_to_callers import TOO_MANY_HELD
 from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.groups.holds import taken_by_other_run
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.queueing.work_queue import WorkQueue
+from berth_server.placement.queueing.pop_and_done import PopAndDone
 from berth_server.queue.wait import WaitReason
 from berth_server.state.reservation_records import Reservation
 
@@ -61,7 +61,7 @@ class Line:
     """
 
     def __init__(
-        self, context: ContextParts, quota: Quota, subjects: WaitSubjects, work: WorkQueue, turns: Turns
+        self, context: ContextParts, quota: Quota, subjects: WaitSubjects, work: PopAndDone, turns: Turns
     ) -> None:
         self._clock = context.reader.clock
         self._reservations = context.reservations

@@ -20,7 +20,7 @@ from berth_server.objects.stored_texts import end_message
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import unknown_reservation
 from berth_server.placement.groups.trees import Trees
-from berth_server.queue.entry import Rank
+from berth_server.queue.entry import GroupBoost
 from berth_server.state.reservation_records import ID_PATTERN, ITEM_DIGITS, End, Reservation, is_id_of, item_digits
 from berth_server.state.reservations import Reservations
 
@@ -176,7 +176,7 @@ class Losses:
         state = self._reader.state
         root = state.groups.get(root_uid)
         # The queue ranks such trees specially, and gives every other tree the rank FRESH.
-        return root is not None and rank_of(state, self._reader.kinds, root) is not Rank.FRESH
+        return root is not None and rank_of(state, self._reader.kinds, root) is not GroupBoost.FRESH
 
     def _find_ending(self, hold_id: str, owner: str) -> _Ending | None:
         """Return how a reservation has ended, or None if that is unknown."""

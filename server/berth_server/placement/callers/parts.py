@@ -20,7 +20,7 @@ from berth_server.placement.cycle.validity import fingerprint_of
 from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.preemption.evicted_priority import evicted_priority
 from berth_server.placement.preemption.parts import PreemptionParts
-from berth_server.placement.queueing.work_queue import WorkQueue
+from berth_server.placement.queueing.pop_and_done import PopAndDone
 from berth_server.placement.status.reporter import Reporter
 from berth_server.state.reservation_records import EXTENDER, End, Reservation
 
@@ -35,7 +35,7 @@ class CallerParts:
         holds: GroupHolds,
         reporter: Reporter,
         binding: BindingParts,
-        work: WorkQueue,
+        work: PopAndDone,
         preemption: PreemptionParts,
     ) -> None:
         self._context = context

@@ -119,7 +119,7 @@ class ReservationRecords:
 
     async def hand_over(self) -> None:
         """Write all pending records and removals, because this process ends. Give up after a few seconds."""
-        self._due_records.pass_time(inf)  # makes all scheduled records due now
+        self._due_records.run_expired_timers(inf)  # makes all scheduled records due now
         try:
             async with asyncio.timeout(_HAND_OVER_SECONDS):
                 await self._send_owed_writes()

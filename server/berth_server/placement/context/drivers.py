@@ -12,7 +12,7 @@ from collections.abc import Callable
 import msgspec
 
 from berth_server.objects.frozen import Mutable
-from berth_server.queue.record import SILENCE_SECONDS
+from berth_server.queue.entry_info import DRIVER_RESPONSE_SECONDS
 
 
 class DecidingDriver(Mutable):
@@ -45,14 +45,14 @@ class Drivers:
         """Let the other drivers wait for this attempt."""
         deciding = self._deciding.setdefault(driver, DecidingDriver())
         deciding.undecided[attempt_id] = is_group
-        deciding.silent_at = now + SILENCE_SECONDS
+        deciding.silent_at = now + DRIVER_RESPONSE_SECONDS
 
     def note_progress(self, driver: str, attempt_id: str, now: float, *, is_decided: bool) -> None:
         """Give the driver more time, if the others wait for this attempt."""
         deciding = self._deciding.get(driver)
         if deciding is None or attempt_id not in deciding.undecided:
             return
-        deciding.silent_at = now + SILENCE_SECONDS
+        deciding.silent_at = now + DRIVER_RESPONSE_SECONDS
         if is_decided:
             del deciding.undecided[attempt_id]
         if not deciding.undecided:

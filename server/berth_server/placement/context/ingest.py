@@ -17,8 +17,8 @@ Four things can disturb that course:
 - A list is older than the view. Usually the API server lags, so the list is ignored and repeated. If that happens
   RESTORED_LISTS times in a row, etcd must have been restored from a backup, and all views start over.
 
-The state also changes without an event: heartbeats and related objects expire (`pass_time`), and this process stores
-decisions of its own, such as holds (`put_own`).
+The state also changes without an event: heartbeats and related objects expire (`run_expired_timers`), and this process
+stores decisions of its own, such as holds (`put_own`).
 """
 
 import asyncio
@@ -336,11 +336,11 @@ class Ingest(Timed):
         )
 
     @override
-    def pass_time(self, now: float) -> None:
+    def run_expired_timers(self, now: float) -> None:
         """Expire heartbeats and related objects. This also detects a jump of the wall clock."""
         self.state.advance(monotonic=now, wall=self._clock.wall())
-        self._related.deadlines.pass_time(now)
-        self._objects.priorities.next_step.pass_time(now)
+        self._related.deadlines.run_expired_timers(now)
+        self._objects.priorities.next_step.run_expired_timers(now)
         self.flush_events()
 
     # --- changing the state ---------------------------------------------------------------------------------------

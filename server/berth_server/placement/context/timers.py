@@ -30,7 +30,7 @@ class Timed(Protocol):
         """Return the monotonic time of the next timer, or infinity if none is set."""
         ...
 
-    def pass_time(self, now: float) -> None:
+    def run_expired_timers(self, now: float) -> None:
         """Run all timers that are due by `now`. Afterwards `next_due` must be later than `now`."""
         ...
 
@@ -71,7 +71,7 @@ class Timers:
         while now >= self._due:
             self._due = inf
             for source in self._sources:
-                source.pass_time(now)
+                source.run_expired_timers(now)
             # One source may have set another's deadline through `schedule_wakeup`.
             self._due = min([self._due, *(source.next_due() for source in self._sources)])
 
@@ -122,7 +122,7 @@ class Deadlines(Timed, Generic[KeyT]):
         return due
 
     @override
-    def pass_time(self, now: float) -> None:
+    def run_expired_timers(self, now: float) -> None:
         while (head := self._heap.head()) is not None:
             due, key = head
             if due > now:

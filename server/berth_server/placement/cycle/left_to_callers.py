@@ -22,7 +22,7 @@ from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.waiters import Waiter
 from berth_server.placement.cycle.quota import Quota
-from berth_server.queue.entry import Rank
+from berth_server.queue.entry import GroupBoost
 from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.kept_places import KeptPlace
 
@@ -74,7 +74,7 @@ def _root_of(subjects: Sequence[Item | Group]) -> Group | None:
 def _is_partly_bound(reader: Reader, root: Group) -> bool:
     """Whether a tree has scheduled members, but fewer than its minimum."""
     # The queue boosts exactly those trees. FRESH is the rank without a boost.
-    return rank_of(reader.state, reader.kinds, root) is not Rank.FRESH
+    return rank_of(reader.state, reader.kinds, root) is not GroupBoost.FRESH
 
 
 def is_left_to_caller(wait: Wait | None) -> bool:

@@ -24,7 +24,7 @@ from berth_server.objects.token_bucket import TokenBucket
 from berth_server.observability.logging import Log
 from berth_server.placement.context.attempts import CycleResult, put_back
 from berth_server.placement.context.reader import Reader
-from berth_server.queue.pending import PendingQueue
+from berth_server.queue.scheduling_queue import SchedulingQueue
 from berth_server.queue.wait import WaitReason
 
 _BURST_SECONDS: Final = 0.2
@@ -39,7 +39,7 @@ _RETRY_SECONDS: Final = 60.0
 class WarmUps:
     """Runs the warm-ups of queued entries, with one background task for each namespace that is over its share."""
 
-    def __init__(self, reader: Reader, queue: PendingQueue, log: Log) -> None:
+    def __init__(self, reader: Reader, queue: SchedulingQueue, log: Log) -> None:
         self._reader = reader
         self._queue = queue
         self._log = log

@@ -26,7 +26,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
 from berth_server.placement.writes.requests import try_bind
-from berth_server.queue.pending import PendingQueue
+from berth_server.queue.scheduling_queue import SchedulingQueue
 
 KEEP_SECONDS: Final = 2.0
 """How long a preemption may keep capacity without an answer. Then it is called off, and the dry run goes on alone."""
@@ -39,7 +39,7 @@ class BindCheck:
     _reader: Reader
     _dispatcher: Dispatcher
     _health: BindHealth
-    _queue: PendingQueue
+    _queue: SchedulingQueue
     _why_failed: dict[str, str] = field(default_factory=dict)
     """Why the last dry run of a waiting item failed, by its UID."""
     _failed_binds_at_success: dict[str, int] = field(default_factory=dict)

@@ -20,7 +20,7 @@ from typing import Final
 from berth_server.groups.model.assembly import groups_below
 from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.rank import rank_of
-from berth_server.groups.model.relatives import leaf_of_member, leaves_below, top_of
+from berth_server.groups.model.relatives import leaf_of_member, leaves_below, topmost_group_of
 from berth_server.groups.model.seats import seat_of
 from berth_server.groups.model.succeeded import has_succeeded, record_of
 from berth_server.objects.candidate import PoolKey
@@ -36,7 +36,7 @@ from berth_server.placement.queueing.completeness import TreeCompleteness, WhyIn
 from berth_server.placement.queueing.tree_signature import signature_of_tree
 from berth_server.placement.queueing.waiting_members import MemberRetryDelays, PodGroupName, WaitingMembers
 from berth_server.queue.entry import EntryState, QueueEntry
-from berth_server.queue.pending import PendingQueue
+from berth_server.queue.scheduling_queue import SchedulingQueue
 from berth_server.queue.unschedulable import Signature
 from berth_server.state.cluster import ClusterState
 
@@ -61,7 +61,7 @@ class GroupEntries:
       each waiting tree whether the same members are dropping out as at its last update (see `groups.model.headcount`).
     """
 
-    def __init__(self, reader: Reader, queue: PendingQueue, timers: Timers, report: WriteTreeReport) -> None:
+    def __init__(self, reader: Reader, queue: SchedulingQueue, timers: Timers, report: WriteTreeReport) -> None:
         self._reader = reader
         self._state = reader.state
         self._queue = queue
@@ -107,7 +107,7 @@ class GroupEntries:
         leaf = leaf_of_member(self._state, item)
         if leaf is None or not self.is_queued_with_group(item):
             return item.uid
-        return top_of(self._state, leaf).uid
+        return topmost_group_of(self._state, leaf).uid
 
     def waiting(self, uid: str) -> list[Item]:
         """Return the pending, unreserved members under the entry with this UID, in no particular order."""
@@ -283,7 +283,7 @@ class GroupEntries:
         leaves = leaves_below(self._state, group)
         if not leaves:
             # A composite with no PodGroups below it can make its whole tree invalid, so update the tree's PodGroups.
-            leaves = leaves_below(self._state, top_of(self._state, group))
+            leaves = leaves_below(self._state, topmost_group_of(self._state, group))
         for leaf in leaves:
             self._mark_changed(leaf)
 
@@ -303,7 +303,7 @@ class GroupEntries:
     def _arrival_wait_ended(self, name: PodGroupName) -> None:
         leaf = self._state.groups.named(POD_GROUP, *name)
         # Update only a tree that waits as incomplete. For a tree that does not fit, that would end its backoff.
-        if leaf is not None and top_of(self._state, leaf).uid in self._incomplete_entries:
+        if leaf is not None and topmost_group_of(self._state, leaf).uid in self._incomplete_entries:
             self._mark_changed(leaf)
 
     def _mark_changed(self, leaf: Group | None) -> None:
@@ -330,7 +330,7 @@ class GroupEntries:
 
     def _mark_trees_affected_by_candidates(self) -> None:
         """Mark the trees in which a member has lost or regained its candidate."""
-        one_leaf_per_entry = {top_of(self._state, leaf).uid: leaf for leaf in self._waiting.pod_groups()}
+        one_leaf_per_entry = {topmost_group_of(self._state, leaf).uid: leaf for leaf in self._waiting.pod_groups()}
         for uid, leaf in one_leaf_per_entry.items():
             dropping_out_now = self._waiting.members_dropping_out(self._state.groups.by_uid(uid))
             if dropping_out_now != self._last_members_dropping_out.get(uid, frozenset()):
@@ -348,7 +348,7 @@ class GroupEntries:
                 entry_uids[former_entry_uid] = None
             leaf = self._state.groups.get(leaf_uid)
             if leaf is not None:
-                entry_uid = top_of(self._state, leaf).uid
+                entry_uid = topmost_group_of(self._state, leaf).uid
                 self._entry_of_leaf[leaf_uid] = entry_uid
                 entry_uids[entry_uid] = None
         return list(entry_uids)

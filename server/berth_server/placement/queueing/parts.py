@@ -7,8 +7,8 @@ from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.placement.queueing.event_handlers import EventHandlers
 from berth_server.placement.queueing.group_entries import GroupEntries
+from berth_server.placement.queueing.pop_and_done import PopAndDone
 from berth_server.placement.queueing.requeuer import Requeuer
-from berth_server.placement.queueing.work_queue import WorkQueue
 from berth_server.placement.status.reporter import Reporter
 from berth_server.placement.writes.dispatcher import Dispatcher
 from berth_server.queue.unschedulable import Signature
@@ -38,7 +38,7 @@ class QueueingParts:
         ingest.subscribe_etcd_restore(reservations.forget_versions)
 
         self.requeuer = Requeuer(reader, reservations, queue, dispatcher, health, telemetry, reporter, self.entries)
-        self.work = WorkQueue(
+        self.work = PopAndDone(
             reader, reservations, attempts, queue, health, reporter, self.requeuer, self.entries, context.notifier
         )
 

@@ -18,7 +18,7 @@ from berth_server.objects.group import Group
 from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.queueing.group_entries import GroupEntries
-from berth_server.queue.pending import PendingQueue
+from berth_server.queue.scheduling_queue import SchedulingQueue
 from berth_server.queue.wait import Wait
 
 TREES_A_SWEEP: Final = 16
@@ -29,7 +29,7 @@ class GroupSweeper:
     """Cycles through the trees that are waiting for an event, oldest first."""
 
     _reader: Reader
-    _queue: PendingQueue
+    _queue: SchedulingQueue
     _telemetry: Telemetry
     _entries: GroupEntries
     _dry_run: Callable[[Group], Awaitable[Wait | bool]]

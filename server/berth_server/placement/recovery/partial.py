@@ -24,7 +24,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.writes.dispatcher import AT_ONCE, Dispatcher, Lane
 from berth_server.placement.writes.requests import change_item, ref_of
-from berth_server.queue.entry import Rank
+from berth_server.queue.entry import GroupBoost
 
 PAUSE_SECONDS: Final = 10.0
 """After one group is unassigned, the other partly bound groups get this long to use the freed capacity."""
@@ -50,7 +50,7 @@ class PartialGroups:
         self._partial_since: dict[str, float] = {}
         """When each tree was first seen to be below its minimum, in monotonic seconds, by root UID."""
         self._unstarted_since: dict[str, float] = {}
-        """The same for those of these trees that have not started (`Rank.PARTLY_BOUND`). Only they can time out."""
+        """The same for those of these trees that have not started (`GroupBoost.PARTLY_BOUND`). Only they can time out."""
 
     def __len__(self) -> int:
         return len(self._partial_since)
@@ -80,10 +80,10 @@ class PartialGroups:
         changed_trees = self._groups.take_changed_trees()
         uids = {*self._partial_since, *changed_trees}
 
-        below_minimum = [uid for uid in uids if self._rank(uid) is not Rank.FRESH]
+        below_minimum = [uid for uid in uids if self._rank(uid) is not GroupBoost.FRESH]
         self._partial_since = {uid: self._partial_since.get(uid, now) for uid in below_minimum}
 
-        unstarted = [uid for uid in below_minimum if self._rank(uid) is Rank.PARTLY_BOUND]
+        unstarted = [uid for uid in below_minimum if self._rank(uid) is GroupBoost.PARTLY_BOUND]
         self._unstarted_since = {uid: self._unstarted_since.get(uid, now) for uid in unstarted}
 
     def _choose_group_to_unassign(self, now: float) -> Group | None:
@@ -101,10 +101,10 @@ class PartialGroups:
                 return group
         return None
 
-    def _rank(self, uid: str) -> Rank:
+    def _rank(self, uid: str) -> GroupBoost:
         """Return a tree's rank in the queue. Any rank but FRESH means that it has members bound, but too few."""
         group = self._reader.state.groups.get(uid)
-        return Rank.FRESH if group is None else rank_of(self._reader.state, self._reader.kinds, group)
+        return GroupBoost.FRESH if group is None else rank_of(self._reader.state, self._reader.kinds, group)
 
     async def _unassign_group(self, group: Group) -> None:
         """Unassign a group, and then give the other partly bound groups time to complete."""
@@ -124,7 +124,7 @@ class PartialGroups:
         remaining = sorted(self._unstarted_members(group), key=lambda item: (-item.arrival, item.name))
         message = f"{group.title} was below its minimum for {self._timeout:.0f} s"
         unassigned = 0
-        while remaining and self._rank(group.uid) is Rank.PARTLY_BOUND:
+        while remaining and self._rank(group.uid) is GroupBoost.PARTLY_BOUND:
             batch = remaining[:AT_ONCE]
             remaining = remaining[AT_ONCE:]
             results = await asyncio.gather(*(self._unassign(item, message) for item in batch))

@@ -20,7 +20,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.placement.cycle.warm_ups import WarmUps
-from berth_server.queue.pending import PendingQueue
+from berth_server.queue.scheduling_queue import SchedulingQueue
 
 PERIOD_SECONDS: Final = 30.0
 ENTRIES_A_SWEEP: Final = 256
@@ -32,7 +32,7 @@ class Sweeper:
     def __init__(
         self,
         reader: Reader,
-        queue: PendingQueue,
+        queue: SchedulingQueue,
         telemetry: Telemetry,
         warm_ups: WarmUps,
         *,

@@ -20,7 +20,7 @@ from berth_server.groups.algorithm.likeness import classify_by_spec
 from berth_server.groups.model.assembly import ReadyTree, members_below
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.rank import rank_of
-from berth_server.groups.model.relatives import leaf_of_member, top_of
+from berth_server.groups.model.relatives import leaf_of_member, topmost_group_of
 from berth_server.groups.model.seats import counted_seat
 from berth_server.groups.model.tree import replacements_in, seats
 from berth_server.kinds.pod.model.neighbours import is_autoscaled
@@ -31,12 +31,12 @@ from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.updates import Update
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.queueing.reach import uses_dra
+from berth_server.placement.queueing.usable_candidates import uses_dra
 from berth_server.placement.standing.planner import StandingPlan
 from berth_server.placement.standing.progress import StandingProgress
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.placement.standing.rivals import Reaches
-from berth_server.queue.entry import QueueEntry, Rank
+from berth_server.queue.entry import GroupBoost, QueueEntry
 from berth_server.state.kept_places import Standing
 
 _VACATED: Final = "/vacated"
@@ -92,18 +92,18 @@ class ContestedPlaces:
     def is_broken(self, uid: str) -> bool:
         """Whether an entry is a gang that is placed below its minimum, and not because it has grown."""
         entry = self._queue.entry(uid)
-        return entry is not None and entry.rank is not Rank.FRESH and uid not in self._grown
+        return entry is not None and entry.rank is not GroupBoost.FRESH and uid not in self._grown
 
     def ranked(self, entry: QueueEntry) -> QueueEntry:
         """Rank a tree's own reservation. By its age, a tree that grows or restarts would take what others gathered."""
         members = self._members_of(entry.uid)
         if self.is_broken(entry.uid):
-            return entry if self._is_half_bound(entry.uid) else replace(entry, rank=Rank.DEGRADED)
+            return entry if self._is_half_bound(entry.uid) else replace(entry, rank=GroupBoost.DEGRADED)
         arrival = min((item.arrival for item in members if is_waiting(item)), default=entry.arrival)
         of_equals = (each for each in self._kept_places.standings_in(entry.pool) if each.priority == entry.priority)
         is_running = any(item.uses_capacity and not item.terminating for item in members)
         if is_running or any(each.created_at <= arrival for each in of_equals):
-            return replace(entry, rank=Rank.FRESH, arrival=max(arrival, entry.arrival))
+            return replace(entry, rank=GroupBoost.FRESH, arrival=max(arrival, entry.arrival))
         return entry
 
     # --- replacements -----------------------------------------------------------------------------------------------
@@ -113,7 +113,7 @@ class ContestedPlaces:
         self._note_growth()
         entries = filter(None, map(self._queue.entry, self._minimums))
         passing = {uid for standing in self._kept_places.standings for uid in standing.gives_way_to}
-        for uid in sorted(passing.union(entry.uid for entry in entries if entry.rank is not Rank.FRESH)):
+        for uid in sorted(passing.union(entry.uid for entry in entries if entry.rank is not GroupBoost.FRESH)):
             root = self._state.groups.get(uid)
             ready = root and await Trees(self._reader).assembled_in_steps(root, pause)
             self._give_way(uid, ready if isinstance(ready, ReadyTree) else None)
@@ -208,14 +208,14 @@ class ContestedPlaces:
         for group in self._state.groups:
             minimums[group.uid] = group.minimum
             if group.minimum > self._minimums.get(group.uid, group.minimum):
-                root = top_of(self._state, group)
+                root = topmost_group_of(self._state, group)
                 if self._is_below_minimum(root):
                     minimums[group.uid] = self._minimums[group.uid]
                     self._grown.add(root.uid)
         self._minimums = minimums
 
     def _is_below_minimum(self, root: Group) -> bool:
-        return rank_of(self._state, self._reader.kinds, root) is not Rank.FRESH
+        return rank_of(self._state, self._reader.kinds, root) is not GroupBoost.FRESH
 
     # --- vacated places ---------------------------------------------------------------------------------------------
 
@@ -225,7 +225,7 @@ class ContestedPlaces:
             return
         is_placed = change.after is not None and change.after.uses_capacity
         if is_placed != member.uses_capacity and (leaf := leaf_of_member(self._state, member)):
-            uid = top_of(self._state, leaf).uid
+            uid = topmost_group_of(self._state, leaf).uid
             if not is_placed and self._reader.kind(member).eligibility.is_ours(member):
                 self._lost.setdefault(uid, []).append(member)
             if self._kept_places.standing(uid + _VACATED) and (is_placed or not any(self._placed_members(uid))):

@@ -21,7 +21,7 @@ from typing import Final
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree, root_of
 from berth_server.groups.model.faults import fault_of
 from berth_server.groups.model.outcome import Outcome
-from berth_server.groups.model.relatives import all_below, top_of
+from berth_server.groups.model.relatives import all_below, topmost_group_of
 from berth_server.groups.model.succeeded import condition_for, has_succeeded
 from berth_server.groups.status.conditions import (
     INITIALLY_SCHEDULED,
@@ -129,7 +129,7 @@ class GroupReporter:
 
     def _reconcile_tree_of(self, group: Group | None) -> None:
         if group is not None:
-            self._reconcile_later(top_of(self._reader.state, group).uid)
+            self._reconcile_later(topmost_group_of(self._reader.state, group).uid)
 
     def _reconcile_later(self, uid: str, seconds: float = GATHER_SECONDS) -> None:
         """Schedule a reconcile of a group's whole tree in `seconds`, unless one is due earlier."""
@@ -143,7 +143,7 @@ class GroupReporter:
         group = self._reader.state.groups.get(uid)
         if group is None:
             return
-        top = top_of(self._reader.state, group)
+        top = topmost_group_of(self._reader.state, group)
         if top is not group:
             # `GroupConditions` puts off a write that changes only a message, and asks for a reconcile of that group.
             # If a hundred children ask at once, they share one reconcile under the UID of their top.

@@ -35,7 +35,7 @@ from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND, Reconciler
 from berth_server.placement.writes.requests import ref_of
 from berth_server.queue.entry import EntryState
-from berth_server.queue.pending import PendingQueue
+from berth_server.queue.scheduling_queue import SchedulingQueue
 from berth_server.state.cluster import ClusterState
 from berth_server.state.kept_places import KeepCause, KeptPlace
 from berth_server.state.reservations import Reservations
@@ -72,7 +72,7 @@ class Reporter:
         reader: Reader,
         ingest: Ingest,
         reservations: Reservations,
-        queue: PendingQueue,
+        queue: SchedulingQueue,
         reconciler: Reconciler,
         telemetry: Telemetry,
         *,
@@ -182,7 +182,7 @@ class Reporter:
     def paused(self, items: Iterable[Item], message: str) -> None:
         """Queue a message for items that are not tried, because the binds of their workload are failing.
 
-        This is called in the middle of a pop from the queue. `WorkQueue.take` calls `schedule_messages` afterwards.
+        This is called in the middle of a pop from the queue. `PopAndDone.take` calls `schedule_messages` afterwards.
         """
         wanted = WantedStatus(message, SCHEDULER_ERROR)
         for item in items:

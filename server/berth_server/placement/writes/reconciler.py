@@ -5,7 +5,7 @@ function is called again before every try, so a retry never writes what has beco
 "no Node fits" fails, and the Pod is bound during the backoff. `desired` then returns None, and the key is done.
 
 A key waits in its lane until it is due, and has at most one write in flight. The reconciler has no task of its own:
-`Timers` calls `pass_time`, which starts the writes that are due.
+`Timers` calls `run_expired_timers`, which starts the writes that are due.
 
 A try starts as a task, which may first have to wait for a slot of its lane. Three calls can meet such a try:
 
@@ -116,7 +116,7 @@ class Reconciler(Timed):
         self._serials = count()
         self._status_rate = StatusRate()
         self._rests_until = -inf
-        """No write starts before this time. A long `pass_time` sets it, so that other tasks get to run."""
+        """No write starts before this time. A long `run_expired_timers` sets it, so that other tasks get to run."""
 
     def reconcile(self, key: Key, desired: Desired, lane: Lane, delay: float = 0.0) -> None:
         """Try a key's write in `delay` seconds. A key that is scheduled keeps its earlier time or more urgent lane."""
@@ -189,7 +189,7 @@ class Reconciler(Timed):
         return min(self._next_start_in(lane) for lane in self._heaps)
 
     @override
-    def pass_time(self, now: float) -> None:
+    def run_expired_timers(self, now: float) -> None:
         step = ShortSteps(self._clock)
         while self._work:
             lane = self._most_urgent_ready_lane()

@@ -24,7 +24,7 @@ class _Nomination:
     began: int
     priority: int
     nodes: set[str]
-    is_outranked: bool = False
+    must_postpone: bool = False
     result: str = ""
     intrusion: str = ""
     """Describes the bind of an equal or lower priority, after which the preemptor no longer fitted."""
@@ -63,7 +63,7 @@ class Outcomes:
             *_, nomination = (past for past in self._nominations[key[0]] if past.began < began[key])
             # If a preemptor evicts again during one nomination, the earlier evictions were in vain.
             result = LOST if id(nomination) in rewarded else nomination.result or LOST
-            result = OUTRANKED if result == LOST and nomination.is_outranked else result
+            result = OUTRANKED if result == LOST and nomination.must_postpone else result
             rewarded.add(id(nomination))
             preemptions[result] += 1
             evictions[result] += len(self._victims[key])
@@ -73,7 +73,7 @@ class Outcomes:
         """Return a sentence for each preemptor that lost its place to an equal or lower priority."""
         nominations = (past for history in self._nominations.values() for past in history)
         return [
-            past.intrusion for past in nominations if past.intrusion and past.result == LOST and not past.is_outranked
+            past.intrusion for past in nominations if past.intrusion and past.result == LOST and not past.must_postpone
         ]
 
     def _follow_intrusion(self, state: State, bound: Json) -> None:
@@ -128,7 +128,7 @@ class Outcomes:
     def _outrank(self, pod: Json, node: str) -> None:
         for *_, latest in filter(None, self._nominations.values()):
             if not latest.result and node in latest.nodes and pod["spec"]["priority"] > latest.priority:
-                latest.is_outranked = True
+                latest.must_postpone = True
 
 
 def _nominated(pod: Json) -> str:

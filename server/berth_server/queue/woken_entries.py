@@ -6,7 +6,7 @@ left. If a younger Pod of the same pool were tried meanwhile, it could take that
 - `ahead_of`: when an entry is about to be popped, a woken entry that is earlier in queue order ends its backoff early.
 - `outranking`: an attempt that was already popped is postponed.
 
-Early attempts that fail, and postponed attempts, are wasted work. `Allowance` limits that work.
+Early attempts that fail, and postponed attempts, are wasted work. `WastedWorkLimiter` limits that work.
 
 An entry is *woken* if it was rejected, and an event may since have made it fit. Its *level* is its priority, with a
 boost for a group that is placed below its minimum.
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 from berth_server.objects.token_bucket import TokenBucket
 from berth_server.queue.entry import QueueEntry
 from berth_server.queue.heap import EntryHeap
-from berth_server.queue.order import Shares
+from berth_server.queue.order import FairShareOrder
 
 if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
@@ -40,17 +40,17 @@ _KEPT_FOR_HIGHER_LEVELS: Final = BURST_WORK / 2
 """The part of the allowance that an entry may not spend on going before an entry of its own level."""
 
 
-class Precedence:
+class WokenEntries:
     """The woken entries of each pool that have not been planned yet, and the allowance. Times are monotonic seconds."""
 
     __slots__ = ("_heaps", "_shares", "_woken", "allowance")
 
-    def __init__(self, shares: Shares) -> None:
+    def __init__(self, shares: FairShareOrder) -> None:
         self._shares = shares
         self._heaps: dict[PoolKey, EntryHeap] = {}
         """For each pool, its woken entries. A tree can be in several pools."""
         self._woken: dict[str, QueueEntry] = {}
-        self.allowance = Allowance()
+        self.allowance = WastedWorkLimiter()
 
     def __len__(self) -> int:
         return len(self._woken)
@@ -94,7 +94,7 @@ class Precedence:
         """Whether the allowance lets `first` go before `later`."""
         if first.level > later.level:
             return not self.allowance.is_spent(now)
-        return self.allowance.covers_equal_levels(now)
+        return self.allowance.is_over_half_full(now)
 
     def first_woken_in_pools_of(self, entry: QueueEntry) -> QueueEntry | None:
         """Return the first woken entry, in queue order, that shares a pool with `entry`."""
@@ -104,10 +104,10 @@ class Precedence:
         return min(firsts, key=self._shares.order_of, default=None)
 
 
-class Allowance:
+class WastedWorkLimiter:
     """Limits the work that the queue spends on keeping its order during backoffs. Times are monotonic seconds.
 
-    Backoff exists to limit the cost of entries that keep failing. But `Precedence` ends backoffs early and postpones
+    Backoff exists to limit the cost of entries that keep failing. But `WokenEntries` ends backoffs early and postpones
     other attempts, so a gang that never fits could be tried again and again. Such attempts therefore draw on an
     *allowance*, which is a token bucket. While it is spent, woken entries get no precedence.
 
@@ -128,7 +128,7 @@ class Allowance:
         """Whether no work is left."""
         return self.work_left(now) <= 0
 
-    def covers_equal_levels(self, now: float) -> bool:
+    def is_over_half_full(self, now: float) -> bool:
         """Whether more is left than is kept for the order between levels."""
         return self.work_left(now) > _KEPT_FOR_HIGHER_LEVELS
 

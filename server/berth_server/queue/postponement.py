@@ -11,27 +11,27 @@ could keep all others waiting.
 from collections.abc import Callable, Iterator, Sequence
 
 from berth_server.queue.entry import EntryState
+from berth_server.queue.entry_info import QueuedEntryInfo
 from berth_server.queue.fit_search import FitSearch
-from berth_server.queue.record import EntryRecord
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import HintTable
 from berth_server.queue.wait import FAILED, IMMEDIATE, Wait, WaitReason
 
 
-class Outranking:
+class PostponementCheck:
     """Compares an attempt with the other entries of the queue. It moves no entry."""
 
     __slots__ = ("_fit_search", "_hints", "_order_lapsed", "_queues")
 
     def __init__(
-        self, queues: SubQueues, fit_search: FitSearch, hints: HintTable, order_lapsed: Callable[[], None]
+        self, queues: SubQueues, fit_search: FitSearch, hints: HintTable, on_priority_inversion: Callable[[], None]
     ) -> None:
         self._queues = queues
         self._fit_search = fit_search
         self._hints = hints
-        self._order_lapsed = order_lapsed
+        self._order_lapsed = on_priority_inversion
 
-    def is_outranked(self, record: EntryRecord, popped_later: Sequence[EntryRecord], now: float) -> bool:
+    def must_postpone(self, record: QueuedEntryInfo, popped_later: Sequence[QueuedEntryInfo], now: float) -> bool:
         """Whether this in-flight entry must let another go first. Report it if the allowance forbids that."""
         precedence = self._queues.precedence
         if not (precedence or self._queues.waits_before_done or self._fit_search.pools_to_search or popped_later):
@@ -39,7 +39,7 @@ class Outranking:
         if any(self._is_planned_too_late(other, record) for other in self._selected_beside(record)):
             return True
         is_search_unfinished = any(pool in self._fit_search.pools_to_search for pool in record.entry.all_pools)
-        if is_search_unfinished and precedence.allowance.covers_equal_levels(now):
+        if is_search_unfinished and precedence.allowance.is_over_half_full(now):
             return True
 
         woken = self._woken_before(record, now)
@@ -48,17 +48,17 @@ class Outranking:
         earlier += [other.entry for other in popped_later if self._is_earlier(other, record)]
         if any(precedence.can_afford(entry, record.entry, now) for entry in earlier):
             return True
-        if not record.has_lapsed_order and any(entry.level > record.entry.level for entry in earlier):
-            record.has_lapsed_order = True
+        if not record.has_inverted_priority and any(entry.level > record.entry.level for entry in earlier):
+            record.has_inverted_priority = True
             self._order_lapsed()
         return False
 
-    def _selected_beside(self, record: EntryRecord) -> list[EntryRecord]:
+    def _selected_beside(self, record: QueuedEntryInfo) -> list[QueuedEntryInfo]:
         return [
             self._queues.records[uid] for pool in record.entry.all_pools for uid in self._fit_search.selected_in(pool)
         ]
 
-    def _woken_before(self, record: EntryRecord, now: float) -> Iterator[EntryRecord]:
+    def _woken_before(self, record: QueuedEntryInfo, now: float) -> Iterator[QueuedEntryInfo]:
         """Yield earlier entries of the same pools that are woken, and would be planned after this one."""
         first = self._queues.precedence.first_woken_in_pools_of(record.entry)
         if first is not None and self._is_planned_too_late(self._queues.records[first.uid], record):
@@ -74,22 +74,22 @@ class Outranking:
             if shares_a_pool and self._is_earlier(other, record) and self._would_be_woken_at_done(other, coming_wait):
                 yield other
 
-    def _is_planned_too_late(self, other: EntryRecord, record: EntryRecord) -> bool:
+    def _is_planned_too_late(self, other: QueuedEntryInfo, record: QueuedEntryInfo) -> bool:
         # Attempts are numbered as they are popped. What was popped first is planned first, also with several drivers.
         is_planned_first = other.state is EntryState.IN_FLIGHT and other.attempt <= record.attempt
         return not is_planned_first and self._is_earlier(other, record)
 
-    def _is_earlier(self, other: EntryRecord, record: EntryRecord) -> bool:
+    def _is_earlier(self, other: QueuedEntryInfo, record: QueuedEntryInfo) -> bool:
         order_of = self._queues.shares.order_of
         return order_of(other.entry) < order_of(record.entry)
 
-    def _is_worth_waiting_for(self, other: EntryRecord, record: EntryRecord) -> bool:
+    def _is_worth_waiting_for(self, other: QueuedEntryInfo, record: QueuedEntryInfo) -> bool:
         """All Nodes are one pool, so an older Pod of the same level most often waits for other Nodes."""
         if other.entry.level > record.entry.level:
             return True
         return record.entry.pool.is_of_runs and not other.is_preempting  # a preemptor has a place already
 
-    def _would_be_woken_at_done(self, record: EntryRecord, wait: Wait) -> bool:
+    def _would_be_woken_at_done(self, record: QueuedEntryInfo, wait: Wait) -> bool:
         """Whether a Done with this wait would make the in-flight entry a woken entry at once."""
         if wait.reason is WaitReason.POSTPONED:
             # It is active again at once. A Pod is then a woken entry only if it was ever rejected.

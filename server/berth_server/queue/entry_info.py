@@ -1,4 +1,4 @@
-"""The queue's record of one entry: a Pod, a Run or a tree of groups. Only `PendingQueue` and its parts change it.
+"""The queue's record of one entry: a Pod, a Run or a tree of groups. Only `SchedulingQueue` and its parts change it.
 
 The entries of a class share the result of one attempt.
 
@@ -18,15 +18,15 @@ from typing import Final
 from berth_server.objects.frozen import Mutable
 from berth_server.queue.backoff import PREEMPTOR_BACKOFF, Jitter, backoff, limit_of
 from berth_server.queue.entry import EntryState, QueueEntry
-from berth_server.queue.pre_check import EntryReach
+from berth_server.queue.pre_check import UsableCandidates
 from berth_server.queue.unschedulable import ClassId, Signature
 from berth_server.queue.wait import FAILED, IMMEDIATE, NOT_TRIED, REJECTED, Wait, WaitReason
 
-SILENCE_SECONDS: Final = 1.0
+DRIVER_RESPONSE_SECONDS: Final = 1.0
 """How long an attempt's class, later entries and other drivers wait for a driver that may be frozen."""
 
 
-class EntryRecord(Mutable, eq=False):
+class QueuedEntryInfo(Mutable, eq=False):
     """The mutable state of one entry. Times are monotonic seconds."""
 
     entry: QueueEntry
@@ -45,12 +45,12 @@ class EntryRecord(Mutable, eq=False):
     # The attempt in flight.
     attempt: int = 0
     """The ID of the attempt in flight."""
-    is_bystander: bool = False
+    is_non_competing: bool = False
     """Whether the attempt has passed earlier entries, which it cannot affect."""
     has_reserved: bool = False
     done_expected_by: float = inf
     """If the attempt has placed nothing: until when later entries may be postponed while its Done is missing."""
-    has_lapsed_order: bool = False
+    has_inverted_priority: bool = False
     """Whether the attempt was counted for passing a higher level. Both its Filter and its Reserve check the order."""
     was_activated_in_flight: bool = False
     """Whether the entry was activated while in flight. This takes effect when the attempt is done."""
@@ -64,16 +64,16 @@ class EntryRecord(Mutable, eq=False):
     """Whether this very entry was activated, as by a change of its item. It is tried even if its class is blocked."""
     was_ever_unschedulable: bool = False
     """Whether the entry has ever been unschedulable, or is a postponed Run. Only such an entry gets precedence."""
-    reach: EntryReach | None = None
-    """Set by `queue.bystanders` on first use, until the entry changes."""
-    has_rival: bool = False
+    reach: UsableCandidates | None = None
+    """Set by `queue.non_competing` on first use, until the entry changes."""
+    competes_with_earlier: bool = False
     """Whether the entry was found to be no bystander. It is not examined again."""
 
     # The latest attempt, which may have ended.
     started_at: float = 0.0
     """When the latest attempt started."""
     work: int = 0
-    """The number of steps that the latest attempt has evaluated. See `queue.precedence`."""
+    """The number of steps that the latest attempt has evaluated. See `queue.woken_entries`."""
     has_cut_backoff: bool = False
     """Whether the latest attempt started during the backoff, so that no later entry could take the capacity first."""
     wait: Wait = NOT_TRIED

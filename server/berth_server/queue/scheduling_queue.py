@@ -3,7 +3,8 @@
 An attempt on an entry makes these calls:
 
 1. `pop` starts the attempt.
-2. `mark_snapshot` marks the moment at which it reads the cluster, unless `is_outranked` says that it must be postponed.
+2. `mark_snapshot` marks the moment at which it reads the cluster, unless `must_postpone` says that it must be
+   postponed.
 3. `reserved` or `placed_nothing` reports whether the plan has found a place.
 4. `done` removes the entry, or requeues it with a `Wait`. No other call requeues an entry that is in flight.
 
@@ -30,20 +31,20 @@ from typing import Final
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.clock import ScheduleWakeup, ignored
 from berth_server.queue.backoff import Jitter
-from berth_server.queue.bystanders import Bystanders
-from berth_server.queue.class_probe import ClassProbe, no_signature
+from berth_server.queue.class_representative import ClassRepresentatives, no_signature
 from berth_server.queue.entry import EntryState, PendingRow, Popped, QueueEntry
-from berth_server.queue.events import ANYWHERE, ClusterEvent, Place, QueueingHint, QueueingHints
+from berth_server.queue.entry_info import DRIVER_RESPONSE_SECONDS, QueuedEntryInfo
+from berth_server.queue.events import ANYWHERE, ClusterEvent, EventLocation, QueueingHint, QueueingHints
 from berth_server.queue.fit_search import FitSearch
-from berth_server.queue.order import Shares
-from berth_server.queue.outranking import Outranking
+from berth_server.queue.non_competing import Bystanders
+from berth_server.queue.order import FairShareOrder
+from berth_server.queue.postponement import PostponementCheck
 from berth_server.queue.pre_check import FitPreCheck
-from berth_server.queue.precedence import POSTPONED_WORK, REJECTED_WORK
 from berth_server.queue.reads import CHANGES_WHEN_AN_ITEM_ENDS, QueueReads
-from berth_server.queue.record import SILENCE_SECONDS, EntryRecord
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NO_HINTS, HintTable, Signature
 from berth_server.queue.wait import NOT_TRIED, REJECTED, Wait, WaitReason
+from berth_server.queue.woken_entries import POSTPONED_WORK, REJECTED_WORK
 
 _Brake = Callable[[QueueEntry], Wait | None]
 """Returns a wait for an entry that must not be tried now, because the binds of its workload fail."""
@@ -54,7 +55,7 @@ def _never() -> bool:
     return False
 
 
-class PendingQueue(QueueReads):
+class SchedulingQueue(QueueReads):
     """The scheduling queue. Only `placement` changes it, and each change costs amortised O(log n).
 
     - An entry is in one state at a time, and only one attempt has it.
@@ -71,25 +72,25 @@ class PendingQueue(QueueReads):
         signature: Callable[[str], Signature] = no_signature,
         notify: Callable[[], None] = lambda: None,
         *,
-        order_lapsed: Callable[[], None] = lambda: None,
-        shares: Shares | None = None,
+        on_priority_inversion: Callable[[], None] = lambda: None,
+        shares: FairShareOrder | None = None,
     ) -> None:
         """Create an empty queue. `hints` must have every reason that a rejection can name.
 
         `schedule_wakeup` is called with the end of each backoff and retry delay. `signature` returns the signature of
-        an entry, given its UID. `notify` is called whenever `pop` may have something new. `order_lapsed` is called
-        whenever an entry is planned before a woken entry of higher priority, because the allowance is spent.
+        an entry, given its UID. `notify` is called whenever `pop` may have something new. `on_priority_inversion` is
+        called whenever an entry is planned before a woken entry of higher priority, because the allowance is spent.
         """
         self._hints = HintTable(hints)
         self._jitter = jitter
-        self._queues = SubQueues(schedule_wakeup, notify, shares or Shares())
+        self._queues = SubQueues(schedule_wakeup, notify, shares or FairShareOrder())
         """The records, each in the container of its state."""
         self._fit_search = FitSearch(self._queues, self._hints, notify)
         """Decides which class is tried next."""
-        self._classes = ClassProbe(self._queues, self._fit_search, signature, schedule_wakeup)
+        self._classes = ClassRepresentatives(self._queues, self._fit_search, signature, schedule_wakeup)
         """Decides which member of a class is tried next."""
         self._bystanders = Bystanders(self._queues, self._fit_search)
-        self._outranking = Outranking(self._queues, self._fit_search, self._hints, order_lapsed)
+        self._outranking = PostponementCheck(self._queues, self._fit_search, self._hints, on_priority_inversion)
 
     def set_signer(self, signature: Callable[[str], Signature]) -> None:
         """From now on, let the entries with equal results of `signature` wait as one class."""
@@ -105,7 +106,7 @@ class PendingQueue(QueueReads):
         """Add an entry as active. If its UID is already queued, update the entry and activate it."""
         record = self._queues.records.get(entry.uid)
         if record is None:
-            self._queues.enter(self._store(EntryRecord(entry)), EntryState.ACTIVE)
+            self._queues.enter(self._store(QueuedEntryInfo(entry)), EntryState.ACTIVE)
             return
         if record.entry != entry:
             self._replace_entry(record, entry, now)
@@ -118,25 +119,25 @@ class PendingQueue(QueueReads):
         """
         record = self._queues.records.get(entry.uid)
         if record is None:
-            record = self._store(EntryRecord(entry))
+            record = self._store(QueuedEntryInfo(entry))
         elif record.state is EntryState.IN_FLIGHT:
             self.add(entry, now)
             return
         else:
-            self._classes.pass_probe_on(record, now)
+            self._classes.try_next_member(record, now)
             self._queues.leave(record)
 
         self._set_entry(record, entry)
         record.in_own_class = True
         record.wait = Wait(WaitReason.NOT_ELIGIBLE, message, reasons=(reason,))
         self._queues.enter(record, EntryState.UNSCHEDULABLE)
-        self._classes.block_class(record, NO_HINTS)
+        self._classes.mark_class_unschedulable(record, NO_HINTS)
 
     def restore(self, row: PendingRow) -> None:
         """Add an entry from a dump, so that listings show it as it was. No event wakes it."""
         if row.entry.uid in self:
             return  # a dump lists an entry twice if the entry changed its state during the listing
-        record = EntryRecord(row.entry, attempts=row.attempts, errors=row.errors, in_own_class=True)
+        record = QueuedEntryInfo(row.entry, attempts=row.attempts, errors=row.errors, in_own_class=True)
         self._store(record)
         self.shares.set_due(row.entry.uid, is_due=row.is_due)
         if row.not_before is not None:
@@ -146,7 +147,7 @@ class PendingQueue(QueueReads):
 
         self._queues.enter(record, row.state)
         if row.state is EntryState.UNSCHEDULABLE:
-            self._classes.block_class(record, NO_HINTS)
+            self._classes.mark_class_unschedulable(record, NO_HINTS)
 
     def replace_entry(self, entry: QueueEntry, now: float) -> None:
         """Replace the entry of an in-flight record, without activating it."""
@@ -183,7 +184,7 @@ class PendingQueue(QueueReads):
         self._activate(record, now, reset=reset)
         return True
 
-    def happened(self, event: ClusterEvent, now: float, place: Place = ANYWHERE) -> int:
+    def happened(self, event: ClusterEvent, now: float, place: EventLocation = ANYWHERE) -> int:
         """Clear the classes that wait for `event`, and return how many were activated or added to the search.
 
         The event is also logged for the attempts in flight, which check it when they are done.
@@ -209,13 +210,13 @@ class PendingQueue(QueueReads):
             for dependency in dependencies:
                 self._classes.invalidate_requirements(dependency, now)
 
-    def _store(self, record: EntryRecord) -> EntryRecord:
+    def _store(self, record: QueuedEntryInfo) -> QueuedEntryInfo:
         self._queues.records[record.entry.uid] = record
         self._queues.trees += record.entry.is_group
         self.shares.count_entry(record.entry, 1)
         return record
 
-    def _set_entry(self, record: EntryRecord, entry: QueueEntry, *, is_due: bool | None = None) -> None:
+    def _set_entry(self, record: QueuedEntryInfo, entry: QueueEntry, *, is_due: bool | None = None) -> None:
         """Change what orders a record, which must be in no heap."""
         self.shares.count_entry(entry, 1)
         self.shares.count_entry(record.entry, -1)
@@ -223,7 +224,7 @@ class PendingQueue(QueueReads):
         if is_due is not None:
             self.shares.set_due(entry.uid, is_due=is_due)
 
-    def _activate(self, record: EntryRecord, now: float, *, reset: bool) -> None:
+    def _activate(self, record: QueuedEntryInfo, now: float, *, reset: bool) -> None:
         """Activate this very entry, as after a change of its item. For an entry in flight, leave that to `done`."""
         record.reach = None
         if record.state is EntryState.IN_FLIGHT:
@@ -240,7 +241,7 @@ class PendingQueue(QueueReads):
             record.reset_failures()
         self._end_wait(record, now, has_new_backoff=was_preempting)
 
-    def _end_wait(self, record: EntryRecord, now: float, *, has_new_backoff: bool) -> None:
+    def _end_wait(self, record: QueuedEntryInfo, now: float, *, has_new_backoff: bool) -> None:
         """Move a waiting entry to ACTIVE, or to BACKOFF if its backoff has not ended."""
         record.must_be_tried = True  # `pop` starts an attempt even if the entry's class waits
         if record.state is EntryState.ACTIVE:
@@ -252,9 +253,11 @@ class PendingQueue(QueueReads):
             self._queues.leave(record)
             self._queues.enter(record, state)
 
-    def _replace_entry(self, record: EntryRecord, entry: QueueEntry, now: float, *, is_due: bool | None = None) -> None:
+    def _replace_entry(
+        self, record: QueuedEntryInfo, entry: QueueEntry, now: float, *, is_due: bool | None = None
+    ) -> None:
         """Replace a record's entry. A waiting record is filed again, because its position depends on the entry."""
-        self._classes.pass_probe_on(record, now)
+        self._classes.try_next_member(record, now)
         if record.state is EntryState.IN_FLIGHT:
             self._queues.precedence.discard(entry.uid)
             self._set_entry(record, entry, is_due=is_due)
@@ -281,8 +284,8 @@ class PendingQueue(QueueReads):
         Finding an entry's class takes time, so the call returns early once `must_pause()`, even if `ready` is still
         true.
         """
-        self.pass_time(now)
-        is_bystander = partial(self._bystanders.includes, must_pause=must_pause)
+        self.run_expired_timers(now)
+        is_non_competing = partial(self._bystanders.includes, must_pause=must_pause)
         popped: list[Popped] = []
         while len(popped) < limit:
             self._classes.review_probes(now)
@@ -290,13 +293,13 @@ class PendingQueue(QueueReads):
                 self._classes.activate_first_fit(pool, now)
                 if must_pause():
                     break
-            record = self._queues.take_next(now, is_bystander)
+            record = self._queues.take_next(now, is_non_competing)
             if record is None and not popped and (outdated := self._fit_search.take_class_to_refresh()):
                 self._classes.refresh(outdated, now)
-                record = self._queues.take_next(now, is_bystander)
+                record = self._queues.take_next(now, is_non_competing)
             if record is None:
                 break
-            if popped and popped[-1].entry.is_group and is_bystander(record):
+            if popped and popped[-1].entry.is_group and is_non_competing(record):
                 self._queues.enter(record, record.state)  # in this batch, it would wait for the trees
                 break
 
@@ -310,45 +313,45 @@ class PendingQueue(QueueReads):
                 break
         return popped
 
-    def pop_bystanders(
+    def pop_non_competing(
         self, now: float, limit: int, brake: _Brake | None, must_pause: Callable[[], bool]
     ) -> list[Popped]:
-        """Like `pop`, for the items that may be planned beside the attempts in flight. See `queue.bystanders`."""
+        """Like `pop`, for the items that may be planned beside the attempts in flight. See `queue.non_competing`."""
         if not self._queues.trees:
             return []  # as in a burst of Pods, which must not pay for the comparison
         popped = []
         for record in islice(self._bystanders.among_active(must_pause), limit):
             self._queues.leave(record)
-            record.is_bystander = True
+            record.is_non_competing = True
             if not self._is_passed_over(record, brake, now):
                 popped.append(self._start_attempt(record, now))
         return popped
 
-    def _is_passed_over(self, record: EntryRecord, brake: _Brake | None, now: float) -> bool:
+    def _is_passed_over(self, record: QueuedEntryInfo, brake: _Brake | None, now: float) -> bool:
         return self._classes.try_to_join_class(record, now) or self._try_to_brake(record, brake, now)
 
-    def _try_to_brake(self, record: EntryRecord, brake: _Brake | None, now: float) -> bool:
+    def _try_to_brake(self, record: QueuedEntryInfo, brake: _Brake | None, now: float) -> bool:
         """Let a popped entry wait without an attempt, if `brake` has a wait for it. Return whether the entry waits."""
         wait = brake(record.entry) if brake else None
         if wait is None:
             return False
-        self._classes.pass_probe_on(record, now)
+        self._classes.try_next_member(record, now)
         self._queues.precedence.discard(record.entry.uid)
         record.wait = wait
         self._queues.enter(record, EntryState.RETRY_DELAY)
         return True
 
-    def _start_attempt(self, record: EntryRecord, now: float) -> Popped:
+    def _start_attempt(self, record: QueuedEntryInfo, now: float) -> Popped:
         record.must_be_tried = False
         record.started_at = now
         record.work = 0
         record.has_reserved = False
-        record.has_lapsed_order = False
+        record.has_inverted_priority = False
         self._queues.enter(record, EntryState.IN_FLIGHT)
         self._classes.start_probe_timeout(record, now)
         return Popped(record.attempt, record.entry)
 
-    def _must_end_batch_after(self, record: EntryRecord, must_pause: Callable[[], bool]) -> bool:
+    def _must_end_batch_after(self, record: QueuedEntryInfo, must_pause: Callable[[], bool]) -> bool:
         """Whether the next entry in queue order depends on the result of this one, or time is up."""
         entry = record.entry
         if self._classes.has_successor(record) or self._fit_search.is_searching(entry.pool):
@@ -386,32 +389,32 @@ class PendingQueue(QueueReads):
     def placed_nothing(self, attempt: int, wait: Wait, now: float) -> None:
         """Record that the attempt has placed nothing, and the wait that its `done` will bring.
 
-        With that wait, `is_outranked` can tell that an event has woken this entry even before its `done` arrives.
+        With that wait, `must_postpone` can tell that an event has woken this entry even before its `done` arrives.
         """
         if attempt in self._queues.in_flight:
             self._queues.note_planned(attempt)
             self._queues.waits_before_done[attempt] = wait
-            self._queues.in_flight[attempt].done_expected_by = now + SILENCE_SECONDS
+            self._queues.in_flight[attempt].done_expected_by = now + DRIVER_RESPONSE_SECONDS
 
-    def is_outranked(self, attempt: int, now: float) -> bool:
+    def must_postpone(self, attempt: int, now: float) -> bool:
         """Whether the attempt must be postponed, because an earlier, woken entry would be planned after it."""
         record = self._queues.in_flight.get(attempt)
-        if record is None or (record.is_bystander and self._is_still_bystander(record, now)):
+        if record is None or (record.is_non_competing and self._is_still_bystander(record, now)):
             return False
         if not self.shares.has_competitor(record.entry):
             return self._is_outranked(record, (), now)
         with self._queues.as_before_pop_of(record) as popped_later:
             return self._is_outranked(record, popped_later, now)
 
-    def _is_still_bystander(self, record: EntryRecord, now: float) -> bool:
+    def _is_still_bystander(self, record: QueuedEntryInfo, now: float) -> bool:
         self._classes.activate_first_fit(record.entry.pool, now)  # a place may have been freed since the Pop
         return self._bystanders.includes(record, _never)
 
-    def _is_outranked(self, record: EntryRecord, popped_later: Sequence[EntryRecord], now: float) -> bool:
+    def _is_outranked(self, record: QueuedEntryInfo, popped_later: Sequence[QueuedEntryInfo], now: float) -> bool:
         self._classes.review_probes(now)
         for pool in record.entry.all_pools:
             self._classes.activate_first_fit(pool, now)  # a place may have been freed since the Pop
-        return self._outranking.is_outranked(record, popped_later, now)
+        return self._outranking.must_postpone(record, popped_later, now)
 
     def may_fit_before(self, entry: QueueEntry, now: float) -> bool:
         """Whether this or an earlier entry of the pool is woken, and has yet to be planned or ruled out."""
@@ -472,14 +475,14 @@ class PendingQueue(QueueReads):
         record.must_reset_at_done = False
         return True
 
-    def _has_other_cause(self, record: EntryRecord, wait: Wait) -> bool:
+    def _has_other_cause(self, record: QueuedEntryInfo, wait: Wait) -> bool:
         """Whether an entry's reasons have changed, other than from one lack of capacity to another."""
         if record.wait.reason not in REJECTED or wait.reason not in REJECTED or record.wait.reasons == wait.reasons:
             return False
         common_hints = self._hints.of_wait(record.wait) & self._hints.of_wait(wait)
         return not any(hint.kind in CHANGES_WHEN_AN_ITEM_ENDS for hint in common_hints)
 
-    def _charge_if_wasted(self, record: EntryRecord, wait: Wait, now: float) -> None:
+    def _charge_if_wasted(self, record: QueuedEntryInfo, wait: Wait, now: float) -> None:
         """Charge the allowance for an attempt that was spent on keeping the queue order, and placed nothing.
 
         The allowance limits the work of such attempts: those that were postponed, and those that cut a backoff short.
@@ -490,37 +493,37 @@ class PendingQueue(QueueReads):
         elif record.has_cut_backoff and wait.reason in REJECTED:
             allowance.charge(REJECTED_WORK + record.work, record.started_at, now)
 
-    def _requeue_to_wait(self, record: EntryRecord, wait: Wait, hints: frozenset[QueueingHint], now: float) -> None:
+    def _requeue_to_wait(self, record: QueuedEntryInfo, wait: Wait, hints: frozenset[QueueingHint], now: float) -> None:
         """Requeue an entry whose result still holds. If it waits for an event, one that matches `hints` wakes it."""
         if wait.shared:
             self._requeue_with_class(record, wait, now)
         else:
             self._requeue_alone(record, wait, now)
         if record.state is EntryState.UNSCHEDULABLE:
-            self._classes.block_class(record, hints)
+            self._classes.mark_class_unschedulable(record, hints)
 
-    def _requeue_with_class(self, record: EntryRecord, wait: Wait, now: float) -> None:
+    def _requeue_with_class(self, record: QueuedEntryInfo, wait: Wait, now: float) -> None:
         """Requeue an entry whose rejection holds for all equal entries, so that none of them is tried."""
         state = record.begin_wait(wait, now, self._jitter)
         if state is not EntryState.ACTIVE:
-            self._classes.pass_probe_on(record, now, rejects_whole_class=True)
+            self._classes.try_next_member(record, now, rejects_whole_class=True)
         self._classes.ensure_signature(record)
         record.in_own_class = False
         self._queues.enter(record, state)
 
-    def _requeue_alone(self, record: EntryRecord, wait: Wait, now: float) -> None:
+    def _requeue_alone(self, record: QueuedEntryInfo, wait: Wait, now: float) -> None:
         """Requeue an entry whose result says nothing about equal entries. If it must wait, the next one is tried."""
         state = record.begin_wait(wait, now, self._jitter)
         if state is not EntryState.ACTIVE:
-            self._classes.pass_probe_on(record, now)
+            self._classes.try_next_member(record, now)
         record.in_own_class = state is EntryState.UNSCHEDULABLE
         self._queues.enter(record, state)
 
     # --- timers and status updates -----------------------------------------------------------------------------------
 
-    def pass_time(self, now: float) -> None:
+    def run_expired_timers(self, now: float) -> None:
         """End the probes, backoffs and retry delays that are due."""
-        self._classes.pass_time(now)
+        self._classes.run_expired_timers(now)
         self._queues.end_timers(now)
 
     def next_due(self) -> float:

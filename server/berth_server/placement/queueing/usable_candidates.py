@@ -25,8 +25,8 @@ from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
 from berth_server.queue.entry import QueueEntry
-from berth_server.queue.events import Place, QueueingHint, Scope
-from berth_server.queue.pre_check import EVERYTHING, EntryReach
+from berth_server.queue.events import EventLocation, QueueingHint, Scope
+from berth_server.queue.pre_check import ALL_CANDIDATES, UsableCandidates
 from berth_server.state.pool import Pool
 
 if TYPE_CHECKING:
@@ -42,14 +42,14 @@ class ReachingMember(NamedTuple):
     """The topology keys of its groups. A candidate must have each."""
 
 
-def reach_of(reader: Reader, entry: QueueEntry) -> EntryReach:
+def reach_of(reader: Reader, entry: QueueEntry) -> UsableCandidates:
     """Return the reach of an item or a tree. Raises PluginError."""
     tree = tree_of(reader, entry)
     examples = [] if tree is None else list(_examples_with_keys(tree, ()))
     if not 0 < len(examples) <= MAX_CLASSES**2:
-        return EVERYTHING  # with more, each event would cost too much
+        return ALL_CANDIDATES  # with more, each event would cost too much
     members = [ReachingMember(item, amounts_of(reader.new_cycle(item)), keys) for item, keys in examples]
-    return MembersReach(reader, members, minds_neighbours=True)
+    return UsableByMembers(reader, members, minds_neighbours=True)
 
 
 def tree_of(reader: Reader, entry: QueueEntry) -> Tree | None:
@@ -70,7 +70,7 @@ def _examples_with_keys(group: Tree, keys: tuple[str, ...]) -> Iterator[tuple[It
             yield from _examples_with_keys(child, keys)
 
 
-class MembersReach(EntryReach):
+class UsableByMembers(UsableCandidates):
     """The candidates that some members could use. It reads the current state, so new Nodes do not outdate it."""
 
     def __init__(self, reader: Reader, members: Sequence[ReachingMember], *, minds_neighbours: bool) -> None:
@@ -83,7 +83,7 @@ class MembersReach(EntryReach):
         self._rows_by_pool: dict[PoolKey, tuple[Hashable, Mask]] = {}
 
     @override
-    def includes(self, place: Place) -> bool:
+    def includes(self, place: EventLocation) -> bool:
         candidate = self._state.candidates.get(place.candidate)
         if candidate is None:
             return True
@@ -114,8 +114,8 @@ class MembersReach(EntryReach):
         return frozenset(hints)
 
     @override
-    def is_apart_from(self, later: EntryReach) -> bool:
-        if not isinstance(later, MembersReach):
+    def is_unaffected_by(self, later: UsableCandidates) -> bool:
+        if not isinstance(later, UsableByMembers):
             return False
         for other in later.members:
             pool = self._state.pools.get(other.example.pool)

@@ -11,10 +11,10 @@ While several classes of a pool are clear, only the first that fits starts a pro
 
 The member that probes leaves the unschedulable pool, and passes through the other sub-queues like any entry:
 
-1. `clear_class` starts its probe, and activates it.
+1. `wake_class` starts its probe, and activates it.
 2. When it is popped, `try_to_join_class` returns it to the pool if its class has been blocked again meanwhile.
-3. If it is reserved, `record_success` starts the probe of the next member. If it is rejected, `pass_probe_on` ends the
-   probe, and `block_class` blocks the class.
+3. If it is reserved, `record_success` starts the probe of the next member. If it is rejected, `try_next_member` ends
+   the probe, and `mark_class_unschedulable` blocks the class.
 
 A popped entry that does not probe, such as a new Pod, joins its class in the pool without an attempt, if that class
 waits. An entry that was activated by itself, for example because its item has changed, is always tried.
@@ -35,9 +35,9 @@ from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import ScheduleWakeup
 from berth_server.objects.heap import LazyHeap
 from berth_server.queue.entry import EntryState
-from berth_server.queue.events import Place, QueueingHint
+from berth_server.queue.entry_info import DRIVER_RESPONSE_SECONDS, QueuedEntryInfo
+from berth_server.queue.events import EventLocation, QueueingHint
 from berth_server.queue.fit_search import FitSearch
-from berth_server.queue.record import SILENCE_SECONDS, EntryRecord
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NOBODY, EntryClass, Signature
 
@@ -50,8 +50,8 @@ def no_signature(_uid: str) -> Signature:
     return None
 
 
-class ClassProbe:
-    """Moves entries between the unschedulable pool and the other sub-queues. Only `PendingQueue` calls it."""
+class ClassRepresentatives:
+    """Moves entries between the unschedulable pool and the other sub-queues. Only `SchedulingQueue` calls it."""
 
     __slots__ = (
         "_fit_search",
@@ -83,7 +83,7 @@ class ClassProbe:
 
     # --- class membership -----------------------------------------------------------------------------------------
 
-    def refresh_signature(self, record: EntryRecord, now: float) -> None:
+    def refresh_signature(self, record: QueuedEntryInfo, now: float) -> None:
         """Recompute the signature of an entry that is not waiting as unschedulable. A change ends the entry's probe.
 
         Signatures are expensive to compute. If no class waits that the entry could join, the signature is left unset
@@ -95,11 +95,11 @@ class ClassProbe:
 
         leaves_its_class = signature != record.signature or record.in_own_class  # a class of its own lasts for one wait
         if leaves_its_class:
-            self.pass_probe_on(record, now)
+            self.try_next_member(record, now)
             record.signature = signature
             record.in_own_class = False
 
-    def try_to_join_class(self, record: EntryRecord, now: float) -> bool:
+    def try_to_join_class(self, record: QueuedEntryInfo, now: float) -> bool:
         """Move a popped entry into the unschedulable pool if its class waits there. Return whether it was moved."""
         self.refresh_signature(record, now)
         entry_class = self._waiting_class(record)
@@ -108,19 +108,19 @@ class ClassProbe:
         if record.must_be_tried:
             return False  # the entry was activated by itself
 
-        is_probing = entry_class.probing_uid == record.entry.uid
-        if is_probing and entry_class.is_clear:
+        is_probing = entry_class.representative_uid == record.entry.uid
+        if is_probing and entry_class.is_woken:
             return False
         if is_probing:
             self._end_probe(entry_class)  # the class was blocked again before the entry was popped
         self._join_class(record, entry_class, now)
         return True
 
-    def _join_class(self, record: EntryRecord, entry_class: EntryClass, now: float) -> None:
+    def _join_class(self, record: QueuedEntryInfo, entry_class: EntryClass, now: float) -> None:
         self._fit_search.unselect(record.entry.pool, record.entry.uid)
         self._queues.enter(record, EntryState.UNSCHEDULABLE)
         record.signature = entry_class.signature  # an equal value, of which all members share one copy
-        if entry_class.is_clear:
+        if entry_class.is_woken:
             # The entry may be placed in a moment, so its status is updated only if the class is blocked again.
             entry_class.newcomers.append(record.entry.uid)
             self._start_next_probe(entry_class, now)
@@ -128,16 +128,16 @@ class ClassProbe:
         else:
             self._unreported[record.entry.uid] = None
 
-    def _waiting_class(self, record: EntryRecord) -> EntryClass | None:
+    def _waiting_class(self, record: QueuedEntryInfo) -> EntryClass | None:
         """Return the class of the entries that are equal to this one, or None if no such entry is unschedulable."""
         return self._queues.waiting.find(record.class_id)
 
-    def ensure_signature(self, record: EntryRecord) -> None:
+    def ensure_signature(self, record: QueuedEntryInfo) -> None:
         """Compute the signature of an entry that the filters rejected, so that its class shares the result."""
         if record.signature is None:
             record.signature = self.signature(record.entry.uid)
 
-    def block_class(self, record: EntryRecord, hints: frozenset[QueueingHint]) -> None:
+    def mark_class_unschedulable(self, record: QueuedEntryInfo, hints: frozenset[QueueingHint]) -> None:
         """Block the class of a newly unschedulable entry until an event matches `hints`."""
         entry_class = self._queues.waiting.class_of(record.entry.uid)
         assert entry_class is not None
@@ -149,7 +149,7 @@ class ClassProbe:
         if record.wait.until is not None:
             self._schedule_wakeup(record.wait.until)
 
-    def _queue_status_updates(self, entry_class: EntryClass, rejected: EntryRecord) -> None:
+    def _queue_status_updates(self, entry_class: EntryClass, rejected: QueuedEntryInfo) -> None:
         """Queue the members whose status does not show the reasons for which one of them was just rejected."""
         earlier_reasons = entry_class.wait.reasons
         have_reasons_changed = bool(earlier_reasons) and earlier_reasons != rejected.wait.reasons
@@ -159,32 +159,32 @@ class ClassProbe:
         self._unreported.pop(rejected.entry.uid, None)  # this entry's own attempt reports its status
         entry_class.newcomers.clear()
 
-    def forget(self, record: EntryRecord, now: float) -> None:
+    def forget(self, record: QueuedEntryInfo, now: float) -> None:
         """Drop an entry that was removed from the queue, and end its probe."""
         self._unreported.pop(record.entry.uid, None)
-        self.pass_probe_on(record, now)
+        self.try_next_member(record, now)
 
     # --- probes ---------------------------------------------------------------------------------------------------
 
     def clear_classes(self, classes: Sequence[EntryClass], now: float) -> int:
         """Clear the classes that one event has woken. Return how many were activated or added to the search."""
-        return sum(self.clear_class(entry_class, now, is_alone=len(classes) == 1) for entry_class in classes)
+        return sum(self.wake_class(entry_class, now, is_alone=len(classes) == 1) for entry_class in classes)
 
-    def clear_class_of(self, record: EntryRecord, now: float, places: Iterable[Place]) -> None:
+    def clear_class_of(self, record: QueuedEntryInfo, now: float, places: Iterable[EventLocation]) -> None:
         """Clear the class of an unschedulable entry, which has missed events in these places."""
         entry_class = self._waiting_class(record)
         assert entry_class is not None
         if any(map(entry_class.reach.includes, places)):
-            self.clear_class(entry_class, now)
+            self.wake_class(entry_class, now)
 
-    def clear_class(self, entry_class: EntryClass, now: float, *, is_alone: bool = True) -> bool:
+    def wake_class(self, entry_class: EntryClass, now: float, *, is_alone: bool = True) -> bool:
         """Clear a class, and go on with its next member. Return False if a member is being tried already."""
-        entry_class.is_clear = True
+        entry_class.is_woken = True
         return self._start_next_probe(entry_class, now, is_alone=is_alone)
 
     def _start_next_probe(self, entry_class: EntryClass, now: float, *, is_alone: bool = True) -> bool:
         """Start a probe with a cleared class's first member, or add the class to the search. Not during a probe."""
-        if entry_class.probing_uid != NOBODY or not entry_class.waiting:
+        if entry_class.representative_uid != NOBODY or not entry_class.waiting:
             return False
         # A single class of items needs no search, and newcomers need an attempt for their status.
         pool = entry_class.pools[0]
@@ -203,7 +203,7 @@ class ClassProbe:
         entry_class = self._fit_search.find_first_fit(pool, now)
         if entry_class is not None:
             self._start_probe(entry_class, now, skips_backoff=True)
-            self._fit_search.mark_selected(pool, entry_class.probing_uid)
+            self._fit_search.mark_selected(pool, entry_class.representative_uid)
 
     def refresh(self, entry_class: EntryClass, now: float) -> None:
         """Activate the first member of a class in the search, only to update the class's message."""
@@ -212,7 +212,7 @@ class ClassProbe:
     def invalidate_requirements(self, dependency: Hashable, now: float) -> None:
         """Give the classes whose requirements are outdated an attempt, as soon as they are woken."""
         for entry_class in self._fit_search.invalidate_requirements(dependency):
-            if entry_class.is_clear:
+            if entry_class.is_woken:
                 self._start_next_probe(entry_class, now)
 
     def review_probes(self, now: float) -> None:
@@ -223,10 +223,10 @@ class ClassProbe:
         """
         order_of = self._queues.shares.order_of
         for entry_class in list(self._open_to_review):
-            probing = self._queues.records.get(entry_class.probing_uid)
+            probing = self._queues.records.get(entry_class.representative_uid)
             if probing is None or not entry_class.waiting:
                 del self._open_to_review[entry_class]
-            elif entry_class.is_clear and order_of(entry_class.waiting.first()) < self._queues.order_before(probing):
+            elif entry_class.is_woken and order_of(entry_class.waiting.first()) < self._queues.order_before(probing):
                 self._end_probe(entry_class)
                 if probing.state is EntryState.IN_FLIGHT:
                     self._fit_search.unselect(probing.entry.pool, probing.entry.uid)  # its Plan is postponed
@@ -241,7 +241,7 @@ class ClassProbe:
         if len(entry_class.waiting.tracks) > 1:
             self._open_to_review[entry_class] = None
         record = self._queues.records[entry_class.waiting.first().uid]
-        entry_class.probing_uid = record.entry.uid
+        entry_class.representative_uid = record.entry.uid
         record.wait = entry_class.wait  # the member may never have been tried itself
         if record.backoff_until > now and not skips_backoff:
             self._swap_for_earliest_backoff(entry_class, record)
@@ -249,7 +249,7 @@ class ClassProbe:
         self._queues.leave(record)
         self._queues.enter(record, EntryState.BACKOFF if must_back_off else EntryState.ACTIVE)
 
-    def _swap_for_earliest_backoff(self, entry_class: EntryClass, first: EntryRecord) -> None:
+    def _swap_for_earliest_backoff(self, entry_class: EntryClass, first: QueuedEntryInfo) -> None:
         """Swap the backoff of the first member with that of the member whose backoff ends first.
 
         The first member then keeps its position in the queue, and does not hold up a member that could be tried now.
@@ -263,29 +263,29 @@ class ClassProbe:
             first.backoff_until, donor.backoff_until = donor.backoff_until, first.backoff_until
             entry_class.backoffs.push(donor.entry.uid, donor.backoff_until)
 
-    def start_probe_timeout(self, record: EntryRecord, now: float) -> None:
+    def start_probe_timeout(self, record: QueuedEntryInfo, now: float) -> None:
         """Start the timeout of a popped entry's probe, so that its class moves on even if the caller never responds."""
         entry_class = self._waiting_class(record)
-        is_probing = entry_class is not None and entry_class.probing_uid == record.entry.uid
+        is_probing = entry_class is not None and entry_class.representative_uid == record.entry.uid
         if is_probing or self._fit_search.is_selected(record.entry.pool, record.entry.uid):
-            self._probe_deadlines.push(record.entry.uid, now + SILENCE_SECONDS)
-            self._schedule_wakeup(now + SILENCE_SECONDS)
+            self._probe_deadlines.push(record.entry.uid, now + DRIVER_RESPONSE_SECONDS)
+            self._schedule_wakeup(now + DRIVER_RESPONSE_SECONDS)
 
-    def has_successor(self, record: EntryRecord) -> bool:
+    def has_successor(self, record: QueuedEntryInfo) -> bool:
         """Whether another entry of the same class is activated as soon as this one is reserved."""
         entry_class = self._waiting_class(record)
         return entry_class is not None and bool(entry_class.waiting)
 
-    def record_success(self, record: EntryRecord, now: float) -> None:
+    def record_success(self, record: QueuedEntryInfo, now: float) -> None:
         """Record that the entry was reserved, and try the next member of its class, which may fit too."""
         entry_class = self._waiting_class(record)
         if entry_class is None:
             return
-        if entry_class.probing_uid == record.entry.uid:
+        if entry_class.representative_uid == record.entry.uid:
             self._end_probe(entry_class)
-        self.clear_class(entry_class, now)
+        self.wake_class(entry_class, now)
 
-    def pass_probe_on(self, record: EntryRecord, now: float, *, rejects_whole_class: bool = False) -> None:
+    def try_next_member(self, record: QueuedEntryInfo, now: float, *, rejects_whole_class: bool = False) -> None:
         """End the entry's probe, if it has one, and activate the next member of a cleared class.
 
         With `rejects_whole_class` no member is activated, because the entry's rejection applies to them all.
@@ -293,16 +293,16 @@ class ClassProbe:
         self._probe_deadlines.discard(record.entry.uid)
         self._fit_search.unselect(record.entry.pool, record.entry.uid)
         entry_class = self._waiting_class(record)
-        if entry_class is None or entry_class.probing_uid != record.entry.uid:
+        if entry_class is None or entry_class.representative_uid != record.entry.uid:
             return
         self._end_probe(entry_class)
-        if entry_class.is_clear and not rejects_whole_class:
+        if entry_class.is_woken and not rejects_whole_class:
             self._start_next_probe(entry_class, now)
 
     def _end_probe(self, entry_class: EntryClass) -> None:
-        self._probe_deadlines.discard(entry_class.probing_uid)
+        self._probe_deadlines.discard(entry_class.representative_uid)
         self._open_to_review.pop(entry_class, None)
-        entry_class.probing_uid = NOBODY
+        entry_class.representative_uid = NOBODY
 
     # --- time -----------------------------------------------------------------------------------------------------
 
@@ -324,23 +324,23 @@ class ClassProbe:
         (wait_ends, _serial), _entry_class = head
         return wait_ends
 
-    def pass_time(self, now: float) -> None:
+    def run_expired_timers(self, now: float) -> None:
         """End the waits and the probes that have timed out."""
         while self._next_wait_end() <= now:
             entry_class = self._queues.waiting.deadlines.pop()
             assert entry_class is not None
-            self.clear_class(entry_class, now)
+            self.wake_class(entry_class, now)
             if entry_class.is_in_fit_search and entry_class.wait.until is not None:
                 # The class is checked by count again in place of an attempt, which would have begun the next wait.
                 entry_class.wait = replace(entry_class.wait, until=now + _RECOUNT_SECONDS)
-                self._queues.clear_again_at(entry_class, now + _RECOUNT_SECONDS)
+                self._queues.wake_at(entry_class, now + _RECOUNT_SECONDS)
 
         while self._next_probe_end() <= now:
             uid = self._probe_deadlines.pop()
             assert uid is not None
             record = self._queues.records.get(uid)
             if record is not None:
-                self.pass_probe_on(record, now)
+                self.try_next_member(record, now)
 
     # --- pending status updates -----------------------------------------------------------------------------------
 
@@ -355,7 +355,7 @@ class ClassProbe:
         entry_class = self._queues.waiting.class_of(uid)
         if entry_class is None:
             return None
-        if entry_class.is_clear and entry_class.probing_uid != NOBODY:
+        if entry_class.is_woken and entry_class.representative_uid != NOBODY:
             # The entry may be placed in a moment. It is queued again if its class is blocked first.
             entry_class.newcomers.append(uid)
             return None
