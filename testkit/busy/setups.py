@@ -240,7 +240,7 @@ class SetUp(World):
             if job not in self.waiting() or self.is_preempting(job) or not any(before.values()):
                 continue
             standing = self.state.kept_places.standing(self.uid_of(job))
-            now = self.usable(self.kept_by(standing), free, before) if standing and not standing.is_soft else {}
+            now = self.usable(self.kept_by(standing), free, before) if standing and not standing.only_steers else {}
             self.counts["jobs with gathered GPUs at a failover"] += 1
             if sum(now.values()) < sum(before.values()):
                 excuse = self.excuse_for_loss(job, before)

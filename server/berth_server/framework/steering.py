@@ -28,7 +28,7 @@ from berth_server.framework.contracts import FEASIBLE
 from berth_server.framework.cycle import ALL, Cycle, Ranked
 from berth_server.framework.cycle_state import assemble, guarded, prepare_some
 from berth_server.objects.item import Item
-from berth_server.state.kept_places import Standing, WaitingGang
+from berth_server.state.kept_places import StandingReservation, WaitingGang
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 from berth_server.state.wanted import DISPLACES, NewRows, Wanted, requested_amounts
@@ -243,7 +243,7 @@ def _raise_costs(costs: Int64s, totals: Int64s, wishes: Iterable[Int64s]) -> Int
     return costs
 
 
-def _plans_to_use(standing: Standing, candidate_uid: str) -> bool:
+def _plans_to_use(standing: StandingReservation, candidate_uid: str) -> bool:
     return any(uid == candidate_uid for _member, uid in standing.assignments)
 
 

@@ -173,8 +173,8 @@ def _is_hard_topology(topology: Any) -> bool:
     """Whether a `networkTopology` of Volcano is required. The default mode is hard, and soft is only a preference."""
     if not topology:
         return False
-    is_soft = isinstance(topology, dict) and topology.get("mode") == "soft"
-    return not is_soft
+    only_steers = isinstance(topology, dict) and topology.get("mode") == "soft"
+    return not only_steers
 
 
 def _is_count(value: Any) -> bool:

@@ -16,7 +16,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from berth_server.objects.item import Requests
-from berth_server.state.kept_places import Standing, add_to_row, zero_amounts
+from berth_server.state.kept_places import StandingReservation, add_to_row, zero_amounts
 from berth_server.state.occupancy import Ledger
 from berth_server.state.pool import Int64s, Pool
 
@@ -33,7 +33,7 @@ class Shortfall(NamedTuple):
     """`to_keep`, less the part of each bottleneck that the Runs too large to stay will free."""
 
 
-def capacity_to_keep(pool: Pool, ledger: Ledger, standings: Sequence[Standing]) -> Int64s:
+def capacity_to_keep(pool: Pool, ledger: Ledger, standings: Sequence[StandingReservation]) -> Int64s:
     """Return what must stay free on each row for reservations in queue order, as a read-only int64[R, N].
 
     The pool caches the result, and only the rows that have changed since are computed again.
@@ -65,7 +65,7 @@ def capacity_to_keep(pool: Pool, ledger: Ledger, standings: Sequence[Standing]) 
     return kept
 
 
-def _to_keep_on_row(pool: Pool, row: int, ledger: Ledger, standings: Iterable[Standing]) -> Requests:
+def _to_keep_on_row(pool: Pool, row: int, ledger: Ledger, standings: Iterable[StandingReservation]) -> Requests:
     """The first recipient must not depend on an end that only the second waits for, so each is added in turn."""
     columns = pool.columns()
     uid = columns.uids[row]

@@ -5,8 +5,8 @@ should stay off that Node. `framework.steering` ranks the candidates accordingly
 
 Three sorts of places are wanted:
 
-- the planned ones (`Standing.assignments`), where the members are to run in the end;
-- those in `Standing.gathered`, where the gang's latest attempt has found room for some members;
+- the planned ones (`StandingReservation.assignments`), where the members are to run in the end;
+- those in `StandingReservation.gathered`, where the gang's latest attempt has found room for some members;
 - those on Nodes that were added while the gang waited, which follow from a `WaitingGang` and the Node alone, and so
   need no attempt.
 
@@ -25,7 +25,14 @@ from numpy.typing import NDArray
 from berth_server.objects.frozen import Frozen, Mutable
 from berth_server.objects.item import Item, Requests
 from berth_server.objects.quantity import MAX_UNITS
-from berth_server.state.kept_places import KeptRow, Standing, WaitingGang, sum_kept_capacity, sum_requests, zero_amounts
+from berth_server.state.kept_places import (
+    KeptRow,
+    StandingReservation,
+    WaitingGang,
+    sum_kept_capacity,
+    sum_requests,
+    zero_amounts,
+)
 from berth_server.state.pool import Columns, Int64s, Pool
 
 DELAYS: Final = 1
@@ -40,7 +47,7 @@ _BELOW_ALL_PRIORITIES: Final = -(2**32)
 class NewRows(Frozen):
     """The new Nodes that suit some equal members of a gang, once those Nodes are complete and if they stay empty."""
 
-    gang: Standing
+    gang: StandingReservation
     example: Item
     count: int
     rows: NDArray[np.intp]
@@ -79,7 +86,7 @@ class Wanted(Mutable):
     """How many members with these requests wait for a new Node like that of each row."""
     priority_for_new: Int64s
     """The highest priority among those members."""
-    standings: tuple[Standing, ...]
+    standings: tuple[StandingReservation, ...]
     """The recipients, with all three sorts of places among their `assignments`."""
     has_effects: bool
     """Whether a member has effects, such as anti-affinity, which can affect an item that has none."""
@@ -129,7 +136,7 @@ def requested_amounts(columns: Columns, requests: Requests) -> Int64s:
 
 
 def compute_wanted(
-    standings: Sequence[Standing], new_rows: Sequence[NewRows], pool: Pool, items: Mapping[str, Item]
+    standings: Sequence[StandingReservation], new_rows: Sequence[NewRows], pool: Pool, items: Mapping[str, Item]
 ) -> Wanted:
     """Add up what these standing reservations want, and what gangs want on new Nodes."""
     columns = pool.columns()
@@ -163,7 +170,7 @@ def _generations_of(pool: Pool) -> tuple[int, int]:
     return pool.capacity_generation, pool.facet_generation
 
 
-def _with_new_places(new_rows: Sequence[NewRows], columns: Columns) -> list[Standing]:
+def _with_new_places(new_rows: Sequence[NewRows], columns: Columns) -> list[StandingReservation]:
     """Return the gangs with a member assigned to each of their new Nodes. The first of similar gangs stands for all."""
     gangs = []
     assigned_rows: defaultdict[Hashable, set[int]] = defaultdict(set)
@@ -177,7 +184,7 @@ def _with_new_places(new_rows: Sequence[NewRows], columns: Columns) -> list[Stan
 
 
 def planned_members(
-    standings: Iterable[Standing], columns: Columns, items: Mapping[str, Item], besides: Container[str] = ()
+    standings: Iterable[StandingReservation], columns: Columns, items: Mapping[str, Item], besides: Container[str] = ()
 ) -> list[KeptRow]:
     """Return the members of these standing reservations with their planned rows, except the UIDs in `besides`."""
     row_of_uid = columns.row_of_uid
@@ -189,13 +196,13 @@ def planned_members(
     return members
 
 
-def _with_gathered_places(standing: Standing) -> Standing:
+def _with_gathered_places(standing: StandingReservation) -> StandingReservation:
     """Return a copy whose `assignments` also have the gathered places."""
     distinct_places = dict.fromkeys((*standing.assignments, *standing.gathered))
     return replace(standing, assignments=tuple(distinct_places))
 
 
-def _most_gathered(standings: Sequence[Standing], columns: Columns, items: Mapping[str, Item]) -> Int64s:
+def _most_gathered(standings: Sequence[StandingReservation], columns: Columns, items: Mapping[str, Item]) -> Int64s:
     """Return, for each resource and row, the most that the gathered members of any one reservation request."""
     most = zero_amounts(columns)
     for standing in standings:

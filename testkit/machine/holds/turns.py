@@ -9,7 +9,7 @@ Both checks end a history. They run on Nodes of their own, beside whatever the h
 from collections import Counter
 from typing import Final
 
-from berth_server.placement.standing.rules import PERIOD_SECONDS
+from berth_server.placement.standing.eligibility import PERIOD_SECONDS
 from testkit.builders import Json
 from testkit.groups.group_objects import member_pod, pod_group
 from testkit.machine.holds.needs import NODE_CPU

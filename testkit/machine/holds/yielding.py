@@ -6,7 +6,7 @@ Once that time has passed, the next Pod that fits does not wait at all, although
 from collections import Counter
 from typing import Final
 
-from berth_server.placement.standing.rules import PERIOD_SECONDS
+from berth_server.placement.standing.eligibility import PERIOD_SECONDS
 from testkit.machine.holds.needs import NODE_CPU
 from testkit.machine.holds.world import IMPATIENT, HoldsWorld
 from testkit.machine.preemption.pods import node_of

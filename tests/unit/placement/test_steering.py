@@ -85,7 +85,9 @@ EQUIPPED = added("equipped", age=600, cpu="0", offers={GPU: "2"}, labels={TYPE: 
 
 
 def owners(harness):
-    return {each.name: "soft" if each.is_soft else "hard" for each in harness.service.state.kept_places.all_standings}
+    return {
+        each.name: "soft" if each.only_steers else "hard" for each in harness.service.state.kept_places.all_standings
+    }
 
 
 @pytest.mark.parametrize(("old", "members", "config"), GROWING.values(), ids=GROWING)

@@ -20,14 +20,14 @@ from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
-from berth_server.state.kept_places import Standing, past_standings
+from berth_server.state.kept_places import StandingReservation, past_standings
 
 REPORTED_AS_KEPT: Final = "Berth reports that the free capacity is kept for other work"
 HOW_TO_ASK: Final = "Only Berth's leader knows for whom: ask it with `berth why --server ADDRESS`."
 _SIGNS_IN_STATUS: Final = (REASON, *NodeStandingReservations.MESSAGES)
 
 
-def keepers_of_item(reader: Reader, cycle: Cycle) -> list[Standing]:
+def keepers_of_item(reader: Reader, cycle: Cycle) -> list[StandingReservation]:
     """Return the reservations but for which a rejected item would fit, on the candidate of the last in line."""
     standings = cycle.view.standings
     if not standings:
@@ -44,7 +44,7 @@ def keepers_of_item(reader: Reader, cycle: Cycle) -> list[Standing]:
     return _keepers_on((), standings)
 
 
-async def keepers_of_tree(reader: Reader, member: Item, profile: str) -> list[Standing]:
+async def keepers_of_tree(reader: Reader, member: Item, profile: str) -> list[StandingReservation]:
     """Return the reservations but for which a member's rejected tree would fit."""
     trees = Trees(reader)
     root = trees.root_of_member(member)
@@ -59,13 +59,13 @@ async def keepers_of_tree(reader: Reader, member: Item, profile: str) -> list[St
     return _keepers_on({placed.candidate for placed in outcome.placed}, standings) if outcome.fits else []
 
 
-def _keepers_on(candidate_uids: Container[str], standings: Sequence[Standing]) -> list[Standing]:
+def _keepers_on(candidate_uids: Container[str], standings: Sequence[StandingReservation]) -> list[StandingReservation]:
     """The first in line comes first. If none is on these candidates, all count: anti-affinity reaches further."""
     here = [standing for standing in standings if any(uid in candidate_uids for uid in standing.kept)]
     return sorted(here or standings, key=attrgetter("order"))
 
 
-def notes_on_keepers(keepers: Sequence[Standing]) -> list[str]:
+def notes_on_keepers(keepers: Sequence[StandingReservation]) -> list[str]:
     """Name the first keeper, and the priority that passes all."""
     if not keepers:
         return []
@@ -77,19 +77,23 @@ def notes_on_keepers(keepers: Sequence[Standing]) -> list[str]:
     return [f"{note}.", f"Work of a higher priority than {highest_blocked} may use that capacity."]
 
 
-def mentions_of_keepers(keepers: Sequence[Standing], namespace: str) -> list[Mention]:
+def mentions_of_keepers(keepers: Sequence[StandingReservation], namespace: str) -> list[Mention]:
     """Return the keeper that the notes name, unless it is in the item's own namespace."""
     return [Mention(first.namespace, first.title) for first in keepers[:1] if first.namespace != namespace]
 
 
-def cause_of_keepers(keepers: Sequence[Standing], subject: str = "it") -> Cause | None:
+def cause_of_keepers(keepers: Sequence[StandingReservation], subject: str = "it") -> Cause | None:
     """Return the cause of an item or a group that would fit but for these reservations. None if there are none."""
     if not keepers:
         return None
     if all(keeper.is_vacated for keeper in keepers):
         summary = "a free place is kept for a running gang that has lost a member"
         return Cause(REASON, summary, summary=summary)
-    recipient = "has a higher priority" if all(keeper.is_early for keeper in keepers) else "has waited longer"
+    recipient = (
+        "has a higher priority"
+        if all(keeper.blocks_only_lower_priorities for keeper in keepers)
+        else "has waited longer"
+    )
     summary = f"capacity is kept for an item that {recipient}"
     return Cause(REASON, f"{subject} would fit, but the free {summary}", summary=summary)
 

@@ -6,14 +6,14 @@ from math import inf
 from typing import Final
 
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.standing.drained import plan_on_drained_nodes
-from berth_server.placement.standing.exchange import has_unplanned_place, with_free_places
-from berth_server.placement.standing.forecast import OutdatedError
-from berth_server.placement.standing.gathering import gather_places
+from berth_server.placement.standing.after_failover import plan_on_drained_nodes
+from berth_server.placement.standing.eligibility import PERIOD_SECONDS, StandingEligibility
+from berth_server.placement.standing.move_to_free_places import has_unplanned_place, with_free_places
+from berth_server.placement.standing.partial_fit import find_partial_fit
 from berth_server.placement.standing.planner import StandingPlan, StandingPlanner
 from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import StandingRecords
-from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
+from berth_server.placement.standing.usage_forecast import OutdatedError
 from berth_server.queue.entry import QueueEntry
 
 HOPELESS_SECONDS: Final = 120.0
@@ -41,46 +41,46 @@ class StandingCreator:
 
     _reader: Reader
     _recipients: Recipients
-    _rules: StandingRules
+    _rules: StandingEligibility
     _records: StandingRecords
 
-    async def create(self, entries: Iterable[QueueEntry], planner: StandingPlanner, *, is_soft: bool) -> None:
+    async def create(self, entries: Iterable[QueueEntry], planner: StandingPlanner, *, only_steers: bool) -> None:
         """Make reservations for the first entries, in queue order, that could ever fit. Make at most one hard one."""
-        ranked = self._rank_entries(entries, is_soft=is_soft)
+        ranked = self._rank_entries(entries, only_steers=only_steers)
         # A hopeless entry returns only after all others have had their try. Otherwise the first entries would use up
         # every try.
         checks_for_all = len(ranked) // TRIES_A_CHECK
         hopeless_seconds = HOPELESS_SECONDS + PERIOD_SECONDS * checks_for_all
 
         tries = 0
-        async for entry in self._rules.within_limit(ranked, planner.pause, is_soft=is_soft):
+        async for entry in self._rules.within_limit(ranked, planner.pause, only_steers=only_steers):
             if tries == TRIES_A_CHECK:
                 return
             tries += 1
             recipient = await self._recipients.of_entry(entry, planner.pause)
             if recipient is None:
-                self._rules.pass_over(entry, hopeless_seconds, is_soft=is_soft)
+                self._rules.start_cooldown(entry, hopeless_seconds, only_steers=only_steers)
                 continue
 
-            seconds_until_due = 0.0 if is_soft else self._rules.seconds_until_due(recipient)
-            has_qualified = await self._try_to_reserve(recipient, planner, is_soft=is_soft)
+            seconds_until_due = 0.0 if only_steers else self._rules.seconds_until_due(recipient)
+            has_qualified = await self._try_to_reserve(recipient, planner, only_steers=only_steers)
             if not has_qualified:
                 # A recipient that is too young for the hard form is passed over only until it is due.
                 seconds = seconds_until_due if seconds_until_due > 0 else hopeless_seconds
-                if not (is_soft or seconds_until_due) and self._rules.contested.promised_to_others(recipient):
+                if not (only_steers or seconds_until_due) and self._rules.contested.promised_to_others(recipient):
                     seconds = PERIOD_SECONDS * (1 + checks_for_all)  # those Nodes open again soon
-                self._rules.pass_over(entry, seconds, is_soft=is_soft)
-            elif not is_soft and self._reader.state.kept_places.is_recipient(recipient.members[0].uid):
+                self._rules.start_cooldown(entry, seconds, only_steers=only_steers)
+            elif not only_steers and self._reader.state.kept_places.is_recipient(recipient.members[0].uid):
                 return  # the hard reservation was made
 
-    def _rank_entries(self, entries: Iterable[QueueEntry], *, is_soft: bool) -> list[QueueEntry]:
+    def _rank_entries(self, entries: Iterable[QueueEntry], *, only_steers: bool) -> list[QueueEntry]:
         """Return the entries that are worth a try, in the order in which to try them."""
-        worth_a_try = (entry for entry in entries if self._rules.is_worth_a_try(entry, is_soft=is_soft))
-        ranked = [self._rules.ranked_entry(entry, is_soft=is_soft) for entry in worth_a_try]
+        worth_a_try = (entry for entry in entries if self._rules.is_worth_a_try(entry, only_steers=only_steers))
+        ranked = [self._rules.ranked_entry(entry, only_steers=only_steers) for entry in worth_a_try]
         return sorted(ranked, key=lambda entry: entry.order)
 
     async def reserve_on_emptiest(
-        self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool, max_delay: float = inf
+        self, recipient: Recipient, planner: StandingPlanner, *, only_steers: bool, max_delay: float = inf
     ) -> bool:
         """Make a reservation, and prefer the candidates that have been drained already.
 
@@ -91,38 +91,38 @@ class StandingCreator:
         """
         for _ in range(_TRIES_TO_PLAN):
             try:
-                return await self._try_to_reserve(recipient, planner, is_soft=is_soft, max_delay=max_delay)
+                return await self._try_to_reserve(recipient, planner, only_steers=only_steers, max_delay=max_delay)
             except OutdatedError:
                 planner.forget_forecast()
         return False
 
     async def _try_to_reserve(
-        self, recipient: Recipient, planner: StandingPlanner, *, is_soft: bool, max_delay: float | None = None
+        self, recipient: Recipient, planner: StandingPlanner, *, only_steers: bool, max_delay: float | None = None
     ) -> bool:
         """Plan a reservation, and make it if the recipient still waits. Return whether the recipient qualifies.
 
         Without `max_delay`, the forecast alone chooses the candidates.
         """
-        if not await self._rules.is_entitled(recipient, planner, is_soft=is_soft):
+        if not await self._rules.is_entitled(recipient, planner, only_steers=only_steers):
             return False
-        closed = await self._rules.closed_candidates(recipient, planner, is_soft=is_soft)
-        plan = await planner.soonest_plan(recipient, closed, is_soft=is_soft)
+        closed = await self._rules.excluded_candidates(recipient, planner, only_steers=only_steers)
+        plan = await planner.soonest_plan(recipient, closed, only_steers=only_steers)
         if plan is not None and max_delay is not None:
-            plan = await _emptiest_plan(recipient, planner, closed, plan, max_delay, is_soft=is_soft)
-        is_inherited_on_nodes = max_delay is not None and not is_soft and _is_on_nodes(recipient)
+            plan = await _emptiest_plan(recipient, planner, closed, plan, max_delay, only_steers=only_steers)
+        is_inherited_on_nodes = max_delay is not None and not only_steers and _is_on_nodes(recipient)
         if is_inherited_on_nodes:
             return await self._try_to_inherit(recipient, plan, planner)
-        return await self._try_to_reserve_by_plan(recipient, plan, closed, planner, is_soft=is_soft)
+        return await self._try_to_reserve_by_plan(recipient, plan, closed, planner, only_steers=only_steers)
 
     async def _try_to_inherit(self, recipient: Recipient, plan: StandingPlan | None, planner: StandingPlanner) -> bool:
         """Reserve the Nodes that the last leader has drained, unless `plan` is as good."""
         # A preemptor of a higher priority may have been nominated to one of those Nodes since.
         recipient = replace(recipient, passed_by=self._rules.contested.nominees_that_pass(recipient))
-        closed = await self._rules.closed_candidates(recipient, planner, is_soft=False)
+        closed = await self._rules.excluded_candidates(recipient, planner, only_steers=False)
         drained = await plan_on_drained_nodes(self._reader, planner, recipient, closed)
         if drained is not None and (plan is None or await planner.is_better(drained, plan)):
             plan = drained
-        return await self._try_to_reserve_by_plan(recipient, plan, closed, planner, is_soft=False)
+        return await self._try_to_reserve_by_plan(recipient, plan, closed, planner, only_steers=False)
 
     async def _try_to_reserve_by_plan(
         self,
@@ -131,30 +131,30 @@ class StandingCreator:
         closed: frozenset[str],
         planner: StandingPlanner,
         *,
-        is_soft: bool,
+        only_steers: bool,
     ) -> bool:
         """Make the reservation if the recipient still waits. Return whether the recipient qualifies.
 
         The hard form needs a plan. The soft form needs a plan, or members that fit right now.
         """
-        if found_plan is None and not is_soft:
+        if found_plan is None and not only_steers:
             return False
         promised = self._rules.contested.promised_to_others(recipient)
-        gathered = await gather_places(self._reader, recipient, promised, planner.pause)
+        gathered = await find_partial_fit(self._reader, recipient, promised, planner.pause)
         if found_plan is None and not gathered:
             return False
 
         plan = found_plan or StandingPlan()
-        if not is_soft and has_unplanned_place(plan, gathered):
+        if not only_steers and has_unplanned_place(plan, gathered):
             plan = await with_free_places(self._reader, planner, recipient, plan, closed)
-        if not is_soft and not self._rules.leaves_pool_open(recipient.entry, plan.kept):
+        if not only_steers and not self._rules.leaves_pool_open(recipient.entry, plan.kept):
             return False
         outlook = await planner.outlook_of(plan)
         # The cluster may have changed during the pauses above.
         is_current = plan.has_all_candidates(self._reader.state) and self._recipients.still_waits(recipient)
-        is_open = self._rules.contested.allows(recipient, plan, is_soft=is_soft)
-        if is_current and is_open and self._rules.is_within_limit(recipient.entry, is_soft=is_soft):
-            self._records.begin(recipient, plan, gathered, outlook, is_soft=is_soft)
+        is_open = self._rules.contested.allows(recipient, plan, only_steers=only_steers)
+        if is_current and is_open and self._rules.is_within_limit(recipient.entry, only_steers=only_steers):
+            self._records.begin(recipient, plan, gathered, outlook, only_steers=only_steers)
         return True
 
 
@@ -169,15 +169,15 @@ async def _emptiest_plan(
     soonest: StandingPlan,
     max_delay: float,
     *,
-    is_soft: bool,
+    only_steers: bool,
 ) -> StandingPlan | None:
     """Return the best plan outside `maybe_closed` that is at most `max_delay` later than `soonest`, or None."""
     closed |= recipient.maybe_closed
     within = soonest.time + max_delay
     is_open = closed.isdisjoint(soonest.kept)
-    plan = soonest if is_open else await planner.soonest_plan(recipient, closed, is_soft=is_soft, within=within)
+    plan = soonest if is_open else await planner.soonest_plan(recipient, closed, only_steers=only_steers, within=within)
     if plan is None:
         return None
     # The forecast alone may prefer full candidates whose items are younger.
-    emptiest = await planner.soonest_plan(recipient, closed, is_soft=is_soft, within=within, by_use=True)
+    emptiest = await planner.soonest_plan(recipient, closed, only_steers=only_steers, within=within, by_use=True)
     return emptiest if emptiest is not None and await planner.is_better(emptiest, plan) else plan

@@ -6,8 +6,8 @@ A reservation makes progress in two ways:
 - The earliest start that was ever expected for it is still ahead. Until then it waits according to plan.
 
 The time without progress is counted in two ways. A hard reservation blocks other items, so its time is charged to the
-candidates that it keeps, in `Patience`. Those counts outlive the reservation: the next one of the same priority goes on
-from them. A soft reservation blocks nobody. It is timed by itself, and only to give the next gang a try.
+candidates that it keeps, in `NoProgressTimes`. Those counts outlive the reservation: the next one of the same priority
+goes on from them. A soft reservation blocks nobody. It is timed by itself, and only to give the next gang a try.
 """
 
 from collections.abc import Iterable
@@ -15,8 +15,8 @@ from math import inf
 from typing import Final
 
 from berth_server.objects.frozen import Mutable
-from berth_server.placement.standing.planner import Outlook, StandingPlan
-from berth_server.state.kept_places import Standing
+from berth_server.placement.standing.planner import StandingPlan, StartEstimate
+from berth_server.state.kept_places import StandingReservation
 
 REVIEW_SECONDS: Final = 30.0
 """How often a reservation is validated, and compared with the best alternative."""
@@ -27,7 +27,7 @@ class StandingProgress(Mutable):
 
     plan: StandingPlan
     priority: int
-    is_soft: bool
+    only_steers: bool
     review_at: float
     counted_until: float
     """The time up to here is accounted for: it has led to progress, or has been charged to the candidates."""
@@ -41,18 +41,20 @@ class StandingProgress(Mutable):
         self.earliest_start = inf
         self.counted_until = now
 
-    def record_check(self, standing: Standing, outlook: Outlook, patience: "Patience", now: float) -> float:
+    def record_check(
+        self, standing: StandingReservation, outlook: StartEstimate, patience: "NoProgressTimes", now: float
+    ) -> float:
         """Record the latest outlook, and return for how many seconds the reservation has made no progress."""
-        is_new_low = outlook.share_in_use < self.lowest_share_in_use
-        self.lowest_share_in_use = min(self.lowest_share_in_use, outlook.share_in_use)
+        is_new_low = outlook.fraction_in_use < self.lowest_share_in_use
+        self.lowest_share_in_use = min(self.lowest_share_in_use, outlook.fraction_in_use)
         self.earliest_start = min(self.earliest_start, now + outlook.wait)
         if is_new_low or self._has_waited_according_to_plan():
             self._record_progress(standing, patience, now)
 
-        if standing.is_early and outlook.share_in_use == 1:
+        if standing.blocks_only_lower_priorities and outlook.fraction_in_use == 1:
             # Runs of its own priority keep the Pod full, so nothing idles. It must stay open until the Run is next.
             self.counted_until = now
-        if standing.is_soft:
+        if standing.only_steers:
             return now - self.counted_until
         return self._charge_candidates(standing, patience, now)
 
@@ -63,27 +65,27 @@ class StandingProgress(Mutable):
         """
         return self.counted_until < self.earliest_start < inf
 
-    def _record_progress(self, standing: Standing, patience: "Patience", now: float) -> None:
+    def _record_progress(self, standing: StandingReservation, patience: "NoProgressTimes", now: float) -> None:
         """Set the time without progress back to zero."""
         self.counted_until = now
-        if not standing.is_soft:
+        if not standing.only_steers:
             patience.renew(standing.kept, standing.priority)
 
-    def _charge_candidates(self, standing: Standing, patience: "Patience", now: float) -> float:
+    def _charge_candidates(self, standing: StandingReservation, patience: "NoProgressTimes", now: float) -> float:
         """Add the time since `counted_until` to the count of each kept candidate, and return the highest count."""
         seconds_in_vain = patience.spend(standing.kept, standing.priority, since=self.counted_until, now=now)
         self.counted_until = now
         return seconds_in_vain
 
 
-class _InVain(Mutable):
+class _NoProgress(Mutable):
     """For how many `seconds` a candidate was kept without progress, and when it was last kept."""
 
     seconds: float
     last_kept: float
 
 
-class Patience:
+class NoProgressTimes:
     """Counts how long standing reservations have kept each candidate without progress, summed over their recipients.
 
     A reservation is given up when the count of one of its candidates reaches the `limit`, which is `giveUpAfter`. For
@@ -96,14 +98,14 @@ class Patience:
     """
 
     def __init__(self) -> None:
-        self._in_vain: dict[tuple[str, int], _InVain] = {}
+        self._in_vain: dict[tuple[str, int], _NoProgress] = {}
         """By the UID of the candidate and the priority of its recipients."""
 
     def spend(self, candidates: Iterable[str], priority: int, since: float, now: float) -> float:
         """Add the time from `since` to `now` to the count of each candidate, and return the highest of these counts."""
         highest = 0.0
         for uid in candidates:
-            count = self._in_vain.setdefault((uid, priority), _InVain(0.0, since))
+            count = self._in_vain.setdefault((uid, priority), _NoProgress(0.0, since))
             # Two reservations can share a candidate, and their common time counts once.
             count.seconds += now - max(since, count.last_kept)
             count.last_kept = now

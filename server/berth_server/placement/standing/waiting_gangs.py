@@ -21,10 +21,10 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.groups.rejections import blocking_refusals
+from berth_server.placement.standing.eligibility import StandingEligibility
 from berth_server.placement.standing.planner import StandingPlan
 from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import build_standing
-from berth_server.placement.standing.rules import StandingRules
 from berth_server.queue.wait import WaitReason
 from berth_server.state.kept_places import WaitingGang
 
@@ -32,7 +32,7 @@ from berth_server.state.kept_places import WaitingGang
 class WaitingGangs:
     """Stores and updates the records. The state ends one by itself when a member is placed or deleted."""
 
-    def __init__(self, context: ContextParts, recipients: Recipients, rules: StandingRules) -> None:
+    def __init__(self, context: ContextParts, recipients: Recipients, rules: StandingEligibility) -> None:
         self._reader = context.reader
         self._state = context.state
         self._queue = context.queue
@@ -53,7 +53,7 @@ class WaitingGangs:
         arrival = min(pod.arrival for pod in pods)
         old = self._state.kept_places.waiting_gangs.get(recipient.entry.uid)
         new_after = old.new_after if old else min([arrival, *view.facet("before starts", _times_before_starts)])
-        standing = build_standing(recipient, StandingPlan(), (), created_at=arrival, is_soft=True)
+        standing = build_standing(recipient, StandingPlan(), (), created_at=arrival, only_steers=True)
         examples = tuple((equal[0].uid, len(equal)) for equal in classify_by_spec(pods))
         self._store(WaitingGang(standing, examples, new_after))
 

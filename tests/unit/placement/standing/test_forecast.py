@@ -5,8 +5,8 @@ from math import inf
 import pytest
 
 from berth_server.groups.algorithm.context import never
-from berth_server.placement.standing.forecast import Forecast, OutdatedError
 from berth_server.placement.standing.planner import estimate_outlook
+from berth_server.placement.standing.usage_forecast import OutdatedError, UsageForecast
 from testkit.builders import NOW, ago
 from testkit.groups.group_objects import stage
 from testkit.pods import node_json, pod_json
@@ -23,7 +23,7 @@ def running(name, *, on="n1", age=60, limit=None, ran=None, **fields):
 async def cluster(*pods):
     harness = await stage(node_json("n1", cpu="4"), node_json("n2", cpu="8"), pod_json("owner"), *pods)
     state = harness.service.state
-    forecast = Forecast(state)
+    forecast = UsageForecast(state)
     await forecast.add([state.items["ns/owner"].pool], NOW, never)
     return harness, state, forecast
 

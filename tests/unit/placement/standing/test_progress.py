@@ -2,7 +2,7 @@
 
 import pytest
 
-from berth_server.placement.standing.progress import Patience
+from berth_server.placement.standing.progress import NoProgressTimes
 
 
 @pytest.mark.parametrize(
@@ -17,12 +17,12 @@ from berth_server.placement.standing.progress import Patience
     ],
 )
 def test_the_time_in_vain_adds_up(spent, want):
-    patience = Patience()
+    patience = NoProgressTimes()
     assert [patience.spend(*period) for period in spent][-1] == want
 
 
 def test_a_candidate_is_closed_to_its_priority_and_lower_ones_until_there_is_progress():
-    patience = Patience()
+    patience = NoProgressTimes()
     patience.spend("ab", 5, 0, 60)
     patience.spend("c", 5, 1, 60)
     assert [patience.closed(priority, 60) for priority in (4, 5, 6)] == [{"a", "b"}, {"a", "b"}, set()]
@@ -32,7 +32,7 @@ def test_a_candidate_is_closed_to_its_priority_and_lower_ones_until_there_is_pro
 
 
 def test_a_candidate_opens_again_once_it_has_not_been_kept_for_as_long():
-    patience = Patience()
+    patience = NoProgressTimes()
     patience.spend("a", 0, 0, 60)
     patience.spend("b", 0, 0, 59)
     assert (patience.expire(119, 60), patience.closed(0, 60)) == (False, {"a"})

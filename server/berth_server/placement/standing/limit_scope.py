@@ -22,13 +22,13 @@ from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.prospect import RunProspect
-from berth_server.state.kept_places import Standing
+from berth_server.state.kept_places import StandingReservation
 
 _MAX_EXAMPLES: Final = 8
 """So many different workers stand for a tree, because the test of the limit cannot pause."""
 
 
-class Reaches:
+class LimitScope:
     """Knows the reach of the waiting entries, and so which reservations are their rivals.
 
     Thousands of entries may ask in each check, so a reach is kept until the candidates change. Members, claims and
@@ -43,7 +43,7 @@ class Reaches:
         self._distinct: dict[Hashable, frozenset[str]] = {}
         """Entries that reach the same rows share one set."""
 
-    def is_rival(self, standing: Standing, entry_uid: str) -> bool:
+    def counts_toward_limit(self, standing: StandingReservation, entry_uid: str) -> bool:
         """Whether a reservation is on a candidate that the entry could use."""
         reach = self.of_entry(entry_uid)
         own_reach = self.of_entry(standing.uid)

@@ -24,7 +24,7 @@ async def plan_on_drained_nodes(
     reader: Reader, planner: StandingPlanner, recipient: Recipient, closed: frozenset[str]
 ) -> StandingPlan | None:
     """Return a plan of the hard form on the emptiest Nodes outside `closed`, or None. Raises OutdatedError."""
-    any_plan = await planner.soonest_plan(recipient, closed, is_soft=False)
+    any_plan = await planner.soonest_plan(recipient, closed, only_steers=False)
     if any_plan is None:
         return None
 
@@ -38,7 +38,7 @@ async def plan_on_drained_nodes(
 
     for open_nodes in _ever_more_nodes(domains, count):
         fuller_nodes = places.keys() - open_nodes
-        plan = await planner.soonest_plan(recipient, closed | fuller_nodes, is_soft=False, by_use=True)
+        plan = await planner.soonest_plan(recipient, closed | fuller_nodes, only_steers=False, by_use=True)
         if plan is not None:
             return plan
     return None

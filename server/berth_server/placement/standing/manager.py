@@ -30,23 +30,23 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
-from berth_server.placement.standing.contested import ContestedPlaces
+from berth_server.placement.standing.conflicts import StandingConflicts
 from berth_server.placement.standing.creator import StandingCreator
-from berth_server.placement.standing.forecast import OutdatedError
-from berth_server.placement.standing.freed_room import FreedRoom
-from berth_server.placement.standing.gathering import gather_places
+from berth_server.placement.standing.eligibility import PERIOD_SECONDS, StandingEligibility
 from berth_server.placement.standing.large_runs import LargeRuns
-from berth_server.placement.standing.maintainer import StandingMaintainer
+from berth_server.placement.standing.partial_fit import find_partial_fit
+from berth_server.placement.standing.partial_fit_updater import PartialFitUpdater
 from berth_server.placement.standing.planner import StandingPlanner
 from berth_server.placement.standing.progress import StandingProgress
 from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import StandingRecords
-from berth_server.placement.standing.rules import PERIOD_SECONDS, StandingRules
+from berth_server.placement.standing.reviewer import StandingReviewer
+from berth_server.placement.standing.usage_forecast import OutdatedError
 from berth_server.placement.standing.waiting_gangs import WaitingGangs
 from berth_server.queue.entry import QueueEntry
 
 
-class StandingKeeper:
+class StandingManager:
     """Maintains the standing reservations of the state. It acts only on the leader.
 
     For example, a gang needs four whole Nodes, and small Pods keep arriving:
@@ -72,14 +72,14 @@ class StandingKeeper:
         self._ingest = context.ingest
         self._log = context.telemetry.log
         self._recipients = Recipients(context.reader, health)
-        self.contested = ContestedPlaces(context, self._progress_of)
-        self._rules = StandingRules(context, self.contested)
+        self.contested = StandingConflicts(context, self._progress_of)
+        self._rules = StandingEligibility(context, self.contested)
         self._records = StandingRecords(context, self._rules)
         self._waiting_gangs = WaitingGangs(context, self._recipients, self._rules)
         self._creator = StandingCreator(context.reader, self._recipients, self._rules, self._records)
-        self._maintainer = StandingMaintainer(context, self._recipients, self._rules, self._records)
+        self._maintainer = StandingReviewer(context, self._recipients, self._rules, self._records)
         self._large_runs = LargeRuns(context, self._recipients, self._rules, self._records, self._creator)
-        self._freed_room = FreedRoom(context, self._rules, self.gang_failed)
+        self._freed_room = PartialFitUpdater(context, self._rules, self.gang_failed)
 
     def _progress_of(self, uid: str) -> StandingProgress | None:
         return self._records.progress_of(uid)
@@ -104,9 +104,9 @@ class StandingKeeper:
             # The items that a given-up reservation has blocked go first, so only a higher priority gets a hard one in
             # this check. A new one elsewhere could block them again: a gang may need that candidate too.
             entries_for_hard_form = self._waiting_pods_above(max(given_up_priorities, default=-inf))
-            await self._creator.create(entries_for_hard_form, planner, is_soft=False)
+            await self._creator.create(entries_for_hard_form, planner, only_steers=False)
             await self._large_runs.check(pause)
-            await self._creator.create(self._waiting_entries(), planner, is_soft=True)
+            await self._creator.create(self._waiting_entries(), planner, only_steers=True)
             await self.contested.check(pause)
         except OutdatedError:
             pass  # a candidate was added or removed meanwhile, so the next check starts again
@@ -120,7 +120,7 @@ class StandingKeeper:
         """Return the entries that wait for capacity, each once."""
         # The queue lists only the first entry of each class of equal entries. The recipient of a soft reservation stays
         # in its class, and must not hide the equal gangs behind it.
-        soft_recipient_uids = {standing.uid for standing in self._kept_places.all_standings if standing.is_soft}
+        soft_recipient_uids = {standing.uid for standing in self._kept_places.all_standings if standing.only_steers}
         entries_with_repeats = self._queue.short_of_capacity(whole_class_if_first=soft_recipient_uids)
         entries_by_uid = {entry.uid: entry for entry in entries_with_repeats}
         return list(entries_by_uid.values())
@@ -133,7 +133,7 @@ class StandingKeeper:
             return
         self.contested.keep_vacated(self._rules.config.reserve_after, has_autoscaler=self._maintainer.has_autoscaler)
         if self._freed_room.is_pending:
-            await self._freed_room.hand_out(self._context.attempts.lease_renewing_pause(attempt_id), before=entry)
+            await self._freed_room.update_gangs(self._context.attempts.lease_renewing_pause(attempt_id), before=entry)
         if entry.pool.is_of_runs:
             await self._large_runs.before_attempt(entry)
 
@@ -144,7 +144,7 @@ class StandingKeeper:
     # --- a failed attempt of a gang ---------------------------------------------------------------------------------
 
     async def gang_failed(self, ready: ReadyTree, pause: Pause) -> None:
-        """Record what a gang needs and where its members fit right now, if too few do. `FreedRoom` calls this too.
+        """Record what a gang needs and where its members fit right now, if too few do. `PartialFitUpdater` calls this too.
 
         If the gang has no reservation, it gets a soft one. This cannot wait for the next `check`: a later Pod could
         take a freed Node before then.
@@ -162,23 +162,25 @@ class StandingKeeper:
             self._large_runs.note(queued_entry)
 
         # A gang whose soft reservation was given up counts as if it had arrived only then.
-        entry = self._rules.ranked_entry(queued_entry, is_soft=True)
+        entry = self._rules.ranked_entry(queued_entry, only_steers=True)
         has_reservation = self._kept_places.standing(entry.uid) is not None
-        if not has_reservation and not self._rules.is_within_limit(entry, is_soft=True, has_gathered=True):
+        if not has_reservation and not self._rules.is_within_limit(entry, only_steers=True, has_gathered=True):
             return
 
-        gathered = await gather_places(self._reader, recipient, self.contested.promised_to_others(recipient), pause)
+        gathered = await find_partial_fit(self._reader, recipient, self.contested.promised_to_others(recipient), pause)
         if not self._recipients.still_waits(recipient):
             return
 
         standing = self._kept_places.standing(entry.uid)
         if standing is not None:
             self._records.update_gathered(standing, gathered)
-            await self._maintainer.keep_free_places(replace(recipient, is_early=standing.is_early), gathered, pause)
+            await self._maintainer.keep_free_places(
+                replace(recipient, blocks_only_lower_priorities=standing.blocks_only_lower_priorities), gathered, pause
+            )
             self._ingest.flush_events()
             return
         # Check the limit again, because other gangs may have got a reservation during the gathering.
-        if gathered and self._rules.is_within_limit(entry, is_soft=True, has_gathered=True):
+        if gathered and self._rules.is_within_limit(entry, only_steers=True, has_gathered=True):
             self._records.begin_without_plan(replace(recipient, entry=entry), gathered)
 
     # --- a new leader -----------------------------------------------------------------------------------------------
@@ -197,8 +199,8 @@ class StandingKeeper:
         planner = StandingPlanner(self._reader, pause)
         pods = [entry for entry in entries if not entry.pool.is_of_runs]
         runs = await self._large_runs.first_in_line([entry for entry in entries if entry.pool.is_of_runs], pause)
-        await self._inherit_all([*pods, *runs], planner, pause, deadline, is_soft=False)
-        await self._inherit_all(entries, planner, pause, deadline, is_soft=True)
+        await self._inherit_all([*pods, *runs], planner, pause, deadline, only_steers=False)
+        await self._inherit_all(entries, planner, pause, deadline, only_steers=True)
         self._ingest.flush_events()
 
     async def _note_waiting_gangs(self, entries: Sequence[QueueEntry], pause: ShortSteps, deadline: float) -> None:
@@ -229,13 +231,13 @@ class StandingKeeper:
         pause: ShortSteps,
         deadline: float,
         *,
-        is_soft: bool,
+        only_steers: bool,
     ) -> None:
         """Derive the reservations of one form, entry by entry, within `maxReservations` and until the deadline."""
         # Thousands of replicas may wait behind one that cannot have a reservation. They are not tried.
         hopeless_templates: set[Hashable] = set()
-        worth_a_try = await pause.filtered(entries, partial(self._rules.is_worth_a_try, is_soft=is_soft))
-        async for entry in self._rules.within_limit(worth_a_try, pause, is_soft=is_soft):
+        worth_a_try = await pause.filtered(entries, partial(self._rules.is_worth_a_try, only_steers=only_steers))
+        async for entry in self._rules.within_limit(worth_a_try, pause, only_steers=only_steers):
             if self._clock.monotonic() > deadline:
                 self._log.warning("not all standing reservations were derived in time")
                 return
@@ -246,7 +248,7 @@ class StandingKeeper:
             recipient = await self._recipients.of_entry(entry, pause)
             if recipient is None or not _was_tried_by_last_leader(recipient):
                 continue
-            if not await self._creator.reserve_on_emptiest(recipient, planner, is_soft=is_soft):
+            if not await self._creator.reserve_on_emptiest(recipient, planner, only_steers=only_steers):
                 hopeless_templates.add(template)
 
     def _template_of(self, entry: QueueEntry) -> Hashable:
@@ -255,10 +257,10 @@ class StandingKeeper:
         return entry.uid if item is None else item.template
 
 
-class Gatherer(PostFilter):
+class PartialFitPostFilter(PostFilter):
     """A PostFilter that tells the keeper of a gang that has found no place, and then runs the PostFilter `then`."""
 
-    def __init__(self, keeper: StandingKeeper, then: PostFilter) -> None:
+    def __init__(self, keeper: StandingManager, then: PostFilter) -> None:
         self._keeper = keeper
         self._then = then
 

@@ -14,23 +14,23 @@ from dataclasses import replace
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.outcome import Placed
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.standing.exchange import has_unplanned_place, with_free_places
-from berth_server.placement.standing.forecast import OutdatedError
-from berth_server.placement.standing.gathering import gather_places
+from berth_server.placement.standing.eligibility import StandingEligibility
+from berth_server.placement.standing.move_to_free_places import has_unplanned_place, with_free_places
+from berth_server.placement.standing.partial_fit import find_partial_fit
 from berth_server.placement.standing.planner import StandingPlan, StandingPlanner
 from berth_server.placement.standing.progress import REVIEW_SECONDS, StandingProgress
 from berth_server.placement.standing.recipients import Recipient, Recipients
 from berth_server.placement.standing.records import StandingRecords, build_standing, uid_pairs
-from berth_server.placement.standing.rules import StandingRules
+from berth_server.placement.standing.usage_forecast import OutdatedError
 from berth_server.placement.writes.requests import ref_of
-from berth_server.state.kept_places import Standing
+from berth_server.state.kept_places import StandingReservation
 
 
-class StandingMaintainer:
+class StandingReviewer:
     """Updates, moves and ends reservations."""
 
     def __init__(
-        self, context: ContextParts, recipients: Recipients, rules: StandingRules, records: StandingRecords
+        self, context: ContextParts, recipients: Recipients, rules: StandingEligibility, records: StandingRecords
     ) -> None:
         self._reader = context.reader
         self._clock = context.reader.clock
@@ -52,13 +52,13 @@ class StandingMaintainer:
         given_up_priorities = []
         for uid in recipient_uids:
             given_up = await self._maintain(uid, planner)
-            if given_up is not None and not given_up.is_soft:
+            if given_up is not None and not given_up.only_steers:
                 self._report_given_up(given_up)
                 given_up_priorities.append(given_up.priority)
         self.has_autoscaler = planner.has_autoscaler
         return given_up_priorities
 
-    def _report_given_up(self, standing: Standing) -> None:
+    def _report_given_up(self, standing: StandingReservation) -> None:
         """Each member gets the Event too, because a gang need not have an object of its own."""
         self._telemetry.log.warning("a standing reservation made no progress", owner=standing.title)
         note = self._rules.why_given_up(standing.uid)
@@ -66,7 +66,7 @@ class StandingMaintainer:
             if subject := self._state.items.get(uid) or self._state.groups.get(uid):
                 self._telemetry.recorder.record(ref_of(subject), "ReservationGivenUp", note)
 
-    async def _maintain(self, uid: str, planner: StandingPlanner) -> Standing | None:
+    async def _maintain(self, uid: str, planner: StandingPlanner) -> StandingReservation | None:
         """Update or end the reservation of one recipient. Return the reservation if it was given up."""
         before = self._state.kept_places.standing(uid)
         progress = self._records.progress_of(uid)
@@ -87,7 +87,7 @@ class StandingMaintainer:
 
     async def _update_or_give_up(
         self, uid: str, progress: StandingProgress, planner: StandingPlanner
-    ) -> Standing | None:
+    ) -> StandingReservation | None:
         """Store how near the start is, or else give the reservation up and return it."""
         outlook = await planner.outlook_of(progress.plan)
         standing = self._standing_unless_replaced(uid, progress)  # a review may have stored a new version
@@ -105,18 +105,18 @@ class StandingMaintainer:
         self._records.end(standing, "given_up")
         return standing
 
-    async def _keeps_autoscaled_node(self, standing: Standing, planner: StandingPlanner) -> bool:
+    async def _keeps_autoscaled_node(self, standing: StandingReservation, planner: StandingPlanner) -> bool:
         """Whether a hard reservation must end, because an autoscaler now manages one of its Nodes.
 
         The autoscaler would see the kept capacity as free, and add no Node for the Pods that the reservation blocks.
         """
-        if standing.is_soft:
+        if standing.only_steers:
             return False
         autoscaled_nodes = await planner.autoscaled_nodes()
         return not autoscaled_nodes.isdisjoint(standing.kept)
 
     async def _review_if_due(
-        self, standing: Standing, progress: StandingProgress, planner: StandingPlanner, now: float
+        self, standing: StandingReservation, progress: StandingProgress, planner: StandingPlanner, now: float
     ) -> bool:
         """Review a reservation if that is due, or if one of its candidates is gone. Return False if it must end."""
         has_lost_candidate = any(uid not in self._state.candidates for uid in standing.kept)
@@ -130,36 +130,40 @@ class StandingMaintainer:
 
     async def _review(self, uid: str, progress: StandingProgress, planner: StandingPlanner) -> bool:
         """Move a reservation if another place is better, or if its plan has failed. Return False if it must end."""
-        recipient = await self._find_recipient(uid, planner, is_soft=progress.is_soft)
+        recipient = await self._find_recipient(uid, planner, only_steers=progress.only_steers)
         if recipient is None:
             return False
 
         # A hard reservation may not move to an autoscaler's Nodes, or to candidates that were kept too long in vain.
-        excluded_candidates = await self._rules.closed_candidates(recipient, planner, is_soft=progress.is_soft)
+        excluded_candidates = await self._rules.excluded_candidates(
+            recipient, planner, only_steers=progress.only_steers
+        )
         old_plan = progress.plan
-        alternative = await planner.soonest_plan(recipient, excluded_candidates, is_soft=progress.is_soft)
+        alternative = await planner.soonest_plan(recipient, excluded_candidates, only_steers=progress.only_steers)
         promised = self._rules.contested.promised_to_others(recipient)
         current_plan = await self._revalidate(recipient, progress, promised, planner)
         is_alternative_better = await self._should_move(recipient, current_plan, alternative, planner)
         plan = alternative if is_alternative_better else current_plan
-        gathered = await gather_places(self._reader, recipient, promised, planner.pause)
-        if plan is not None and not progress.is_soft and has_unplanned_place(plan, gathered):
+        gathered = await find_partial_fit(self._reader, recipient, promised, planner.pause)
+        if plan is not None and not progress.only_steers and has_unplanned_place(plan, gathered):
             plan = await with_free_places(self._reader, planner, recipient, plan, excluded_candidates)
 
         old = self._standing_unless_replaced(uid, progress)
         if old is None or progress.plan is not old_plan:
             return True  # it has ended during a pause, or has moved to a freed place
         # A soft reservation can go on without a plan, as long as some members of its gang fit right now.
-        needs_plan = not progress.is_soft or not gathered
+        needs_plan = not progress.only_steers or not gathered
         if plan is None and needs_plan:
             return False
-        if not self._rules.contested.allows(recipient, plan, is_soft=progress.is_soft):
+        if not self._rules.contested.allows(recipient, plan, only_steers=progress.only_steers):
             return True
 
         self._records.reset_backoff_for_new_node(old, gathered)
         # The record is stored at once, so that the state never differs from the plan.
         progress.plan = plan or StandingPlan()
-        new = build_standing(recipient, progress.plan, gathered, created_at=old.created_at, is_soft=progress.is_soft)
+        new = build_standing(
+            recipient, progress.plan, gathered, created_at=old.created_at, only_steers=progress.only_steers
+        )
         new = replace(new, gives_way_to=old.gives_way_to)
         if plan is not current_plan:
             self._records.store(new)
@@ -174,18 +178,22 @@ class StandingMaintainer:
         plan = progress.plan
         if not promised.isdisjoint(plan.kept) and plan.has_all_candidates(self._state):
             return plan  # whoever goes first there will end too, and the rest must stay gathered
-        return await planner.revalidate(plan, recipient, is_soft=progress.is_soft)
+        return await planner.revalidate(plan, recipient, only_steers=progress.only_steers)
 
-    async def _find_recipient(self, uid: str, planner: StandingPlanner, *, is_soft: bool) -> Recipient | None:
+    async def _find_recipient(self, uid: str, planner: StandingPlanner, *, only_steers: bool) -> Recipient | None:
         """Return the recipient as it is now, or None if it has left the queue or no longer qualifies."""
         entry = self._queue.entry(uid)
         if entry is None:
             return None
         # A recipient whose earlier reservation was given up ranks as if it had arrived at that time.
-        ranked_entry = self._rules.ranked_entry(entry, is_soft=is_soft)
+        ranked_entry = self._rules.ranked_entry(entry, only_steers=only_steers)
         recipient = await self._recipients.of_entry(ranked_entry, planner.pause)
         standing = self._state.kept_places.standing(uid)
-        return None if recipient is None or standing is None else replace(recipient, is_early=standing.is_early)
+        return (
+            None
+            if recipient is None or standing is None
+            else replace(recipient, blocks_only_lower_priorities=standing.blocks_only_lower_priorities)
+        )
 
     async def _should_move(
         self,
@@ -205,11 +213,11 @@ class StandingMaintainer:
         """Move a gang's hard reservation to the places where its members fit right now. See `exchange`."""
         uid = recipient.entry.uid
         progress = self._records.progress_of(uid)
-        if progress is None or progress.is_soft or not has_unplanned_place(progress.plan, gathered):
+        if progress is None or progress.only_steers or not has_unplanned_place(progress.plan, gathered):
             return
         old_plan = progress.plan
         planner = StandingPlanner(self._reader, pause, has_autoscaler=self.has_autoscaler)
-        closed = await self._rules.closed_candidates(recipient, planner, is_soft=False)
+        closed = await self._rules.excluded_candidates(recipient, planner, only_steers=False)
         try:
             plan = await with_free_places(self._reader, planner, recipient, old_plan, closed)
             outlook = await planner.outlook_of(plan)
@@ -218,17 +226,17 @@ class StandingMaintainer:
         old = self._standing_unless_replaced(uid, progress)
         if old is None or plan is old_plan or progress.plan is not old_plan:
             return
-        entry = self._rules.ranked_entry(recipient.entry, is_soft=False)
+        entry = self._rules.ranked_entry(recipient.entry, only_steers=False)
         if not self._rules.leaves_pool_open(entry, plan.kept) or not self._rules.contested.allows(recipient, plan):
             return
         progress.plan = plan
         self._records.store_with_outlook(replace(old, kept=plan.kept, assignments=uid_pairs(plan.members)), outlook)
         self._note_move(old, progress)
 
-    def _note_move(self, standing: Standing, progress: StandingProgress) -> None:
+    def _note_move(self, standing: StandingReservation, progress: StandingProgress) -> None:
         self._records.end_beyond_limit(standing.pools)  # other reservations may count towards its limit now
         progress.note_move(self._clock.monotonic())
-        if not progress.is_soft:
+        if not progress.only_steers:
             self._records.note_capacity_released("moved")
 
     def _end_unless_replaced(self, uid: str, progress: StandingProgress) -> None:
@@ -236,7 +244,7 @@ class StandingMaintainer:
         if standing is not None:
             self._records.end(standing, "ended")
 
-    def _standing_unless_replaced(self, uid: str, progress: StandingProgress) -> Standing | None:
+    def _standing_unless_replaced(self, uid: str, progress: StandingProgress) -> StandingReservation | None:
         """Return the reservation that `progress` belongs to, or None if it has ended or was replaced during a pause."""
         if self._records.progress_of(uid) is not progress:
             return None

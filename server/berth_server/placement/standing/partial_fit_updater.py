@@ -25,7 +25,7 @@ from berth_server.placement.context.updates import Update
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.queueing.usable_candidates import uses_dra
 from berth_server.placement.standing.creator import TRIES_A_CHECK
-from berth_server.placement.standing.rules import StandingRules
+from berth_server.placement.standing.eligibility import StandingEligibility
 from berth_server.queue.entry import QueueEntry
 
 _ENDS: Final = (ChangeKind.CAPACITY_RELEASED, ChangeKind.RELATED_CHANGED)
@@ -41,11 +41,11 @@ class _Role(Mutable):
     uses_dra: bool
 
 
-class FreedRoom:
+class PartialFitUpdater:
     """Calls `gather` for the gangs that have a reservation or may get one, and of which a further member fits."""
 
     def __init__(
-        self, context: ContextParts, rules: StandingRules, gather: Callable[[ReadyTree, Pause], Awaitable[None]]
+        self, context: ContextParts, rules: StandingEligibility, gather: Callable[[ReadyTree, Pause], Awaitable[None]]
     ) -> None:
         self._reader = context.reader
         self._state = context.state
@@ -82,7 +82,7 @@ class FreedRoom:
 
     @property
     def is_pending(self) -> bool:
-        """Whether `hand_out` has anything to do, or to wait for."""
+        """Whether `update_gangs` has anything to do, or to wait for."""
         return bool(self._events or self._handed_out) or any(self._gangs.values())
 
     async def check(self, pause: Pause) -> None:
@@ -92,11 +92,11 @@ class FreedRoom:
         self._offered.clear()
         self._roles = None
         if self.is_pending:
-            await self.hand_out(pause)
+            await self.update_gangs(pause)
         for uid in self._gangs.keys() - (self._roles or {}).keys():
             self._gangs[uid].clear()  # it is no longer next in line
 
-    async def hand_out(self, pause: Pause, before: QueueEntry | None = None) -> None:
+    async def update_gangs(self, pause: Pause, before: QueueEntry | None = None) -> None:
         """Let gangs gather the room that the entry could take, or all room."""
         roles = await self._current_roles(pause)
         self._pass_events_to(roles)
@@ -125,7 +125,7 @@ class FreedRoom:
         others = filter(None, map(self._queue.entry, self._gangs.keys() - recipients))
         ranked = sorted(others, key=self._queue.shares.order_of)
         next_in_line = []
-        async with aclosing(self._rules.within_limit(ranked, pause, is_soft=True, has_gathered=True)) as entries:
+        async with aclosing(self._rules.within_limit(ranked, pause, only_steers=True, has_gathered=True)) as entries:
             async for entry in entries:
                 next_in_line.append(entry.uid)
                 if len(next_in_line) == TRIES_A_CHECK:

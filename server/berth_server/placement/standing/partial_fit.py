@@ -10,12 +10,12 @@ from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
 from berth_server.objects.item import Item, Requests
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.rejections import blocking_refusals
-from berth_server.placement.standing.planner import OpenCandidates
+from berth_server.placement.standing.planner import ContextWithExclusions
 from berth_server.placement.standing.recipients import Recipient
 from berth_server.state.trial import Trial
 
 
-async def gather_places(
+async def find_partial_fit(
     reader: Reader, recipient: Recipient, promised: frozenset[str], pause: Pause
 ) -> Sequence[Placed]:
     """Return a placement of as many members of a gang as fit right now, off the candidates `promised` to others.
@@ -29,7 +29,7 @@ async def gather_places(
     if await blocking_refusals(reader, recipient.tree, profile="", pause=pause):
         return ()  # no Node could start this gang, for example because its launcher's claim is missing
 
-    context = OpenCandidates(reader, Trial(reader.state), pause, promised)
+    context = ContextWithExclusions(reader, Trial(reader.state), pause, promised)
     tree = _with_lowest_minimums(recipient.tree, _relative_sizes(recipient.members))
     outcome = await _place_greedily(context, tree)
 

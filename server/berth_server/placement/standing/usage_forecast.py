@@ -1,13 +1,14 @@
 """Predicts how much capacity is free at any time from now, as the placed items end and nothing new is placed.
 
-`StandingPlanner` uses a `Forecast` to choose where a waiting item or gang, the recipient, gets a standing reservation.
+`StandingPlanner` uses a `UsageForecast` to choose where a waiting item or gang, the recipient, gets a standing
+reservation.
 
 An item with a declared maximum run time ends at that time at the latest. For any other item the guess is that it runs
 about as long again as it has so far. Pods of DaemonSets and static Pods never end. A guess only chooses where to
 reserve. Backfill, which lends the kept capacity to short items, relies on declared times alone.
 
 For example, a Node runs one Pod with 5 minutes left until its deadline, and one without a deadline that is 20 minutes
-old. `Forecast.at(600)` shows the Node with only the second Pod's use, and `Forecast.at(1200)` shows it empty.
+old. `UsageForecast.at(600)` shows the Node with only the second Pod's use, and `UsageForecast.at(1200)` shows it empty.
 """
 
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
@@ -52,7 +53,7 @@ class _Ends(Frozen):
     amounts: Int64s
     """What each item frees, indexed by [item, resource]."""
     times: NDArray[np.float64]
-    """When each item ends: in seconds from now or, in a forecast from `Forecast.by_use`, as a share of capacity."""
+    """When each item ends: in seconds from now or, in a forecast from `UsageForecast.by_use`, as a share of capacity."""
     ends_by_itself: NDArray[np.bool_]
     """False for the Pod of a service, which goes only if somebody changes that service."""
 
@@ -103,7 +104,7 @@ IsBlocker = Callable[[Item], bool]
 """Returns whether a placed item is a blocker."""
 
 
-class Forecast:
+class UsageForecast:
     """The usage of some pools at any time from now, if nothing new is placed."""
 
     def __init__(self, state: ClusterState) -> None:
@@ -120,23 +121,23 @@ class Forecast:
                 self._pools[key] = await self._read_pool(self._state.pools[key].columns(), now, pause)
                 self._departed = ended_users_of_devices(self._state) or None
 
-    def with_lasting_services(self) -> "Forecast":
+    def with_lasting_services(self) -> "UsageForecast":
         """Return a forecast in which the Pods of services, such as those of a Deployment, never end."""
         return self._changed(lambda ends: ends.only(ends.ends_by_itself))
 
-    def with_lasting(self, uids: Container[str]) -> "Forecast":
+    def with_lasting(self, uids: Container[str]) -> "UsageForecast":
         """Return a forecast in which the items with these UIDs never end."""
         return self._changed(lambda ends: ends.only(np.array([item.uid not in uids for item in ends.items], bool)))
 
-    def without_nominees(self, uids: Collection[str]) -> "Forecast":
+    def without_nominees(self, uids: Collection[str]) -> "UsageForecast":
         """Return a forecast in which the nominated items with these UIDs have run and ended."""
         return self._changed(lambda ends: ends, uids)
 
-    def within(self, seconds: float) -> "Forecast":
+    def within(self, seconds: float) -> "UsageForecast":
         """Return a forecast in which the items that outlast `seconds` never end."""
         return self._changed(lambda ends: ends.only(ends.times <= seconds))
 
-    def by_use(self) -> "Forecast":
+    def by_use(self) -> "UsageForecast":
         """Return a forecast in which all candidates drain at one pace, so that the emptiest is free first.
 
         Its times are not seconds, but the shares of a candidate's capacity that have been freed. For example, two items
@@ -144,8 +145,8 @@ class Forecast:
         """
         return self._changed(lambda ends: replace(ends, times=ends.shares_freed()))
 
-    def _changed(self, change: Callable[[_Ends], _Ends], ignored_nominees: Iterable[str] = ()) -> "Forecast":
-        forecast = Forecast(self._state)
+    def _changed(self, change: Callable[[_Ends], _Ends], ignored_nominees: Iterable[str] = ()) -> "UsageForecast":
+        forecast = UsageForecast(self._state)
         forecast._departed = self._departed
         forecast._ignored_nominees = [*self._ignored_nominees, *ignored_nominees]
         forecast._pools = {key: change(ends) for key, ends in self._pools.items()}

@@ -48,7 +48,7 @@ async def with_free_places(
     if all(context.is_independent(item) and not item.effects for item in recipient.members):
         return new_plan
     # A moved member may now be too near to one that still waits, or too far from it.
-    return await planner.revalidate(new_plan, recipient, is_soft=False) or plan
+    return await planner.revalidate(new_plan, recipient, only_steers=False) or plan
 
 
 async def _latest_first(

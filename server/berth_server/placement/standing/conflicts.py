@@ -32,18 +32,18 @@ from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.updates import Update
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.queueing.usable_candidates import uses_dra
+from berth_server.placement.standing.limit_scope import LimitScope
 from berth_server.placement.standing.planner import StandingPlan
 from berth_server.placement.standing.progress import StandingProgress
 from berth_server.placement.standing.recipients import Recipient
-from berth_server.placement.standing.rivals import Reaches
 from berth_server.queue.entry import GroupBoost, QueueEntry
-from berth_server.state.kept_places import Standing
+from berth_server.state.kept_places import StandingReservation
 
 _VACATED: Final = "/vacated"
 """Follows a gang's UID in the record of its vacated places. The gang may have a standing reservation too."""
 
 
-class ContestedPlaces:
+class StandingConflicts:
     """Follows the gangs that are below their minimum while room is kept for other work."""
 
     def __init__(self, context: ContextParts, progress_of: Callable[[str], StandingProgress | None]) -> None:
@@ -81,12 +81,12 @@ class ContestedPlaces:
         higher = (item for item in nominees if self._state.groups.priority_of(item) > recipient.entry.priority)
         return frozenset(item.uid for item in higher if item.ends_by_itself)
 
-    def allows(self, recipient: Recipient, plan: StandingPlan | None, *, is_soft: bool = False) -> bool:
+    def allows(self, recipient: Recipient, plan: StandingPlan | None, *, only_steers: bool = False) -> bool:
         """Whether a reservation may get this plan. A preemption may have begun during the planning."""
-        if is_soft or plan is None:
+        if only_steers or plan is None:
             return True
         old = self._kept_places.standing(recipient.entry.uid)
-        kept = old.kept if old and not old.is_soft else {}
+        kept = old.kept if old and not old.only_steers else {}
         return all(plan.kept[uid] == kept.get(uid) for uid in self.promised_to_others(recipient) & plan.kept.keys())
 
     def is_broken(self, uid: str) -> bool:
@@ -129,7 +129,7 @@ class ContestedPlaces:
         return self._give_way(ready.tree.uid, ready)
 
     def _give_way(self, uid: str, ready: ReadyTree | None) -> bool:
-        needed = replacements_in(ready.tree, Reaches(self._reader).of_entry) if ready else None
+        needed = replacements_in(ready.tree, LimitScope(self._reader).of_entry) if ready else None
         has_more = False
         for standing in self._kept_places.standings:
             members = needed if needed and self._gives_way(standing, uid) else frozenset()
@@ -145,7 +145,7 @@ class ContestedPlaces:
             self._ingest.flush_events()
         return has_more
 
-    def _gives_way(self, standing: Standing, uid: str) -> bool:
+    def _gives_way(self, standing: StandingReservation, uid: str) -> bool:
         gang = self._queue.entry(uid)
         if gang is None or standing.is_vacated or standing.uid == uid:
             return False
@@ -162,12 +162,12 @@ class ContestedPlaces:
             self._reader.kind(each.item).eligibility.is_unstarted(each.item) for each in self._placed_members(uid)
         )
 
-    def _frees_other_place(self, member: Item, standing: Standing) -> bool:
+    def _frees_other_place(self, member: Item, standing: StandingReservation) -> bool:
         """Whether a member is in its grace period, on a Node that its replacement can have at no cost to others."""
         node = self._state.candidate_named(member.pool, member.assigned_name) if member.uses_capacity else None
         if node is None or (member.gone_by or 0) <= self._reader.clock.wall() or node.uid in standing.kept:
             return False
-        return not self._kept_places.nominees_on(node) and node.uid in Reaches(self._reader).of_items([member])
+        return not self._kept_places.nominees_on(node) and node.uid in LimitScope(self._reader).of_items([member])
 
     def _members_of(self, uid: str) -> list[Item]:
         root = self._state.groups.get(uid)
@@ -176,7 +176,7 @@ class ContestedPlaces:
     def _placed_members(self, uid: str) -> Iterator[Placed]:
         return (Placed(item, seat) for item in self._members_of(uid) if (seat := counted_seat(self._state, item)))
 
-    def _waits_for(self, standing: Standing, placed: list[Placed]) -> bool:
+    def _waits_for(self, standing: StandingReservation, placed: list[Placed]) -> bool:
         """Whether the recipient cannot start on its planned candidates before one of these items has ended."""
         planned = standing.kept.keys() & self._state.candidates.keys()
         uids = {member.item.uid for member in placed}
@@ -258,12 +258,14 @@ class ContestedPlaces:
         new = replace(old, kept=kept, assignments=(*old.assignments, (member.uid, node.uid)))
         self._ingest.put_own(new.related, None if old.kept else seconds)
 
-    def _nothing_vacated(self, root: Group) -> Standing:
+    def _nothing_vacated(self, root: Group) -> StandingReservation:
         """It is the last of its priority, so that it keeps no recipient of that priority from starting."""
         uid = root.uid + _VACATED
         order = QueueEntry(uid, NODES, root.priority, root.arrival).last_of_level().order
         now = self._reader.clock.wall()
-        return Standing(uid, root.kind, root.namespace, root.name, root.priority, order, (NODES,), frozenset(), {}, now)
+        return StandingReservation(
+            uid, root.kind, root.namespace, root.name, root.priority, order, (NODES,), frozenset(), {}, now
+        )
 
     def _release_vacated(self, uid: str) -> None:
         if vacated := self._kept_places.standing(uid + _VACATED):
