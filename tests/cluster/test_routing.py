@@ -61,8 +61,11 @@ def check_command_line(cluster, folder):
     spec = {"containers": [{"name": "main", "image": "main"}]}
     cluster.call("POST", DEFAULT_PODS, {"metadata": {"name": "routed", "ownerReferences": [owner]}, "spec": spec})
     (folder / "gang.json").write_text(json.dumps(UNROUTED_GANG))
-    for kubeconfig, is_blind in ((cluster.kubeconfig(), False), (kubeconfig_of(cluster, ["pods", "nodes"]), True)):
+    for kubeconfig, lacks_candidate_list in (
+        (cluster.kubeconfig(), False),
+        (kubeconfig_of(cluster, ["pods", "nodes"]), True),
+    ):
         result = berth("simulate", "-f", str(folder / "gang.json"), "-n", "default", "--kubeconfig", str(kubeconfig))
         assert "Job default/train" in result.stdout, result.output
-        assert ("only Berth reads" in result.output) == is_blind
-        assert ("cannot list mutatingadmissionpolicies" in result.output) == is_blind
+        assert ("only Berth reads" in result.output) == lacks_candidate_list
+        assert ("cannot list mutatingadmissionpolicies" in result.output) == lacks_candidate_list

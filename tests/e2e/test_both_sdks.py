@@ -18,8 +18,8 @@ from berth_server.api.errors import ALWAYS_PASSING, PlacementError, Reason
 from berth_server.api.ports import RefusedError, ThrottledError
 from berth_server.config.addresses import TcpAddress
 from berth_server.objects.item import PLACED_BY
-from berth_server.placement.callers.line import REASON_SECONDS
-from berth_server.placement.callers.losses import LOSSES, NEW_LEADER
+from berth_server.placement.callers.end_causes import END_CAUSES, NEW_LEADER
+from berth_server.placement.callers.wait_for_reservation import REASON_SECONDS
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.errors import status_of
 from berth_server.rpc.server import build_server
@@ -518,7 +518,7 @@ async def test_a_failed_renewal_is_reported(world):
 
 def test_go_has_a_constant_for_each_cause():
     constants = re.findall(r'Cause(\w+) += "\1"', (ROOT / "go/berth/errors.go").read_text())
-    assert set(constants) == {loss.cause for loss in (*LOSSES.values(), NEW_LEADER)}
+    assert set(constants) == {loss.cause for loss in (*END_CAUSES.values(), NEW_LEADER)}
 
 
 def test_the_tests_on_the_virtual_clock_of_go_pass():

@@ -13,7 +13,7 @@ from berth_server.framework.profile import Profile
 from berth_server.groups.model.rank import rank_of
 from berth_server.kinds.pod.devices.index import conflicts
 from berth_server.objects.steps import ShortSteps
-from berth_server.placement.cycle.sharing import Sharing
+from berth_server.placement.cycle.shared_nodes import SharedNodeCounter
 from berth_server.placement.service import PlacementService
 from berth_server.queue.entry import GroupBoost
 from berth_server.state.reservation_records import State
@@ -68,7 +68,7 @@ async def count_objects(service: PlacementService, process_counts: Callable[[], 
 
     item_count_by_kind = Counter[str]()
     uncompiled_terms = 0  # the affinity terms of placed items that Berth could not compile
-    sharing = Sharing(service.reader)  # finds the candidates that Berth shares with another scheduler
+    sharing = SharedNodeCounter(service.reader)  # finds the candidates that Berth shares with another scheduler
     async for item in ShortSteps(service.clock).each(list(state.items.values())):
         item_count_by_kind[item.kind] += 1
         sharing.add(item)

@@ -30,7 +30,7 @@ class Tenant(NamedTuple):
 class Workload(NamedTuple):
     """The items of one revision or, without a controller, the items with equal labels and the same group.
 
-    Admission is likely to treat these items alike, so `placement.binding.health` counts their failed binds together.
+    Admission is likely to treat these items alike, so `placement.binding.brake` counts their failed binds together.
     Each revision is a workload of its own, because a rollout may be the fix.
     """
 

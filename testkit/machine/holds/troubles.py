@@ -6,8 +6,8 @@ Each history ends with one of them, on a Node of its own, beside whatever the hi
 from collections import Counter
 from typing import Final
 
+from berth_server.placement.binding.brake import MOST_FAILURES, PROBE_SECONDS
 from berth_server.placement.binding.failure_records import MOST_STALLED_OF_WORKLOAD
-from berth_server.placement.binding.health import MOST_FAILURES, PROBE_SECONDS
 from berth_server.placement.binding.retries import KEEP_SECONDS
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS
 from berth_server.queue.backoff import LIMIT

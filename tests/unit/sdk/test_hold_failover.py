@@ -8,7 +8,7 @@ from berth.client import groups
 from berth.testing import Cluster
 from berth_server.api.ports import FencedError
 from berth_server.kube.memory.store import EmbeddedStore
-from berth_server.placement.callers.losses import Losses
+from berth_server.placement.callers.end_causes import EndCauses
 from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import pod_json
 
@@ -40,7 +40,7 @@ async def test_the_holder_gets_the_same_places_or_the_cause(fenced, is_free, wan
 
     async def change_the_leader(*_):
         monkeypatch.setattr(EmbeddedStore, "bind", bind)
-        monkeypatch.setattr(Losses, "_find_ending", lambda *_: None)
+        monkeypatch.setattr(EndCauses, "_find_ending", lambda *_: None)
         cluster.client.release_group(pod)
         if not is_free:
             cluster.create(pod_json("other", cpu="4", on="n1"))
@@ -65,7 +65,7 @@ async def test_the_rest_is_released_if_the_answer_of_the_new_leader_is_lost(monk
 
     async def change_the_leader(*_):
         monkeypatch.setattr(EmbeddedStore, "bind", bind)
-        monkeypatch.setattr(Losses, "_find_ending", lambda *_: None)
+        monkeypatch.setattr(EndCauses, "_find_ending", lambda *_: None)
         cluster.client.release_group(pod)
         client.reserve_group = lose_the_answer
         return True
@@ -89,7 +89,7 @@ async def test_a_member_beyond_the_minimum_is_not_called_kept_after_its_loss(fen
         if is_deleted:
             cluster.delete(member_pod(fenced))
         else:
-            monkeypatch.setattr(Losses, "was_lost", lambda *_: False)
+            monkeypatch.setattr(EndCauses, "was_lost", lambda *_: False)
             cluster.client.release_group(bound)
         return True
 

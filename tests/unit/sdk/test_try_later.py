@@ -13,7 +13,7 @@ from berth_server.api.errors import ALWAYS_PASSING, PlacementError, Reason
 from berth_server.api.group_results import GroupOutcome
 from berth_server.framework.eligibility import IneligibleReason
 from berth_server.groups.model.assembly import IncompleteReason
-from berth_server.placement.callers.losses import LOSSES, NEW_LEADER
+from berth_server.placement.callers.end_causes import END_CAUSES, NEW_LEADER
 from berth_server.rpc.errors import message_of
 from testkit.builders import run
 from testkit.groups.group_objects import member_pod, pod_group
@@ -34,7 +34,7 @@ def words_in_the_servers_source():
 def test_the_table_has_every_word_of_the_server():
     """A new reason or cause fails here until it is in the table, and then in each SDK that disagrees."""
     assert set(TABLE["reason"]) == {reason.value for reason in set(Reason) - ALWAYS_PASSING} | {"NOT_PLACED"}
-    assert set(TABLE["cause"]) == {loss.cause for loss in (*LOSSES.values(), NEW_LEADER)}
+    assert set(TABLE["cause"]) == {loss.cause for loss in (*END_CAUSES.values(), NEW_LEADER)}
     failures = [outcome for outcome in GroupOutcome if not outcome.is_success]
     whys = {each.value for each in (*IneligibleReason, *IncompleteReason, *failures)}
     assert (whys | words_in_the_servers_source()) - set(TABLE["why"]) == set()

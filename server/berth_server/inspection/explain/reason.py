@@ -23,9 +23,9 @@ from berth_server.framework.kind import Kind
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.cycle import evaluation
-from berth_server.placement.cycle.admission import refusal_message
 from berth_server.placement.cycle.descriptions import not_eligible
 from berth_server.placement.cycle.left_to_callers import WAITING_FOR_CALLER, is_left_to_caller
+from berth_server.placement.cycle.resource_quotas import refusal_message
 from berth_server.queue.wait import Wait
 
 

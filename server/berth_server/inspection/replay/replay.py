@@ -34,7 +34,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import Group
 from berth_server.placement.context import decisions
 from berth_server.placement.cycle.diagnosis import summarize
-from berth_server.placement.cycle.rows import rejection_at
+from berth_server.placement.cycle.result_builders import rejection_at
 from berth_server.placement.groups.rejections import Rejections
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.validity import departed_for, misfit

@@ -21,7 +21,7 @@ from berth_server.inspection.simulate.overlay import create_missing
 from berth_server.objects.admission import size_of
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.admission import Admission
+from berth_server.placement.cycle.resource_quotas import ResourceQuotaCheck
 
 _BYTES_PER_INDEXED_LABEL: Final = 128
 """The bytes that one label counts for. Numbered copies differ in their labels, so the state indexes those of each."""
@@ -33,7 +33,7 @@ class Creator:
     def __init__(self, reader: Reader, limits: SimulationLimits, is_running: Callable[[Item], bool]) -> None:
         """`is_running` tells whether the name of an item is taken."""
         self._is_running = is_running
-        self.admission = Admission(reader)
+        self.admission = ResourceQuotaCheck(reader)
         """Counts what the created items use of their ResourceQuotas."""
         self._reader = reader
         self._limits = limits

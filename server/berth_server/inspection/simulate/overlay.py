@@ -22,7 +22,7 @@ from berth_server.objects.resources import Resource
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.updates import hooks_of
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.admission import Admission
+from berth_server.placement.cycle.resource_quotas import ResourceQuotaCheck
 
 
 class AppliedObjects(NamedTuple):
@@ -39,7 +39,7 @@ class AppliedObjects(NamedTuple):
 
 
 async def apply_objects(
-    reader: Reader, objects: Sequence[HypotheticalItem], admission: Admission, pause: ShortSteps
+    reader: Reader, objects: Sequence[HypotheticalItem], admission: ResourceQuotaCheck, pause: ShortSteps
 ) -> AppliedObjects:
     """Apply a request's objects to the fork that `reader` reads, as `kubectl apply` would."""
     refused = []

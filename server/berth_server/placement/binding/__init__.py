@@ -18,7 +18,7 @@ After a failed bind:
 
 - `retries`: keeps the item's place for a few retries.
 - `refused_candidates`: ranks a candidate last if binds to it keep failing.
-- `health`: the brake, which pauses a workload whose binds keep failing or hanging.
+- `brake`: the brake, which pauses a workload whose binds keep failing or hanging.
 - `failure_records`: counts such binds by item, by workload, by namespace and by kind.
 - `failures`: says why a bind has failed, for a status. `bind_errors` builds the client's errors.
 

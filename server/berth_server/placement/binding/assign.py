@@ -1,7 +1,7 @@
 """Gets a definite outcome for the write of an assignment: it was applied, or it never will be.
 
 `assign` sends the write, and changes no reservation. If the write ends without a clear answer, such as by a time-out,
-`Settler` finds out what has happened, and updates the reservation.
+`UnconfirmedBindResolver` finds out what has happened, and updates the reservation.
 """
 
 import asyncio
@@ -113,7 +113,7 @@ _BUG_PAUSE_FAILURES: Final = 5
 Sleep = Callable[[float], Awaitable[None]]
 
 
-class Settler:
+class UnconfirmedBindResolver:
     """Settles the reservations passed to `take` while `run` is running. Calls `on_applied` for each success.
 
     A read is not enough, because it can show the item as unassigned while the bind is still in flight. So the settler

@@ -10,7 +10,7 @@ from berth_server.placement.context.timers import ring
 from berth_server.placement.context.updates import Update
 
 
-class Changes:
+class ObjectChangeWaiter:
     """Lets a task wait until one of a few objects changes, without waking it for any other change.
 
     PreBind uses this to wait for a claim. With thousands of such tasks, waking all of them at each event would be slow.

@@ -27,12 +27,12 @@ MOST_STALLED_OF_KIND: Final = 256
 KindName = str
 BindScope = Workload | Tenant | KindName
 
-HELD_RETRIES: Final = 6
+MIN_RETRIES_WITH_KEPT_PLACE: Final = 6
 """For how many retries an item keeps its place after a failed bind.
 
 With the usual backoff, these take 35 s. An item that still fails then must let others have its place.
 """
-HELD_SECONDS: Final = 30.0
+MIN_SECONDS_WITH_KEPT_PLACE: Final = 30.0
 """For how long an item's retries are not used up. They can come sooner, as when a gang's backoff is reset."""
 
 
@@ -63,7 +63,7 @@ class ItemFailures(Mutable):
     @property
     def has_used_up_retries(self) -> bool:
         """Whether the item has failed so often, and for so long, that its place is no longer kept."""
-        return self.count > HELD_RETRIES and self.at - self.first_at >= HELD_SECONDS
+        return self.count > MIN_RETRIES_WITH_KEPT_PLACE and self.at - self.first_at >= MIN_SECONDS_WITH_KEPT_PLACE
 
 
 class ScopeRecord(Mutable):

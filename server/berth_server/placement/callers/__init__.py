@@ -6,18 +6,18 @@ reservation must be renewable, must survive a change of leader, and must report 
 
 Getting a reservation:
 
-- `line`: WaitForReservation, which waits in the queue.
+- `wait_for_reservation`: WaitForReservation, which waits in the queue.
 - `wait_subjects`: looks up the item or tree of such a call, and its reservations.
 - `turns`: keeps a caller's position in the queue between two such calls.
-- `giving_up`: ends a turn together with its reservations.
+- `release`: ends a turn together with its reservations.
 - `new_claims`: waits for the claims of a Pod that was just created.
-- `answers`: what Plan, ReserveGroup and BindGroup do in addition for a caller.
+- `outcomes`: what Plan, ReserveGroup and BindGroup do in addition for a caller.
 
 Keeping it:
 
 - `renewal`: extends holds, and ends those that no longer fit.
-- `suspects`: marks the holds that a renewal must check.
-- `losses`: remembers why a hold has ended.
+- `recheck_marks`: marks the holds that a renewal must check.
+- `end_causes`: remembers why a hold has ended.
 
 Passing it to another item:
 
@@ -26,7 +26,7 @@ Passing it to another item:
 Through a change of leader:
 
 - `records`: stores a hold in the status of its Pods.
-- `inheritance`: restores the stored holds.
+- `restore`: restores the stored holds.
 
 `parts` builds all of these.
 

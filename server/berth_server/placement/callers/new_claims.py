@@ -22,7 +22,7 @@ PATIENCE_SECONDS: Final = 2.0
 """The longest wait. `Reader.patience` shortens it to half of the time that the call has left."""
 
 
-class NewClaims:
+class ClaimCreationWaiter:
     """Waits briefly for claims that are still being made."""
 
     def __init__(self, reader: Reader, holds: GroupHolds) -> None:

@@ -2,26 +2,26 @@
 
 from berth_server.kinds.pod.devices.reserved import devices_in
 from berth_server.placement.binding.parts import BindingParts
-from berth_server.placement.callers.answers import CallerAnswers
-from berth_server.placement.callers.giving_up import GivingUp
-from berth_server.placement.callers.inheritance import Inheritance
-from berth_server.placement.callers.line import Line
-from berth_server.placement.callers.losses import Losses
-from berth_server.placement.callers.new_claims import NewClaims
+from berth_server.placement.callers.end_causes import EndCauses
+from berth_server.placement.callers.new_claims import ClaimCreationWaiter
+from berth_server.placement.callers.outcomes import CallerOutcomes
+from berth_server.placement.callers.recheck_marks import RecheckMarks
 from berth_server.placement.callers.records import ReservationRecords
+from berth_server.placement.callers.release import CallerRelease
 from berth_server.placement.callers.renewal import Renewer
-from berth_server.placement.callers.suspects import Suspects
+from berth_server.placement.callers.restore import ReservationRestorer
 from berth_server.placement.callers.transfer import Transfers
 from berth_server.placement.callers.turns import Turns
+from berth_server.placement.callers.wait_for_reservation import WaitForReservationHandler
 from berth_server.placement.callers.wait_subjects import WaitSubjects
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.cycle.quota import Quota
+from berth_server.placement.cycle.caller_limits import CallerLimits
 from berth_server.placement.cycle.validity import fingerprint_of
 from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.preemption.evicted_priority import evicted_priority
 from berth_server.placement.preemption.parts import PreemptionParts
 from berth_server.placement.queueing.pop_and_done import PopAndDone
-from berth_server.placement.status.reporter import Reporter
+from berth_server.placement.status.reporter import PendingStatusReporter
 from berth_server.state.reservation_records import EXTENDER, End, Reservation
 
 
@@ -31,9 +31,9 @@ class CallerParts:
     def __init__(
         self,
         context: ContextParts,
-        quota: Quota,
+        quota: CallerLimits,
         holds: GroupHolds,
-        reporter: Reporter,
+        reporter: PendingStatusReporter,
         binding: BindingParts,
         work: PopAndDone,
         preemption: PreemptionParts,
@@ -43,17 +43,17 @@ class CallerParts:
         self._preemption = preemption
         self._has_taken_over = False
 
-        self.losses = Losses(context.reader, context.reservations)
+        self.losses = EndCauses(context.reader, context.reservations)
         self.records = ReservationRecords(context, reporter)
         self.turns = Turns(context, holds, work.groups, reporter, preemption)
-        self.answers = CallerAnswers(context, reporter, holds, self.losses, self.turns)
+        self.answers = CallerOutcomes(context, reporter, holds, self.losses, self.turns)
         self.renewer = Renewer(context, holds, self.losses)
         subjects = WaitSubjects(context, holds)
-        self.line = Line(context, quota, subjects, work, self.turns)
-        self.giving_up = GivingUp(context, holds, subjects, self.turns)
-        self.new_claims = NewClaims(context.reader, holds)
+        self.line = WaitForReservationHandler(context, quota, subjects, work, self.turns)
+        self.giving_up = CallerRelease(context, holds, subjects, self.turns)
+        self.new_claims = ClaimCreationWaiter(context.reader, holds)
         self.transfers = Transfers(context, quota, self.losses, self.records, self.new_claims)
-        self._suspects = Suspects(context, on_new_fingerprint=self.records.store_soon)
+        self._suspects = RecheckMarks(context, on_new_fingerprint=self.records.store_soon)
         """Marks the reservations that the next renewal must check."""
 
         context.ingest.subscribe(self._suspects.updated)
@@ -74,7 +74,7 @@ class CallerParts:
         if self._has_taken_over or not is_ready:
             return
         self._has_taken_over = True
-        Inheritance(self._context, self.records, self.losses).restore()
+        ReservationRestorer(self._context, self.records, self.losses).restore()
         self.turns.expect_callers()
 
     def _reservation_began(self, reservation: Reservation) -> None:

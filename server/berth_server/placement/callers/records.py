@@ -24,9 +24,9 @@ from berth_server.objects.candidate import POD
 from berth_server.objects.item import Item
 from berth_server.objects.stored_texts import RESERVED_BY_CALLER, reservation_message
 from berth_server.placement.binding.pre_bind import NOMINATE_SECONDS
-from berth_server.placement.callers.losses import LOSSES, Loss
+from berth_server.placement.callers.end_causes import END_CAUSES, EndCause
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.status.reporter import Reporter
+from berth_server.placement.status.reporter import PendingStatusReporter
 from berth_server.placement.writes.dispatcher import for_each
 from berth_server.state.cluster import ClusterState
 from berth_server.state.reservation_records import ID_PATTERN, End, Reservation
@@ -81,7 +81,7 @@ class ReservationRecords:
     If the reservation ends without a bind, `withdraw` replaces the record by the cause.
     """
 
-    def __init__(self, context: ContextParts, reporter: Reporter) -> None:
+    def __init__(self, context: ContextParts, reporter: PendingStatusReporter) -> None:
         self._reader = context.reader
         self._reservations = context.reservations
         self._log = context.telemetry.log
@@ -111,9 +111,9 @@ class ReservationRecords:
         self._due_records.cancel(reservation.id)
         # The nomination of a Pod that is preempting is the preemption's, and must stay.
         if not self._reader.state.kept_places.is_preempting(reservation.item.uid):
-            self.withdraw(reservation.item, LOSSES[end], reservation.id)
+            self.withdraw(reservation.item, END_CAUSES[end], reservation.id)
 
-    def withdraw(self, item: Item, loss: Loss, reservation_id: str = "") -> None:
+    def withdraw(self, item: Item, loss: EndCause, reservation_id: str = "") -> None:
         """Replace an item's record by the cause of its end."""
         self._reporter.withdraw(item.uid, loss.status_message(reservation_id), "ReservationEnded")
 

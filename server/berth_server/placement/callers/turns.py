@@ -22,7 +22,7 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.kinds.pod.writes import shows_rejection
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.stored_texts import says_no_caller
-from berth_server.placement.callers.inheritance import RETURN_SECONDS
+from berth_server.placement.callers.restore import RETURN_SECONDS
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.updates import Update
 from berth_server.placement.context.waiters import Waiter
@@ -31,7 +31,7 @@ from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.preemption.parts import PreemptionParts
 from berth_server.placement.queueing.group_entries import GroupEntries
-from berth_server.placement.status.reporter import Reporter
+from berth_server.placement.status.reporter import PendingStatusReporter
 from berth_server.state.kept_places import KeptPlace
 from berth_server.state.reservation_records import End, Reservation
 
@@ -52,7 +52,7 @@ class Turns:
         context: ContextParts,
         holds: GroupHolds,
         entries: GroupEntries,
-        reporter: Reporter,
+        reporter: PendingStatusReporter,
         preemption: PreemptionParts,
     ) -> None:
         self._context = context

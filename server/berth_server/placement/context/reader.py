@@ -70,7 +70,7 @@ class Reader:
         """The ID of a caller's reservation -> each item that may have got in its way since its last check, by UID.
 
         The value is the cause to report if that item has taken the caller's place, such as End.RESIZED for a Pod
-        that has grown. `callers.suspects` writes this, and `cycle.validity` reads it.
+        that has grown. `callers.recheck_marks` writes this, and `cycle.validity` reads it.
         """
         self.amend: Callable[[Item, str], Item] = lambda item, _: item
         """Changes the item that was built from a manifest. A simulation sets this hook to try a remedy.

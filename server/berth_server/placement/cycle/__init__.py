@@ -14,8 +14,9 @@ Choosing and reserving a candidate:
 What can hold back an item that fits:
 
 - `left_to_callers`: the item is labelled for a controller to place.
-- `quota`: the caller already holds too much.
-- `rivals`: another scheduler may be binding to the same capacity. `sharing` counts the candidates that both use.
+- `caller_limits`: the caller already holds too much.
+- `other_schedulers`: another scheduler may be binding to the same capacity. `shared_nodes` counts the candidates that
+  both use.
 - `warm_ups`: its device selectors take long to evaluate.
 
 Checking a reservation again, at a renewal or a bind:
@@ -24,13 +25,13 @@ Checking a reservation again, at a renewal or a bind:
 
 Calls that reserve nothing:
 
-- `reads`: Filter and Score.
+- `filter_and_score`: Filter and Score.
 - `dry_run`: Plan as a dry run.
-- `admission`: whether the API server would accept a manifest.
+- `resource_quotas`: whether the API server would accept a manifest.
 
 Building the results:
 
-- `rows`: candidates, scores and rejections.
+- `result_builders`: candidates, scores and rejections.
 - `diagnosis`: why the candidates reject an item, and how close the best one came.
 - `descriptions`: reservations, and the errors about them.
 """

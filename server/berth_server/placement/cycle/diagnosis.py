@@ -24,7 +24,7 @@ from berth_server.framework.kind import Kind
 from berth_server.kinds.pod.preemption import preemption_caveats
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import SECOND
-from berth_server.placement.cycle.rows import candidate_at, code_of_reason, plugin_and_reason, rejection_at
+from berth_server.placement.cycle.result_builders import candidate_at, code_of_reason, plugin_and_reason, rejection_at
 from berth_server.state.view import Rows, View
 
 EMPTY_DIAGNOSIS = Diagnosis(considered=0, feasible=0, reasons=(), message="")

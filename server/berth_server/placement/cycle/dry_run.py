@@ -16,7 +16,7 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
 from berth_server.placement.cycle.evaluation import Evaluation
-from berth_server.placement.cycle.rows import best_rows, candidate_at
+from berth_server.placement.cycle.result_builders import best_rows, candidate_at
 from berth_server.state.reservations import Reservations
 
 BEST_ROWS: Final = 3

@@ -28,9 +28,9 @@ from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import CANDIDATES
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.cycle.descriptions import not_eligible
 from berth_server.placement.cycle.diagnosis import diagnose, summarize
+from berth_server.placement.cycle.resource_quotas import ResourceQuotaCheck
 from berth_server.state.view import Rows
 
 ASSIGNED: Final = "Assigned"
@@ -55,7 +55,7 @@ class Evaluation:
     )
 
     def __init__(
-        self, reader: Reader, cycle: Cycle, *, engine: Engine | None = None, admission: Admission | None = None
+        self, reader: Reader, cycle: Cycle, *, engine: Engine | None = None, admission: ResourceQuotaCheck | None = None
     ) -> None:
         """Store the arguments.
 
@@ -78,7 +78,7 @@ class Evaluation:
         self._summary: Diagnosis | None = None
 
     @property
-    def is_blind(self) -> bool:
+    def lacks_candidate_list(self) -> bool:
         """Whether the candidates, or some of the items on them, are not known. Then no verdict says that it fits."""
         return self.cycle.view.is_forbidden(CANDIDATES)  # true whenever Berth cannot list them
 
@@ -94,7 +94,7 @@ class Evaluation:
         if settled is not None:
             return verdict_of_settled(item, settled)
         if item.admitted is not None:  # the item comes from a manifest, which the API server might refuse
-            admission = self._admission or Admission(reader)
+            admission = self._admission or ResourceQuotaCheck(reader)
             return admission.refusal([item])
         if item.uid in reader.state.reserved:
             return Verdict(VerdictCode.PLACED, RESERVED, f"{item.title} has a reservation.")
@@ -105,7 +105,7 @@ class Evaluation:
         item = self.item
         if not item.group:
             return None
-        if self.is_blind:
+        if self.lacks_candidate_list:
             return None  # without the candidates, the group's evaluation could not tell either
         # A declared gang needs no PodGroup, because Berth derives its group from the Pods.
         if POD_GROUP not in self.reader.kinds.followed and item.declaration is None:
@@ -116,7 +116,7 @@ class Evaluation:
         """Return the verdict of an item without an `obstacle`, as if it had no group."""
         summary = self.summary()
         # If the candidates are not known, an empty pool does not prove that the item is unschedulable.
-        if not summary.feasible and (summary.considered or not self.is_blind):
+        if not summary.feasible and (summary.considered or not self.lacks_candidate_list):
             return unschedulable(self.kind, summary)
         # A constraint that is not evaluated can only reject more candidates, so it matters only if some are left.
         return self.if_unjudged() or FITS

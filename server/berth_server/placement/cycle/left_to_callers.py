@@ -17,11 +17,11 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.rank import rank_of
 from berth_server.objects.group import Group
 from berth_server.objects.item import PLACED_BY, Item
-from berth_server.placement.context.attempts import CycleResult, Done, put_back
+from berth_server.placement.context.attempts import CycleResult, FinalOutcome, put_back
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.context.waiters import Waiter
-from berth_server.placement.cycle.quota import Quota
+from berth_server.placement.cycle.caller_limits import CallerLimits
 from berth_server.queue.entry import GroupBoost
 from berth_server.queue.wait import Wait, WaitReason
 from berth_server.state.kept_places import KeptPlace
@@ -97,7 +97,7 @@ def hand_over_to_caller(
     waiter.serve(reserved)
 
     # Record the success first, so that the queue knows that the next entry of the same class may fit too.
-    context.attempts.record(attempt_id, CycleResult(Done.RESERVED, answer=None))
+    context.attempts.record(attempt_id, CycleResult(FinalOutcome.RESERVED, answer=None))
 
     until = None
     if isinstance(subject, Group):
@@ -120,7 +120,7 @@ def over_quota(context: ContextParts, error: PlacementError, subject: Item | Gro
 
 
 def keep_for_expected_caller(
-    context: ContextParts, quota: Quota, subject: Item | Group, placed: Sequence[Placed]
+    context: ContextParts, quota: CallerLimits, subject: Item | Group, placed: Sequence[Placed]
 ) -> CycleResult[Any] | None:
     """If the entry's caller is between two calls, keep the places until it is back, and return the attempt's result.
 

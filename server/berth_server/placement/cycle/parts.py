@@ -1,9 +1,9 @@
 """Builds the steps that the scheduling cycles of items and of trees share."""
 
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.cycle.quota import Quota
+from berth_server.placement.cycle.caller_limits import CallerLimits
+from berth_server.placement.cycle.other_schedulers import OtherSchedulersItems
 from berth_server.placement.cycle.reserve import Reserver
-from berth_server.placement.cycle.rivals import Rivals
 from berth_server.placement.cycle.warm_ups import WarmUps
 
 
@@ -15,9 +15,9 @@ class CycleParts:
         telemetry = context.telemetry
         self.warm_ups = WarmUps(reader, context.queue, telemetry.log)
         """Puts an entry back while slow work for its plugins, such as device selectors, is done in the background."""
-        self.rivals = Rivals(reader, context.ingest)
+        self.rivals = OtherSchedulersItems(reader, context.ingest)
         """Puts an entry back while another scheduler may be binding to the same capacity."""
-        self.quota = Quota(reader, context.reservations, context.given.reservations)
+        self.quota = CallerLimits(reader, context.reservations, context.given.reservations)
         """Limits how much one caller may reserve."""
         self.reserver = Reserver(
             reader, context.reservations, context.attempts, context.decisions, telemetry, self.quota

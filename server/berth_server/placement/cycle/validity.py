@@ -29,7 +29,7 @@ from berth_server.objects.candidate import POD, Candidate
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import conflict, not_eligible, stale_item, stale_target
-from berth_server.placement.cycle.rows import plugin_and_reason, rejection_at
+from berth_server.placement.cycle.result_builders import plugin_and_reason, rejection_at
 from berth_server.state.reservation_records import End, Reservation, State
 from berth_server.state.reservations import Reservations
 from berth_server.state.trial import Trial
@@ -51,7 +51,7 @@ class Invalidity(NamedTuple):
     """Whether it could fit if other items were gone."""
 
 
-class Strength(NamedTuple):
+class KeepOrder(NamedTuple):
     """Of two holds that cannot both be kept, the greater stays. The fields are compared in this order."""
 
     is_unchanged: bool
@@ -62,7 +62,7 @@ class Strength(NamedTuple):
     """See `_seniority`."""
 
 
-class _Contender(NamedTuple):
+class _ConflictingHold(NamedTuple):
     """What stays or ends as a whole in a contest: a single reservation, or those of a tree."""
 
     misfits: list[Reservation]
@@ -109,7 +109,7 @@ def _settle_contest(reader: Reader, reservations: Reservations, own: Reservation
     return misfit(reader, own)  # the final word is that of the live state, which now lacks the losers
 
 
-def _find_contenders(reader: Reader, reservations: Reservations, own: Reservation) -> list[_Contender]:
+def _find_contenders(reader: Reader, reservations: Reservations, own: Reservation) -> list[_ConflictingHold]:
     """Return the contender of `own`, and those that may be in its way and are invalid too."""
     misfits_by_hold = {own.hold_id: [own]}  # the reservations of a tree share their hold ID
     for other in reservations:
@@ -124,7 +124,7 @@ def _find_contenders(reader: Reader, reservations: Reservations, own: Reservatio
     contenders = []
     for hold_id, misfits in misfits_by_hold.items():
         item_uids = {held.item.uid for held in (*misfits, *reservations.of_hold(hold_id))}
-        contenders.append(_Contender(misfits, item_uids))
+        contenders.append(_ConflictingHold(misfits, item_uids))
     return contenders
 
 
@@ -162,10 +162,10 @@ def may_repel(item: Item, other: Item) -> bool:
     return shares_claim or bool(blocking_keys(item, other))
 
 
-def strength(reader: Reader, reservations: Reservations, members: Sequence[Reservation]) -> Strength:
+def strength(reader: Reader, reservations: Reservations, members: Sequence[Reservation]) -> KeepOrder:
     """Return the strength of the hold that these reservations belong to."""
     first = members[0]
-    return Strength(
+    return KeepOrder(
         is_unchanged=not any(has_changed(held, reader.state.items[held.item.uid]) for held in members),
         is_being_bound=not reservations.is_revocable(first),
         priority=reader.state.groups.priority_of(first.item),

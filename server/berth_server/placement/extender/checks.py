@@ -22,7 +22,7 @@ from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
-from berth_server.placement.cycle.rows import plugin_and_reason
+from berth_server.placement.cycle.result_builders import plugin_and_reason
 from berth_server.placement.extender.guard import PlaceGuard
 from berth_server.state.trial import Trial
 from berth_server.state.view import Rows, View

@@ -26,8 +26,8 @@ from berth_server.groups.model.tree import leaves
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.admission import Admission
 from berth_server.placement.cycle.evaluation import MEMBER_OF_GROUP, invalid_fields
+from berth_server.placement.cycle.resource_quotas import ResourceQuotaCheck
 from berth_server.placement.groups.describer import GroupDescriber, outcome_of
 from berth_server.placement.groups.inline_group import Draft, check_size
 from berth_server.placement.groups.nearest_miss import MemberRefusal, refusal_of
@@ -71,7 +71,7 @@ class GroupPlanner:
         ready, draft = await self._trees.find_and_assemble(what, request.read, pause)
 
         # If the API server would refuse a manifest, for example because of a quota, that is the verdict.
-        admission_refusal = Admission(self._reader).refusal(draft.new_members, draft.group_admissions)
+        admission_refusal = ResourceQuotaCheck(self._reader).refusal(draft.new_members, draft.group_admissions)
         if not isinstance(ready, ReadyTree):
             plan = self.not_evaluated(ready)
             return replace(plan, verdict=admission_refusal or plan.verdict)

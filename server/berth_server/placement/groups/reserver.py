@@ -34,10 +34,11 @@ from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context import decisions
-from berth_server.placement.context.attempts import Attempt, Attempts, CycleResult, Done
+from berth_server.placement.context.attempts import Attempt, Attempts, CycleResult, FinalOutcome
 from berth_server.placement.context.decisions import DecisionRing
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.caller_limits import CallerLimits
 from berth_server.placement.cycle.left_to_callers import (
     RESERVED_RETRY_SECONDS,
     hand_over_to_caller,
@@ -45,7 +46,6 @@ from berth_server.placement.cycle.left_to_callers import (
     over_quota,
 )
 from berth_server.placement.cycle.parts import CycleParts
-from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.ownership import TreeOwnership
 from berth_server.placement.groups.results import GroupCycleResult, build_conflict, build_reserved_response
@@ -111,14 +111,14 @@ class GroupReserver:
         message = f"{root.title} is reserved"
         plan = PlanGroupResult(reader.snapshot_of_all(), GroupOutcome.FITS, message=message, verdict=PLACED)
         response = build_reserved_response(reader.clock, request, plan, held)
-        return CycleResult(Done.NOTHING, replace(response, renewed=True))
+        return CycleResult(FinalOutcome.NOTHING, replace(response, renewed=True))
 
     def _refuse_renewal(self, error: PlacementError, attempt: Attempt | None) -> GroupCycleResult:
         """Return the result for a hold that is somebody else's, or is being bound."""
         # The attempt of a tree gets one child attempt for each member that it reserves.
         has_attempt_reserved = attempt is not None and bool(attempt.children)
         if has_attempt_reserved:
-            return CycleResult(Done.NOTHING, error)  # the attempt is binding its own hold, and keeps its result
+            return CycleResult(FinalOutcome.NOTHING, error)  # the attempt is binding its own hold, and keeps its result
         until = self._context.reader.clock.monotonic() + RESERVED_RETRY_SECONDS
         return CycleResult(Wait(WaitReason.RESERVED_FOR_OTHER, until=until), error)
 
@@ -142,7 +142,7 @@ class GroupReserver:
             return build_conflict(decision.ready, plan)
         self._report_outcome(decision.ready, decision.outcome)
         response = build_reserved_response(self._context.reader.clock, request, plan, held)
-        return CycleResult(Done.RESERVED, response, decision_id=held[0].decision_id)
+        return CycleResult(FinalOutcome.RESERVED, response, decision_id=held[0].decision_id)
 
     async def _hand_to_caller(
         self, decision: GroupDecision, plan: PlanGroupResult, pause: Pause
@@ -214,7 +214,7 @@ class GroupCommitter:
     _attempts: Attempts
     _decisions: DecisionRing
     _trees: Trees
-    _quota: Quota
+    _quota: CallerLimits
     _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def record(self, decision: GroupDecision) -> str:

@@ -1,7 +1,8 @@
 """Builds the results of a tree's scheduling cycle.
 
 A `GroupCycleResult` has two parts, because a cycle has two audiences. The first part is for the queue: a `Wait`, which
-says why the tree's entry waits, or a `Done`. The second part is the response to the call, or the error that it raises.
+says why the tree's entry waits, or a `FinalOutcome`. The second part is the response to the call, or the error that it
+raises.
 """
 
 from collections.abc import Sequence
@@ -13,7 +14,7 @@ from berth_server.groups.model.outcome import Outcome, OutcomeCode
 from berth_server.groups.model.tree import leaves
 from berth_server.objects.clock import Clock
 from berth_server.objects.item import Item
-from berth_server.placement.context.attempts import CycleResult, Done
+from berth_server.placement.context.attempts import CycleResult, FinalOutcome
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.left_to_callers import PARTLY_BOUND, is_left_to_caller
 from berth_server.placement.groups.rejections import Rejections
@@ -60,7 +61,7 @@ def build_wait_without_placement(ready: ReadyTree, outcome: Outcome, rejections:
     return Wait(WaitReason.PLUGIN_FAILED, outcome.message, size=count_pending(ready))
 
 
-def explain_missing_verdict(outcome: Done | Wait) -> tuple[str, str]:
+def explain_missing_verdict(outcome: FinalOutcome | Wait) -> tuple[str, str]:
     """Return (reason, message) if the cycle reached no verdict on the tree's fit, or else two empty strings."""
     match outcome:
         case Wait(reason=WaitReason.PLUGIN_FAILED):

@@ -20,8 +20,8 @@ from berth_server.api.ports import KubeError
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.item import Item, is_waiting
 from berth_server.objects.writes import Binding
+from berth_server.placement.binding.brake import BindBrake
 from berth_server.placement.binding.failures import status_of
-from berth_server.placement.binding.health import BindHealth
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.placement.writes.dispatcher import Dispatcher, Lane
@@ -38,7 +38,7 @@ class BindCheck:
 
     _reader: Reader
     _dispatcher: Dispatcher
-    _health: BindHealth
+    _health: BindBrake
     _queue: SchedulingQueue
     _why_failed: dict[str, str] = field(default_factory=dict)
     """Why the last dry run of a waiting item failed, by its UID."""

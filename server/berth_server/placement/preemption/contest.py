@@ -35,7 +35,12 @@ from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.rivals import Rivals, has_extender, place_beside_rivals, place_rival
+from berth_server.placement.cycle.other_schedulers import (
+    OtherSchedulersItems,
+    has_extender,
+    place_beside_rivals,
+    place_rival,
+)
 from berth_server.placement.preemption.search.filter_summaries import possible_rows
 from berth_server.placement.preemption.search.result import Preemption
 from berth_server.state.cluster import ClusterState
@@ -55,7 +60,7 @@ class Contest:
     """What one preemptor has learnt about other schedulers."""
 
     _reader: Reader
-    _rivals: Rivals
+    _rivals: OtherSchedulersItems
     _priority: int
     _profile: str
     _pause: Pause

@@ -3,16 +3,16 @@
 from dataclasses import replace
 
 from berth_server.api.preemption import PreviewRequest, PreviewResult
-from berth_server.placement.binding.health import BindHealth
+from berth_server.placement.binding.brake import BindBrake
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.cycle.rivals import Rivals
+from berth_server.placement.cycle.other_schedulers import OtherSchedulersItems
 from berth_server.placement.preemption.default_preemption import DefaultPreemption
 from berth_server.placement.preemption.ongoing import Ongoing
 from berth_server.placement.preemption.planner import PreemptionPlanner
 from berth_server.placement.preemption.previewer import Previewer
 from berth_server.placement.preemption.search.units import InFlight
 from berth_server.placement.preemption.tainter import Tainter
-from berth_server.placement.status.reporter import Reporter
+from berth_server.placement.status.reporter import PendingStatusReporter
 from berth_server.placement.writes.parts import WriteParts
 
 
@@ -23,7 +23,12 @@ class PreemptionParts:
     """
 
     def __init__(
-        self, context: ContextParts, writes: WriteParts, reporter: Reporter, health: BindHealth, rivals: Rivals
+        self,
+        context: ContextParts,
+        writes: WriteParts,
+        reporter: PendingStatusReporter,
+        health: BindBrake,
+        rivals: OtherSchedulersItems,
     ) -> None:
         config = context.given.preemption
         self._reservations = context.reservations

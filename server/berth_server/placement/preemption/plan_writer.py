@@ -24,7 +24,7 @@ from berth_server.placement.preemption.evictor import Evictor
 from berth_server.placement.preemption.ongoing import DryRun, Eviction, Ongoing, OngoingTable
 from berth_server.placement.preemption.tainter import Tainter
 from berth_server.placement.preemption.validity import Validator
-from berth_server.placement.status.reporter import Reporter
+from berth_server.placement.status.reporter import PendingStatusReporter
 from berth_server.placement.writes.dispatcher import for_each
 from berth_server.state.reservation_records import End
 from berth_server.state.reservations import Reservations
@@ -82,7 +82,7 @@ class PlanWriter:
     _reader: Reader
     _reservations: Reservations
     _table: OngoingTable
-    _reporter: Reporter
+    _reporter: PendingStatusReporter
     _evictor: Evictor
     _validator: Validator
     _tainter: Tainter | None

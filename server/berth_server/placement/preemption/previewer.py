@@ -25,8 +25,8 @@ from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import Leaf, Tree, leaves, map_pending_members
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
-from berth_server.placement.cycle.admission import Admission, refusal_message
 from berth_server.placement.cycle.evaluation import ASSIGNED, Evaluation
+from berth_server.placement.cycle.resource_quotas import ResourceQuotaCheck, refusal_message
 from berth_server.placement.groups.inline_group import check_size
 from berth_server.placement.groups.planner import GroupPlanner, find_not_judged_verdict
 from berth_server.placement.groups.trees import Trees
@@ -102,7 +102,7 @@ class Previewer:
         title = _title_of(tree, what)
         if isinstance(tree, ReadyTree) and isinstance(what, InlineGroup):
             await check_size(self._trees.context(self._read.profile, self._steps), tree.tree, "inline_group")
-        refusal = Admission(self._reader).refusal(draft.new_members, draft.group_admissions)
+        refusal = ResourceQuotaCheck(self._reader).refusal(draft.new_members, draft.group_admissions)
         if refusal:
             return _without_preemption(self._empty_result(title), refusal)
 

@@ -2,14 +2,14 @@
 
 from berth_server.framework.contracts import PluginError
 from berth_server.objects.item import Item
-from berth_server.placement.binding.health import BindHealth
+from berth_server.placement.binding.brake import BindBrake
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
 from berth_server.placement.queueing.event_handlers import EventHandlers
 from berth_server.placement.queueing.group_entries import GroupEntries
 from berth_server.placement.queueing.pop_and_done import PopAndDone
 from berth_server.placement.queueing.requeuer import Requeuer
-from berth_server.placement.status.reporter import Reporter
+from berth_server.placement.status.reporter import PendingStatusReporter
 from berth_server.placement.writes.dispatcher import Dispatcher
 from berth_server.queue.unschedulable import Signature
 
@@ -17,7 +17,9 @@ from berth_server.queue.unschedulable import Signature
 class QueueingParts:
     """`handlers` and `entries` fill the queue, `work` serves Pop and Done, and `requeuer` puts an entry back."""
 
-    def __init__(self, context: ContextParts, dispatcher: Dispatcher, reporter: Reporter, health: BindHealth) -> None:
+    def __init__(
+        self, context: ContextParts, dispatcher: Dispatcher, reporter: PendingStatusReporter, health: BindBrake
+    ) -> None:
         self._reader = context.reader
         reader = context.reader
         reservations = context.reservations

@@ -2,7 +2,7 @@
 
 For example, a Pod selects one type of GPU. Only the reservations on Nodes of that type are its rivals.
 
-The rivals of `placement.cycle.rivals` are something else: the pending items of other schedulers.
+The rivals of `placement.cycle.other_schedulers` are something else: the pending items of other schedulers.
 """
 
 from collections.abc import Hashable, Iterable, Sequence
@@ -21,7 +21,7 @@ from berth_server.groups.model.assembly import members_below
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.item import Item, is_waiting
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.prospect import RunProspect
+from berth_server.placement.cycle.eventual_fit import EventualFit
 from berth_server.state.kept_places import StandingReservation
 
 _MAX_EXAMPLES: Final = 8
@@ -91,7 +91,7 @@ class LimitScope:
     def _reached_rows(self, cycle: Cycle) -> NDArray[np.bool_]:
         item = cycle.item
         if item.pool.is_of_runs:
-            return RunProspect(self._reader, item).is_usable
+            return EventualFit(self._reader, item).is_usable
         try:
             return usable_rows(cycle, amounts_of(cycle))
         except PluginError:  # the item's own attempt reports that

@@ -27,7 +27,7 @@ from berth_server.config.file import QueueConfig
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.objects.steps import ShortSteps
-from berth_server.placement.binding.health import BindHealth
+from berth_server.placement.binding.brake import BindBrake
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.post_filter import PostFilter, PostFilterRequest, PostFilterResult
 from berth_server.placement.standing.conflicts import StandingConflicts
@@ -63,7 +63,7 @@ class StandingManager:
     the event loop, so every step checks afterwards that the recipient still waits.
     """
 
-    def __init__(self, context: ContextParts, health: BindHealth) -> None:
+    def __init__(self, context: ContextParts, health: BindBrake) -> None:
         self._context = context
         self._reader = context.reader
         self._clock = context.reader.clock

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from berth_server.objects.item import Item
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.status.group_reporter import GroupReporter
-from berth_server.placement.status.reporter import Reporter
+from berth_server.placement.status.reporter import PendingStatusReporter
 from berth_server.placement.status.volcano_phases import VolcanoPhases
 from berth_server.placement.writes.reconciler import Reconciler
 
@@ -17,7 +17,7 @@ class StatusParts:
         reader = context.reader
         ingest = context.ingest
         telemetry = context.telemetry
-        self.reporter = Reporter(
+        self.reporter = PendingStatusReporter(
             reader, ingest, context.reservations, context.queue, reconciler, telemetry, members=members
         )
         self.group_reporter = GroupReporter(reader, reconciler, telemetry, ingest)

@@ -55,7 +55,7 @@ _SLOW_BIND: Final = KeepCause.CLAIMS
 """The cause of a reserved item's kept place, whether the item waits for its claims or for its caller."""
 
 
-class Reporter:
+class PendingStatusReporter:
     """Shows in the status of each pending item why it waits. No decision waits for these writes.
 
     A label can leave an item to a caller. The rejection of such an item ends with the words NO_CALLER while no caller

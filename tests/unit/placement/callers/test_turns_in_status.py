@@ -9,7 +9,7 @@ from berth_server.kinds.run.messages import WAITING_SUFFIX
 from berth_server.kinds.run.writes import RunWrites
 from berth_server.objects.item import PLACED_BY
 from berth_server.objects.stored_texts import NO_CALLER
-from berth_server.placement.callers.inheritance import RETURN_SECONDS
+from berth_server.placement.callers.restore import RETURN_SECONDS
 from testkit.builders import run, runtime_pod
 from testkit.calls.holders import ME, MINE, Gang, assert_served, full, running, successor, waiting
 from testkit.groups.group_objects import composite, member_pod, pod_group

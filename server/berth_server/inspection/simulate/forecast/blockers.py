@@ -38,7 +38,7 @@ from berth_server.kinds.pod.plugins.nodes import nodes_selected_by
 from berth_server.kinds.pod.volumes.claims import claim_with_missing_class
 from berth_server.objects.candidate import POD, Candidate
 from berth_server.objects.item import Item
-from berth_server.placement.cycle.admission import EXCEEDED_QUOTA
+from berth_server.placement.cycle.resource_quotas import EXCEEDED_QUOTA
 from berth_server.state.fork import Fork
 
 COMPLETES: Final = StepForecast(Completion.COMPLETES)

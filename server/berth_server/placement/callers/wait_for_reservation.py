@@ -30,9 +30,9 @@ from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.reader import ANSWER_SECONDS
 from berth_server.placement.context.updates import Update
 from berth_server.placement.context.waiters import Waiter
+from berth_server.placement.cycle.caller_limits import CallerLimits
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.left_to_callers import TOO_MANY_HELD
-from berth_server.placement.cycle.quota import Quota
 from berth_server.placement.groups.holds import taken_by_other_run
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.queueing.pop_and_done import PopAndDone
@@ -46,7 +46,7 @@ QUEUED: Final = "Queued"
 """The reason while no obstacle is known."""
 
 
-class Line:
+class WaitForReservationHandler:
     """Implements WaitForReservation. A subject has at most one open call, whose `Waiter` is in `waiters.present`.
 
     Each call has a `Waiter`, through which other tasks wake it. How the call ends decides what becomes of the turn:
@@ -61,7 +61,7 @@ class Line:
     """
 
     def __init__(
-        self, context: ContextParts, quota: Quota, subjects: WaitSubjects, work: PopAndDone, turns: Turns
+        self, context: ContextParts, quota: CallerLimits, subjects: WaitSubjects, work: PopAndDone, turns: Turns
     ) -> None:
         self._clock = context.reader.clock
         self._reservations = context.reservations

@@ -5,13 +5,13 @@ On such a Node, the two schedulers can bind to the same free capacity at the sam
 
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.rivals import has_extender
+from berth_server.placement.cycle.other_schedulers import has_extender
 
 _KindAndCandidate = tuple[str, str]
 """A kind of item, and the name of a candidate."""
 
 
-class Sharing:
+class SharedNodeCounter:
     """Counts the shared candidates. Call `add` with each item of the cluster, and then `unguarded`."""
 
     def __init__(self, reader: Reader) -> None:

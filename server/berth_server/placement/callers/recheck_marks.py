@@ -39,7 +39,7 @@ _CLUSTER_SCOPED: Final = ""
 _KINDS_BEHIND_DEVICES: Final = ("ResourceSlice", "DeviceClass", "DeviceTaintRule")
 
 
-class Suspects:
+class RecheckMarks:
     """Marks the reservations that the next renewal must check.
 
     Berth's own placements mark nothing, because their filters have seen every reservation.

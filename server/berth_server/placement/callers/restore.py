@@ -26,7 +26,7 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.stored_texts import reservation_in
-from berth_server.placement.callers.losses import LOSSES, NEW_LEADER, Losses
+from berth_server.placement.callers.end_causes import END_CAUSES, NEW_LEADER, EndCauses
 from berth_server.placement.callers.records import ReservationRecords, StoredReservation, placed_members
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.cycle.validity import cycle_of, device_loss, fingerprint_of, revalidate, strength
@@ -55,10 +55,10 @@ class StoredHold(Frozen):
     pods: Sequence[RecordedPod]
 
 
-class Inheritance:
+class ReservationRestorer:
     """Takes over from the last leader. Afterwards each record has a reservation, or is being removed from its Pod."""
 
-    def __init__(self, context: ContextParts, records: ReservationRecords, losses: Losses) -> None:
+    def __init__(self, context: ContextParts, records: ReservationRecords, losses: EndCauses) -> None:
         self._reader = context.reader
         self._ingest = context.ingest
         self._reservations = context.reservations
@@ -159,7 +159,7 @@ class Inheritance:
         """Remember the cause for the caller's next call, and replace each record by it."""
         for pod in hold.pods:
             self._losses.ended(pod.record.id, hold.root_uid, pod.record.owner, End.CANDIDATE_GONE)
-            self._records.withdraw(pod.item, LOSSES[End.CANDIDATE_GONE], pod.record.id)
+            self._records.withdraw(pod.item, END_CAUSES[End.CANDIDATE_GONE], pod.record.id)
 
     # --- checking -------------------------------------------------------------------------------------------------
 

@@ -28,11 +28,11 @@ _REMEMBERED: Final = 16_384
 """The most ends to remember. The oldest are forgotten."""
 
 
-class Loss(NamedTuple):
+class EndCause(NamedTuple):
     """The value of the metadata `cause`, and a clause that explains it in a message.
 
-    `End` has the server's own, finer causes. LOSSES maps each to a `Loss`, whose `cause` callers' code may compare. For
-    example, the ends TAKEN, RESIZED and CROWDED all have the cause `Taken`, and differ only in their clause.
+    `End` has the server's own, finer causes. LOSSES maps each to a `EndCause`, whose `cause` callers' code may compare.
+    For example, the ends TAKEN, RESIZED and CROWDED all have the cause `Taken`, and differ only in their clause.
 
     The clauses are a stored format, because a leader of another release may read them from an item's status.
     """
@@ -45,26 +45,28 @@ class Loss(NamedTuple):
         return end_message(self.clause, reservation_id)
 
 
-NEW_LEADER: Final = Loss("NewLeader", "it did not pass to the new leader")
-BOUND: Final = Loss("Bound", "it was bound")
-_RELEASED: Final = Loss("Released", "it was released")
-BIND_FAILED: Final = Loss("BindFailed", "its bind failed")
-LOSSES: Final[Mapping[End, Loss]] = {
+NEW_LEADER: Final = EndCause("NewLeader", "it did not pass to the new leader")
+BOUND: Final = EndCause("Bound", "it was bound")
+_RELEASED: Final = EndCause("Released", "it was released")
+BIND_FAILED: Final = EndCause("BindFailed", "its bind failed")
+END_CAUSES: Final[Mapping[End, EndCause]] = {
     End.HANDED_OVER: BOUND,
-    End.TRANSFERRED: Loss("Transferred", "it was passed to another item"),
+    End.TRANSFERRED: EndCause("Transferred", "it was passed to another item"),
     End.RELEASED: _RELEASED,
     End.LEASE_ENDED: _RELEASED,
-    End.EXPIRED: Loss("Expired", "it was not renewed in time"),
-    End.YIELDED: Loss("Revoked", "a preemptor of higher priority needs the place"),
-    End.CANDIDATE_GONE: Loss("CandidateGone", "its Node or Runtime Pod is gone"),
-    End.TAKEN: Loss("Taken", "another scheduler has taken the place or the item"),
-    End.RESIZED: Loss("Taken", "a Pod on its Node was resized, and now uses the place"),
-    End.CROWDED: Loss("Taken", "other items are now in its way"),
-    End.CANDIDATE_SHRUNK: Loss("NoLongerFits", "its Node or Runtime Pod offers less, as when a device plugin restarts"),
-    End.DEVICE_GONE: Loss("NoLongerFits", "no ResourceSlice has its device any more, as when the driver restarts"),
-    End.REJECTED: Loss("NoLongerFits", "a filter now rejects the place"),
-    End.ITEM_GONE: Loss("ItemChanged", "the item or its group was deleted"),
-    End.ITEM_CHANGED: Loss("ItemChanged", "the item or its group has changed"),
+    End.EXPIRED: EndCause("Expired", "it was not renewed in time"),
+    End.YIELDED: EndCause("Revoked", "a preemptor of higher priority needs the place"),
+    End.CANDIDATE_GONE: EndCause("CandidateGone", "its Node or Runtime Pod is gone"),
+    End.TAKEN: EndCause("Taken", "another scheduler has taken the place or the item"),
+    End.RESIZED: EndCause("Taken", "a Pod on its Node was resized, and now uses the place"),
+    End.CROWDED: EndCause("Taken", "other items are now in its way"),
+    End.CANDIDATE_SHRUNK: EndCause(
+        "NoLongerFits", "its Node or Runtime Pod offers less, as when a device plugin restarts"
+    ),
+    End.DEVICE_GONE: EndCause("NoLongerFits", "no ResourceSlice has its device any more, as when the driver restarts"),
+    End.REJECTED: EndCause("NoLongerFits", "a filter now rejects the place"),
+    End.ITEM_GONE: EndCause("ItemChanged", "the item or its group was deleted"),
+    End.ITEM_CHANGED: EndCause("ItemChanged", "the item or its group has changed"),
     End.REFUSED: BIND_FAILED,
     End.INVALIDATED: BIND_FAILED,
     End.PRE_BIND_FAILED: BIND_FAILED,
@@ -74,14 +76,14 @@ LOSSES: Final[Mapping[End, Loss]] = {
 class _Ending(NamedTuple):
     """How one reservation, or the hold of one tree, has ended."""
 
-    loss: Loss
+    loss: EndCause
     root_uid: str = ""
     """The UID of the root of the reservation's tree, or "" if the item was reserved alone."""
     heir_id: str = ""
     """After a transfer: the ID of the reservation that has taken the place."""
 
 
-class Losses:
+class EndCauses:
     """The causes of recent losses. Only the owner of a reservation learns how it ended.
 
     A `hold_id` is the ID of a reservation, or the UID of the root of its tree.
@@ -110,7 +112,7 @@ class Losses:
         if earlier_of_tree is not None and _follows_from_earlier_loss(end, earlier_of_tree):
             ending = earlier_of_tree
         else:
-            ending = _Ending(LOSSES[end], root_uid)
+            ending = _Ending(END_CAUSES[end], root_uid)
         self._endings[reservation_id, owner] = ending
 
         if root_uid and _becomes_cause_of_tree(end, earlier_of_tree):
@@ -121,7 +123,7 @@ class Losses:
 
     def record_transfer(self, old: Reservation, heir: Reservation) -> None:
         """Remember which reservation has taken the place of one that has just ended."""
-        self._endings[old.id, old.owner] = _Ending(LOSSES[End.TRANSFERRED], heir_id=heir.id)
+        self._endings[old.id, old.owner] = _Ending(END_CAUSES[End.TRANSFERRED], heir_id=heir.id)
 
     def forget_loss_of_tree(self, new_reservation: Reservation) -> None:
         """Forget how the previous hold of a tree has ended, because the tree has a new one."""
@@ -129,7 +131,7 @@ class Losses:
 
     # --- questions ------------------------------------------------------------------------------------------------
 
-    def heir_of(self, reservation_id: str, owner: str) -> str:
+    def transferred_to(self, reservation_id: str, owner: str) -> str:
         """Return the ID of the new reservation if this leader has transferred the given one, or else ""."""
         ending = self._endings.get((reservation_id, owner))
         return "" if ending is None else ending.heir_id
@@ -196,7 +198,7 @@ class Losses:
         item_uid = self._item_uids_by_digits.get(digits_of_item, "")
         item = self._reader.state.items.get(item_uid)
         if item is None:
-            return _Ending(LOSSES[End.ITEM_GONE])
+            return _Ending(END_CAUSES[End.ITEM_GONE])
 
         is_bound_as_reserved = is_id_of(reservation_id, item.uid, item.assigned_name, owner)
         if is_bound_as_reserved:
@@ -204,11 +206,11 @@ class Losses:
             return _Ending(BOUND, root.uid if root else "")
 
         # The earlier leader may have written the cause for this very reservation to the item's status.
-        for loss in LOSSES.values():
+        for loss in END_CAUSES.values():
             if item.message == loss.status_message(reservation_id):
                 return _Ending(loss)
         if not item.assigned and not is_waiting(item):
-            return _Ending(LOSSES[End.ITEM_CHANGED])  # it is terminating, or has ended
+            return _Ending(END_CAUSES[End.ITEM_CHANGED])  # it is terminating, or has ended
         return _Ending(NEW_LEADER)
 
     @cached_property
@@ -237,7 +239,7 @@ def _becomes_cause_of_tree(end: End, earlier_of_tree: _Ending | None) -> bool:
     return True
 
 
-def _with_cause(error: PlacementError, loss: Loss) -> PlacementError:
+def _with_cause(error: PlacementError, loss: EndCause) -> PlacementError:
     if error.reason is Reason.UNKNOWN_RESERVATION:
         message = f"there is no reservation any more: {loss.clause}."
         error = PlacementError(error.reason, message, metadata=error.metadata)

@@ -44,7 +44,7 @@ class _Moment(Enum):
     """Something is about to be evicted, kept or reserved for a wait. Only the waits with kept places count."""
 
 
-class Quota(Frozen):
+class CallerLimits(Frozen):
     """Counts a caller's holds, and what it waits for in the queue. Changes nothing."""
 
     _reader: Reader

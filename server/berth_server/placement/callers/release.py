@@ -12,7 +12,7 @@ from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.trees import Trees
 
 
-class GivingUp:
+class CallerRelease:
     """Implements ReleaseGroup, and the part of Release that concerns the turn."""
 
     def __init__(self, context: ContextParts, holds: GroupHolds, subjects: WaitSubjects, turns: Turns) -> None:

@@ -18,20 +18,20 @@ from berth_server.api.requests import (
 from berth_server.objects.group import Group
 from berth_server.objects.item import is_waiting
 from berth_server.placement.binding.bind_errors import nothing_held
-from berth_server.placement.callers.losses import Losses
+from berth_server.placement.callers.end_causes import EndCauses
 from berth_server.placement.callers.turns import Turns
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.rejections import MEMBER_BLOCKED
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.status.reporter import Reporter
+from berth_server.placement.status.reporter import PendingStatusReporter
 
 
-class CallerAnswers:
+class CallerOutcomes:
     """Reports the outcome of a caller's own call. For a driver's attempt, the queue does that at Done."""
 
     def __init__(
-        self, context: ContextParts, reporter: Reporter, holds: GroupHolds, losses: Losses, turns: Turns
+        self, context: ContextParts, reporter: PendingStatusReporter, holds: GroupHolds, losses: EndCauses, turns: Turns
     ) -> None:
         self._turns = turns
         self._reader = context.reader

@@ -29,7 +29,7 @@ _QuotaKey = tuple[str, str]
 """A quota, and one key of its `spec.hard`, such as ("team-a/compute", "requests.cpu")."""
 
 
-class Admission:
+class ResourceQuotaCheck:
     """The usage of the quotas as one request changes it. `refusal` checks objects, and `charge` counts them.
 
     In both, `others` has the `Admitted` of each manifest that is not an item, such as a PodGroup.

@@ -15,7 +15,7 @@ from berth_server.framework.choice import choose_final_row, why_overridden
 from berth_server.objects.candidate import CandidateRef
 from berth_server.placement.cycle.diagnosis import invalid_spec_diagnosis
 from berth_server.placement.cycle.evaluation import Evaluation
-from berth_server.placement.cycle.rows import best_rows, candidate_at, filter_row, named_rows, with_details
+from berth_server.placement.cycle.result_builders import best_rows, candidate_at, filter_row, named_rows, with_details
 
 
 def filter_result(evaluation: Evaluation, request: FilterRequest) -> results.FilterResult:

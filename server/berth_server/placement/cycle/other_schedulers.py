@@ -48,7 +48,7 @@ _SCORE_MARGIN: Final = 10
 """Another scheduler breaks ties at random and sees a slightly different cluster, so this close a score may win."""
 
 
-class Rivals:
+class OtherSchedulersItems:
     """Postpones a placement while another scheduler may be binding to the same freed capacity.
 
     An entry is put back only if all of this holds:
@@ -243,7 +243,8 @@ def has_extender(state: ClusterState, kind: str) -> bool:
 class RivalTable:
     """Stores the rivals by their template.
 
-    A Deployment may have 1,000 pending Pods. They all fit alike, so if one does not fit, `Rivals` can skip the rest.
+    A Deployment may have 1,000 pending Pods. They all fit alike, so if one does not fit, `OtherSchedulersItems` can
+    skip the rest.
 
     Each rival is stored under exactly one template, and each template has at least one rival.
     """

@@ -54,7 +54,7 @@ PROBE_SECONDS: Final = 5.0
 """The time between the probes of one tenant. All tenants together get one probe in each round."""
 
 
-class BindHealth:
+class BindBrake:
     """Decides what waits after failed binds. Refusals count only for drivers, because callers retry by themselves.
 
     `failure_records` adds up troubled binds by the item's workload, by its tenant, and by its kind, such as "Pod". A
@@ -76,7 +76,7 @@ class BindHealth:
         self._failures: dict[str, ItemFailures] = {}
         """By the UID of the item."""
         self._records = ScopeRecords(on_brake_released=self._resume_entries)
-        self._backlogs = BrakeBacklogs(self._records, queue, reader.clock, timers)
+        self._backlogs = PausedEntries(self._records, queue, reader.clock, timers)
 
     def _resume_entries(self) -> None:
         self._backlogs.schedule_round(delay=0.0)
@@ -217,7 +217,7 @@ class BindHealth:
         if self._may_be_tried(uid, item, workload):
             return None
         self._backlogs.add(workload, uid, was_refused=self._was_refused(item.uid))
-        # `BrakeBacklogs` activates the entry when the pause ends. This deadline only serves to refresh its status
+        # `PausedEntries` activates the entry when the pause ends. This deadline only serves to refresh its status
         # message, so it follows NOTE_PAUSE_SECONDS, the least time between two messages of an item.
         until = self._clock.monotonic() + NOTE_PAUSE_SECONDS
         return Wait(WaitReason.BRAKE, f"scheduling is paused: {self.reason_for(item)}", until)
@@ -297,7 +297,7 @@ class _Backlog(Mutable):
         self.refused.pop(uid, None)
 
 
-class BrakeBacklogs:
+class PausedEntries:
     """Keeps the queue entries that are held back because binds keep failing, and activates them again.
 
     Each paused workload has a backlog of entries. While there is a backlog or a probe, a timer goes through the

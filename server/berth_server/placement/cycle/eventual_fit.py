@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
 
-class RunProspect:
+class EventualFit:
     """One Run on the current state. Each array has a value for each Runtime Pod of `columns`."""
 
     def __init__(self, reader: Reader, item: Item) -> None:
