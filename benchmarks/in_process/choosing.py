@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator, Mapping
 
-from berth_server.framework.classes import ClassCache
+from berth_server.framework.class_cache import ClassCache
 from berth_server.framework.engine import Engine
 from berth_server.objects.item import Item
 from berth_server.state.cluster import ClusterState

@@ -7,7 +7,7 @@ from typing import Any, ClassVar
 import numpy as np
 
 from berth_server.config.file import PluginConfig
-from berth_server.framework.contracts import Codes, Nearest
+from berth_server.framework.extension_points import Codes, NearestRejectedRow
 from berth_server.framework.profile import Profile, build
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
@@ -44,8 +44,8 @@ class FakeFilter:
     def detail(self, prepared: object, view: View, row: int, code: int) -> str:
         return f"{self.NAME} {view.columns.names[row]} {code}"
 
-    def nearest(self, prepared: object, view: View, rows: Rows, code: int) -> Nearest | None:
-        return Nearest(int(rows[-1]), f"{self.NAME} {code}")
+    def nearest(self, prepared: object, view: View, rows: Rows, code: int) -> NearestRejectedRow | None:
+        return NearestRejectedRow(int(rows[-1]), f"{self.NAME} {code}")
 
     def _fail_in(self, step: str) -> None:
         if self.failing == step:

@@ -6,8 +6,9 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from berth_server.framework.eligibility import AlreadyAssigned, Settled
+from berth_server.framework.eligibility import AlreadyAssigned, LastingIneligibility
 from berth_server.framework.kind import (
+    DomainUsage,
     Kind,
     KindDecoding,
     KindEligibility,
@@ -15,7 +16,6 @@ from berth_server.framework.kind import (
     KindWrites,
     Messages,
     Seen,
-    Share,
 )
 from berth_server.objects.candidate import Candidate, CandidateRef, PoolKey
 from berth_server.objects.changes import ChangeKind
@@ -77,10 +77,10 @@ class _Decoding(KindDecoding):
 
 
 class _Eligibility(KindEligibility):
-    def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Settled | None:
+    def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> LastingIneligibility | None:
         return self.settled(item)
 
-    def settled(self, item: Item) -> Settled | None:
+    def settled(self, item: Item) -> LastingIneligibility | None:
         return AlreadyAssigned(CandidateRef(item.assigned_name, item.assigned_uid)) if item.assigned else None
 
     def is_queued(self, item: Item) -> bool:
@@ -89,7 +89,7 @@ class _Eligibility(KindEligibility):
     def is_independent(self, item: Item) -> bool:
         return True
 
-    def shares(self, item: Item) -> Sequence[Share]:
+    def shares(self, item: Item) -> Sequence[DomainUsage]:
         return ()
 
     def is_unstarted(self, item: Item) -> bool:

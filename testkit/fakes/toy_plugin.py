@@ -5,7 +5,7 @@ from typing import ClassVar
 
 import numpy as np
 
-from berth_server.framework.contracts import Codes, Nearest
+from berth_server.framework.extension_points import Codes, NearestRejectedRow
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
 from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
@@ -37,7 +37,7 @@ class Seats:
     def detail(self, prepared: object, view: View, row: int, code: int) -> str:
         return "every seat is taken"
 
-    def nearest(self, prepared: object, view: View, rows: Rows, code: int) -> Nearest | None:
+    def nearest(self, prepared: object, view: View, rows: Rows, code: int) -> NearestRejectedRow | None:
         return None
 
     def score(self, prepared: object, view: View, rows: Rows) -> Int64s:

@@ -5,8 +5,8 @@ import os
 import numpy as np
 import pytest
 
-from berth_server.framework.choice import choose_final_row
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, Invalid, Member
+from berth_server.framework.score_overrides import choose_final_row
 from berth_server.kinds.run.eligibility import RunEligibility
 from berth_server.kinds.run.kind import run_kind
 from berth_server.objects.item import Item

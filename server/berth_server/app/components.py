@@ -16,11 +16,11 @@ from berth_server.app.errors import StartError
 from berth_server.app.traced import TracedEngine
 from berth_server.config.file import NEWEST, OFF, Config, PreemptionConfig, ProfileConfig
 from berth_server.config.settings import KUBERNETES, Settings
-from berth_server.framework.contracts import QueueOrder
 from berth_server.framework.custom.adapters import Adapter
 from berth_server.framework.custom.loading import load
 from berth_server.framework.enabled_plugins import ProfileError
 from berth_server.framework.engine import Engine, Engines
+from berth_server.framework.extension_points import QueueSortPlugin
 from berth_server.framework.kind import Kind
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.metadata import KeptMetadata
@@ -192,7 +192,7 @@ def _pack(resources: Sequence[str], profiles: Iterable[Profile]) -> None:
 
 
 def _orders_queue(plugin_name: str, profile_by_kind: dict[str, Profile]) -> bool:
-    return any(isinstance(profile.custom.get(plugin_name), QueueOrder) for profile in profile_by_kind.values())
+    return any(isinstance(profile.custom.get(plugin_name), QueueSortPlugin) for profile in profile_by_kind.values())
 
 
 def _build_for_each_kind(config: ProfileConfig, kinds: Sequence[Kind]) -> dict[str, Profile]:

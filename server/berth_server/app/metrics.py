@@ -7,9 +7,9 @@ from berth_server.app.components import (
     custom_plugin_names,
     profiles_in,
 )
-from berth_server.framework.contracts import PluginObserver
 from berth_server.framework.custom.calls import problem_of
 from berth_server.framework.engine import Engines
+from berth_server.framework.extension_points import PluginObserver
 from berth_server.framework.kinds import Kinds
 from berth_server.objects.followed import Api
 from berth_server.objects.foreign_podgroups import FOREIGN_KINDS

@@ -68,12 +68,12 @@ class Member(Frozen):
     """The name of the item's PodGroup."""
 
 
-Settled = AlreadyAssigned | Ineligible | Invalid
+LastingIneligibility = AlreadyAssigned | Ineligible | Invalid
 """A reason that lies in the item itself, and not in its membership of a group."""
-Ineligibility = Settled | Member
+Ineligibility = LastingIneligibility | Member
 
 
-class Fate(Enum):
+class WhyCannotStart(Enum):
     """Why a Runtime Pod cannot claim a Run. The value follows the Pod's name in a message."""
 
     GONE = "disappeared"

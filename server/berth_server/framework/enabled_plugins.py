@@ -8,16 +8,16 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from berth_server.config.file import PluginConfig
-from berth_server.framework.contracts import (
+from berth_server.framework.extension_points import (
     AN_OBJECT,
     ArgumentError,
     Configurable,
     Custom,
     CustomFilter,
-    Filter,
+    FilterPlugin,
     Plugin,
-    Reserve,
-    Score,
+    ReservePlugin,
+    ScorePlugin,
 )
 from berth_server.framework.fast_paths import implements
 
@@ -35,8 +35,8 @@ class EnabledPlugins:
     """The filters and scores of a profile that is being built, in the order in which they run."""
 
     def __init__(self) -> None:
-        self.filters: list[Filter] = []
-        self.scores: list[tuple[Score, int]] = []
+        self.filters: list[FilterPlugin] = []
+        self.scores: list[tuple[ScorePlugin, int]] = []
         """Each score plugin with its weight."""
         self.arguments: dict[str, Mapping[str, object]] = {}
         """The arguments of each enabled plugin, by the plugin's name."""
@@ -69,13 +69,13 @@ class EnabledPlugins:
 
     def _add(self, plugin: object, choice: PluginConfig, arguments: Mapping[str, object]) -> None:
         """Add a plugin at each extension point that it implements and that `choice` leaves on."""
-        if choice.weight is not None and not implements(plugin, Score):
+        if choice.weight is not None and not implements(plugin, ScorePlugin):
             raise ProfileError(f"{choice.path}.weight: plugin {choice.name!r} does not score, so it has no weight")
         self.arguments[choice.name] = arguments
 
-        if implements(plugin, Filter) and choice.filter:
+        if implements(plugin, FilterPlugin) and choice.filter:
             self.filters.append(plugin)
-        if implements(plugin, Score) and _is_score_enabled(plugin, choice):
+        if implements(plugin, ScorePlugin) and _is_score_enabled(plugin, choice):
             weight = plugin.DEFAULT_WEIGHT if choice.weight is None else choice.weight
             self.scores.append((plugin, weight))
 
@@ -91,11 +91,11 @@ class EnabledPlugins:
             raise ProfileError(f"{path}: the filters of this profile have more than {_MAX_REASONS} reasons")
 
 
-def _is_score_enabled(plugin: Score, choice: PluginConfig) -> bool:
+def _is_score_enabled(plugin: ScorePlugin, choice: PluginConfig) -> bool:
     if not choice.score:
         return False
     # A Reserve plugin scores what its filter has chosen on each row, so it cannot score without that filter.
-    return choice.filter or not implements(plugin, Reserve)
+    return choice.filter or not implements(plugin, ReservePlugin)
 
 
 def name_of_factory(factory: Factory) -> str:

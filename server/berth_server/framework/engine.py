@@ -12,10 +12,10 @@ import numpy as np
 from msgspec import Struct
 from typing_extensions import override
 
-from berth_server.framework.classes import ClassCache
-from berth_server.framework.contracts import Codes
+from berth_server.framework.class_cache import ClassCache
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded
+from berth_server.framework.extension_points import Codes
 from berth_server.framework.profile import Profile
 from berth_server.objects.item import Item
 from berth_server.state.view import View

@@ -10,7 +10,6 @@ from typing import Final
 
 import numpy as np
 
-from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import ALL
 from berth_server.framework.cycle_state import (
     ActiveFilter,
@@ -19,6 +18,7 @@ from berth_server.framework.cycle_state import (
     guarded,
     verdicts_to_codes,
 )
+from berth_server.framework.extension_points import Codes
 from berth_server.framework.profile import Profile
 from berth_server.state.view import Rows, View
 

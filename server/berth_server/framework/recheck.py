@@ -6,9 +6,9 @@ Node may get a taint between a Pod's reservation and its bind.
 
 from collections.abc import Container
 
-from berth_server.framework.contracts import FEASIBLE
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import Ineligible, IneligibleReason
+from berth_server.framework.extension_points import FEASIBLE
 from berth_server.framework.kind import Kind
 from berth_server.framework.profile import Profile
 from berth_server.objects.frozen import Frozen

@@ -24,9 +24,9 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import FEASIBLE
 from berth_server.framework.cycle import ALL, Cycle, Ranked
 from berth_server.framework.cycle_state import assemble, guarded, prepare_some
+from berth_server.framework.extension_points import FEASIBLE
 from berth_server.objects.item import Item
 from berth_server.state.kept_places import StandingReservation, WaitingGang
 from berth_server.state.pool import Int64s

@@ -14,8 +14,8 @@ from typing import Final
 import numpy as np
 
 from berth.amounts import needed, of_item
-from berth_server.framework.contracts import FEASIBLE, Codes, Lack
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.extension_points import FEASIBLE, Codes, Lack
 from berth_server.framework.kind import Kind
 from berth_server.state.cluster import ClusterState
 from berth_server.state.view import Rows

@@ -17,7 +17,7 @@ from grpc import StatusCode
 from grpc_status import rpc_status
 
 from berth_server.api.errors import PASSING, FieldViolation, PlacementError, Reason, is_passing, plugin_failed
-from berth_server.framework.contracts import CustomPluginError
+from berth_server.framework.extension_points import CustomPluginError
 from berth_server.objects.frozen import Frozen
 from berth_server.observability.logging import StdlibLog
 

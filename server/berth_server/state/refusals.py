@@ -5,7 +5,7 @@ would choose it again. A refusal moves node-1 to the end of the ranking, for the
 controller.
 
 Refusals are related objects, so dry runs, simulations and replays rank as the scheduler does.
-`placement/binding/refused_candidates.py` writes them, and `framework.choice` applies them.
+`placement/binding/refused_candidates.py` writes them, and `framework.score_overrides` applies them.
 """
 
 from collections.abc import Iterable, Mapping

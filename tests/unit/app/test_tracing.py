@@ -15,7 +15,7 @@ from berth_server.config.file import Config
 from berth_server.config.settings import Settings
 from berth_server.driver.four_calls import FourCallDriver
 from berth_server.driver.loop import Driver
-from berth_server.framework.contracts import CustomPluginError
+from berth_server.framework.extension_points import CustomPluginError
 from berth_server.objects.item import PLACED_BY
 from berth_server.observability.tracing import OtelTracer
 from berth_server.placement.cycle.plan import Planner

@@ -7,9 +7,9 @@ import numpy as np
 import pytest
 
 from berth_server.config.file import PluginConfig
-from berth_server.framework.contracts import Nearest, PluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Engine
+from berth_server.framework.extension_points import NearestRejectedRow, PluginError
 from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
 from testkit.builders import candidate, cycle_of, item, joins, reasons_in, state_of, term
@@ -79,7 +79,7 @@ def test_details_come_from_the_plugin_of_the_code() -> None:
     """The code is converted to the plugin's own numbering."""
     cycle = cycle_with(FakeFilter("First"), FakeFilter("Second"))
     assert cycle.detail(2, 4) == "Second p2 2"
-    assert cycle.nearest(rows(0, 3), 1) == Nearest(3, "First 1")
+    assert cycle.nearest(rows(0, 3), 1) == NearestRejectedRow(3, "First 1")
 
 
 def test_a_code_of_a_silent_plugin_is_a_bug() -> None:

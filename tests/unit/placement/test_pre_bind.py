@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 
 from berth_server.api.ports import OutcomeUnknownError, RefusedError
-from berth_server.framework.contracts import Await, Send
 from berth_server.framework.engine import Engine
+from berth_server.framework.extension_points import PreBindWait, PreBindWrite
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
 from berth_server.kinds.pod.plugins.base import Flat
@@ -39,8 +39,8 @@ class Provisioning(Flat):
         claim = view._state.related["Pod", CLAIM, "ns", item.name]
         if claim.version == assumed[0].value:
             patch = {"metadata": {"annotations": {"node": candidate.name}}}
-            return Send([PatchObject(CLAIM, "ns", item.name, claim.uid, claim.version, patch)])
-        return None if claim.value.volume else Await("a volume", [claim.uid])
+            return PreBindWrite([PatchObject(CLAIM, "ns", item.name, claim.uid, claim.version, patch)])
+        return None if claim.value.volume else PreBindWait("a volume", [claim.uid])
 
     def roll_back(self, item, assumed, view):
         return ()

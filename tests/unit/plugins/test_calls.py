@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from berth.plugins import ArrayFilter, ArrayScore, Filter, Reads, Score
-from berth_server.framework.contracts import CustomPluginError
+from berth_server.framework.extension_points import CustomPluginError
 from berth_server.objects.timestamps import instant
 from testkit.builders import NOW
 from testkit.plugins.samples import plugin

@@ -13,7 +13,7 @@ from berth_server.api.explanation import ExplainPendingRequest
 from berth_server.api.requests import ExistingItem, PlanRequest
 from berth_server.api.results import Fits
 from berth_server.auth.redaction import redact_pending_cause, redact_step_result
-from berth_server.framework.contracts import CustomPluginError
+from berth_server.framework.extension_points import CustomPluginError
 from berth_server.rpc.codec.simulation import simulate_request
 from testkit.builders import as_submitted
 from testkit.calls.simulating import simulate

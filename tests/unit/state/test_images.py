@@ -2,7 +2,7 @@
 
 import pytest
 
-from berth_server.framework.classes import ClassCache
+from berth_server.framework.class_cache import ClassCache
 from berth_server.framework.cycle import Cycle
 from berth_server.state.pool import MAX_IMAGE_FACETS
 from testkit.pods import POD_PROFILE, node_json, pod_json

@@ -32,7 +32,7 @@ from berth_server.app.wiring import Parts
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import Config, PluginConfig, PreemptionConfig, ProfileConfig
 from berth_server.config.settings import Settings
-from berth_server.framework.contracts import CustomPluginError, PluginError
+from berth_server.framework.extension_points import CustomPluginError, PluginError
 from berth_server.framework.kinds import Kinds
 from berth_server.inspection.inspector import Inspector
 from berth_server.inspection.replay.dump import Dump, DumpError, Header, read

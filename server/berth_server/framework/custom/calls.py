@@ -13,7 +13,7 @@ from typing import Any, Final, TypeVar
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE, Codes, CustomPluginError, PluginObserver
+from berth_server.framework.extension_points import FEASIBLE, MAX_NODE_SCORE, Codes, CustomPluginError, PluginObserver
 
 T = TypeVar("T")
 _MAX_PROBLEM_LENGTH: Final = 200

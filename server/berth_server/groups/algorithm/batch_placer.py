@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import NO_ROW
+from berth_server.framework.extension_points import NO_ROW
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.shapes import Shape
 from berth_server.groups.algorithm.sort_keys import INFEASIBLE, IncomparableError

@@ -17,11 +17,11 @@ from typing import Final, TypeVar
 
 import numpy as np
 
-from berth_server.framework.choice import candidates_that_refused
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
+from berth_server.framework.score_overrides import candidates_that_refused
 from berth_server.framework.steering import count_avoided_taints, steering_of
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Tree, leaves, seats

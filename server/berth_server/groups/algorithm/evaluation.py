@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from functools import partial
 
-from berth_server.framework.contracts import PluginError
+from berth_server.framework.extension_points import PluginError
 from berth_server.groups.algorithm.context import PinnedError, PlacementContext
 from berth_server.groups.algorithm.feasibility import turn_into_failure
 from berth_server.groups.algorithm.filling import Explain, unexplained

@@ -18,8 +18,8 @@ import numpy as np
 from numpy.typing import NDArray
 from typing_extensions import override
 
-from berth_server.framework.contracts import NO_ROW, Codes
 from berth_server.framework.cycle import ALL
+from berth_server.framework.extension_points import NO_ROW, Codes
 from berth_server.groups.algorithm.batch_placer import BatchPlacer
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.groups.algorithm.feasibility import leaf_outcome

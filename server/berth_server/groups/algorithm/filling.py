@@ -14,9 +14,9 @@ from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from typing import Any, Final
 
-from berth_server.framework.choice import choose_final_row
-from berth_server.framework.contracts import NO_ROW, Codes
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.extension_points import NO_ROW, Codes
+from berth_server.framework.score_overrides import choose_final_row
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.feasibility import Prospect
 from berth_server.groups.algorithm.likeness import MemberLikeness

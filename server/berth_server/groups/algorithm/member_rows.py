@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import FEASIBLE
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded
+from berth_server.framework.extension_points import FEASIBLE
 from berth_server.groups.algorithm.needs import OnePer, Resource
 from berth_server.state.pool import Int64s
 

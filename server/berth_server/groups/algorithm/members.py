@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from berth_server.framework.contracts import FEASIBLE
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.extension_points import FEASIBLE
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.groups.model.outcome import Placed
 from berth_server.objects.assumptions import Assumptions

@@ -16,7 +16,7 @@ from typing import Final
 
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded
-from berth_server.framework.fast_paths import Excluding, implementers_by_name
+from berth_server.framework.fast_paths import CountsExclusions, implementers_by_name
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.likeness import MemberLikeness
 from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves, pending_members
@@ -134,7 +134,7 @@ def amounts_of(cycle: Cycle) -> dict[Resource, int]:
     if counter := cycle.profile.device_counter:
         amounts.update(counter.devices_needed(item, cycle.view))
     if item.effects:
-        for name, plugin in implementers_by_name(cycle.profile.filters, Excluding).items():
+        for name, plugin in implementers_by_name(cycle.profile.filters, CountsExclusions).items():
             amounts |= {OnePer(label, rule): 1 for rule, label in guarded(name, plugin.exclusions, item, cycle.view)}
     return {resource: amount for resource, amount in amounts.items() if amount}
 

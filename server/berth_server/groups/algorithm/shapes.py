@@ -21,9 +21,9 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import Codes, Plugin
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded
+from berth_server.framework.extension_points import Codes, Plugin
 from berth_server.framework.steering import steering_of
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.sort_keys import SortKeys

@@ -24,10 +24,10 @@ from typing import Final, NamedTuple, cast
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import Prepared, Score
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import call_on_feasible_rows, guarded
-from berth_server.framework.fast_paths import ArgmaxScore, Comparable, IncrementalScore
+from berth_server.framework.extension_points import Prepared, ScorePlugin
+from berth_server.framework.fast_paths import ArgmaxScore, IncrementalScore, IntegerOrderScore
 from berth_server.framework.steering import Steering
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
@@ -47,7 +47,7 @@ class _SummedScore(NamedTuple):
 
 
 class _OmittedScore(NamedTuple):
-    plugin: Score
+    plugin: ScorePlugin
     prepared: Prepared
 
 
@@ -79,7 +79,7 @@ class SortKeys:
         if argmax_alone is None:
             return self._scores.is_complete
         only_score, _prepared = argmax_alone
-        return isinstance(only_score, Comparable)  # whether it can supply integers
+        return isinstance(only_score, IntegerOrderScore)  # whether it can supply integers
 
     @cached_property
     def _scores(self) -> _DividedScores:
@@ -118,7 +118,7 @@ class SortKeys:
         """Let the only score that applies supply the keys, as LeastLoaded does for Runs."""
         plugin, prepared = only_score
         # `are_available` has checked the type, and isinstance with a Protocol is slow.
-        comparable = cast("Comparable", plugin)
+        comparable = cast("IntegerOrderScore", plugin)
         parts = guarded(plugin.NAME, comparable.comparables, prepared, self._cycle.view, rows)
         if parts is None:
             raise IncomparableError

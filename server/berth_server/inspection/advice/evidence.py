@@ -15,7 +15,7 @@ import numpy as np
 
 from berth.amounts import needed
 from berth_server.framework.advice import Shortage
-from berth_server.framework.contracts import Lack
+from berth_server.framework.extension_points import Lack
 from berth_server.inspection.advice import wording
 from berth_server.inspection.advice.more_nodes import nodes_with_shared_defect
 from berth_server.inspection.advice.rejections import CAPACITY, OF_CLAIMS, SELECTION, TAINT, NodeRejections

@@ -19,7 +19,7 @@ from typing import Final
 import numpy as np
 
 from berth.amounts import needed, of_item, rounded
-from berth_server.framework.advice import Ladder, Proposal, Shortage
+from berth_server.framework.advice import EscalatingProposals, Proposal, Shortage
 from berth_server.inspection.advice.rejections import CAPACITY, NodeRejections
 from berth_server.inspection.advice.wording import SPREAD
 from berth_server.kinds.pod.model.node_selectors import Mask
@@ -44,7 +44,7 @@ _FreeAmounts = Mapping[str, Int64s]
 """For each resource, an array with the free amount on each usable Node."""
 
 
-def propose_lower_requests(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladder]:
+def propose_lower_requests(rejections: NodeRejections, shortage: Shortage) -> Iterator[EscalatingProposals]:
     """Yield a ladder for each option: proposals of ever lower requests, of which the first that helps is best.
 
     An option has the highest request worth trying, for each resource that it lowers.
@@ -196,7 +196,7 @@ def _limit_range_minimums(pod: Item, view: View) -> _Amounts:
     return minimums
 
 
-def _descending_ladder(highest: _Amounts, minimums: _Amounts) -> Iterator[Ladder]:
+def _descending_ladder(highest: _Amounts, minimums: _Amounts) -> Iterator[EscalatingProposals]:
     """Yield a ladder that lowers the first resource step by step, from its amount in `highest` to its minimum.
 
     Any other resource stays at its amount in `highest`. Yields nothing if an amount is already below its minimum.
@@ -206,7 +206,7 @@ def _descending_ladder(highest: _Amounts, minimums: _Amounts) -> Iterator[Ladder
         return
     first_resource = next(iter(highest))
     amounts = range(highest[first_resource], lowest[first_resource] - 1, -_step_size(first_resource))
-    yield Ladder(amounts, partial(_build_proposal, highest, first_resource))
+    yield EscalatingProposals(amounts, partial(_build_proposal, highest, first_resource))
 
 
 def _build_proposal(highest: _Amounts, resource: str, amounts: Sequence[int]) -> Proposal:

@@ -8,8 +8,8 @@ Each new Node is modelled on an existing one. A cluster has many equal Nodes, so
 
 A *node group* is a set of Nodes that a cloud or an autoscaler creates from one template.
 
-A `Ladder` is a series of ever larger proposals. The `Shortage` says how many Pods lack a Node and, for a gang, in which
-topology domain it comes nearest to fitting.
+A `EscalatingProposals` is a series of ever larger proposals. The `Shortage` says how many Pods lack a Node and, for a
+gang, in which topology domain it comes nearest to fitting.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -19,7 +19,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.advice import MAX_ADDED, Ladder, Proposal, Shortage
+from berth_server.framework.advice import MAX_ADDED, EscalatingProposals, Proposal, Shortage
 from berth_server.inspection.advice.rejections import (
     CAPACITY,
     CORDON,
@@ -59,7 +59,7 @@ _PENALTY_OUTSIDE_DOMAIN: Final = 3
 _INSTANCE_TYPES: Final = ("node.kubernetes.io/instance-type", "beta.kubernetes.io/instance-type")
 
 
-def propose_more_nodes(rejections: NodeRejections, shortage: Shortage) -> Iterator[Ladder]:
+def propose_more_nodes(rejections: NodeRejections, shortage: Shortage) -> Iterator[EscalatingProposals]:
     """Yield a ladder for each model: proposals of one, two and more new Nodes. The first that helps is best."""
     view = rejections.view
     rows = _sort_best_model_first(rejections, _rows_worth_copying(rejections), shortage.domain)
@@ -72,7 +72,7 @@ def propose_more_nodes(rejections: NodeRejections, shortage: Shortage) -> Iterat
             return
         model_row = int(rows[0])
         description = describe_copies(view, model_row, label_keys)
-        yield Ladder(node_counts, partial(_build_proposal, view.columns.names[model_row], description))
+        yield EscalatingProposals(node_counts, partial(_build_proposal, view.columns.names[model_row], description))
 
         traits_of_model = traits[:, [model_row]]
         differs_from_model = (traits != traits_of_model).any(axis=0)

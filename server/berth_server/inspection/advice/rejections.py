@@ -11,8 +11,8 @@ from functools import cached_property
 
 import numpy as np
 
-from berth_server.framework.contracts import FEASIBLE, Codes, Lack
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.extension_points import FEASIBLE, Codes, Lack
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.pod import tolerations_of
 from berth_server.kinds.pod.model.spec import needs_of

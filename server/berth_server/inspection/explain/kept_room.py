@@ -8,8 +8,8 @@ from collections.abc import Container, Sequence
 from operator import attrgetter
 from typing import Final
 
-from berth_server.framework.contracts import FEASIBLE
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.extension_points import FEASIBLE
 from berth_server.framework.standing import REASON
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree

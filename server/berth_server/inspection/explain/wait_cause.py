@@ -7,7 +7,7 @@ from collections.abc import Hashable
 from dataclasses import replace
 
 from berth_server.api.verdict import FITS, Verdict, VerdictCode
-from berth_server.framework.contracts import CustomPluginError
+from berth_server.framework.extension_points import CustomPluginError
 from berth_server.objects.advice import Cause
 from berth_server.objects.conditions import SCHEDULER_ERROR
 from berth_server.objects.frozen import Frozen

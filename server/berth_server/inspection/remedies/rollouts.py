@@ -10,8 +10,8 @@ Such a play is a *rehearsal*. A `Census` has a workload's Pods and templates, an
 from collections.abc import Iterator
 from typing import Final, Self
 
-from berth_server.framework.advice import Ladder, Proposal
-from berth_server.framework.contracts import CustomPluginError
+from berth_server.framework.advice import EscalatingProposals, Proposal
+from berth_server.framework.extension_points import CustomPluginError
 from berth_server.inspection.controllers.base import ControllerModel, OwnedPod
 from berth_server.inspection.controllers.census import Census
 from berth_server.inspection.simulate.forecast.templates import pod_manifest
@@ -174,10 +174,10 @@ class CurrentRollout:
             return False
         return bool(is_feasible.any())
 
-    def ladders(self) -> Iterator[Ladder]:
+    def ladders(self) -> Iterator[EscalatingProposals]:
         """Propose NO_CHANGE if a rollout is under way. To wait, or to unblock the rollout, may be all that it takes."""
         if self.is_updating and not self._model.policy.is_paused:
-            yield Ladder(parts=[NO_CHANGE], propose=lambda _parts: NO_CHANGE)
+            yield EscalatingProposals(parts=[NO_CHANGE], propose=lambda _parts: NO_CHANGE)
 
     def needs_rehearsal(self, proposal: Proposal) -> bool:
         """Whether the controller would create or delete Pods after the change."""

@@ -12,9 +12,9 @@ from typing import Any, Final
 
 from berth_server.api.group_results import PlanGroupResult
 from berth_server.api.requests import ReadOptions
-from berth_server.framework.advice import Ladder, Proposal
-from berth_server.framework.contracts import CustomPluginError
+from berth_server.framework.advice import EscalatingProposals, Proposal
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.extension_points import CustomPluginError
 from berth_server.objects.advice import Awaited, Remedy, RemedyKind
 from berth_server.objects.clock import Clock
 from berth_server.objects.frozen import Frozen
@@ -89,7 +89,7 @@ class Remedies(Frozen):
     incomplete: bool = False
 
 
-async def find_remedies(ladders: Iterable[Ladder], prove: Proof) -> Remedies:
+async def find_remedies(ladders: Iterable[EscalatingProposals], prove: Proof) -> Remedies:
     """Return up to `MAX_REMEDIES` proven remedies, at most one of each kind. Pass the least harmful ladder first."""
     proven: dict[RemedyKind, Remedy] = {}
     is_incomplete = False
@@ -114,12 +114,12 @@ async def find_remedies(ladders: Iterable[Ladder], prove: Proof) -> Remedies:
     return Remedies(list(proven.values()), is_incomplete)
 
 
-def first_remedy(ladder: Ladder) -> Remedy:
+def first_remedy(ladder: EscalatingProposals) -> Remedy:
     """Return the remedy of a ladder's smallest proposal."""
     return ladder.propose(ladder.parts[:1]).remedy
 
 
-async def _find_smallest_remedy(ladder: Ladder, prove: Proof) -> Remedy | None:
+async def _find_smallest_remedy(ladder: EscalatingProposals, prove: Proof) -> Remedy | None:
     """Return the remedy with the fewest parts of a ladder, or None if not even all parts help."""
     parts = ladder.parts
     with_one_part = await prove(ladder.propose(parts[:1]))
@@ -146,7 +146,9 @@ async def _find_smallest_remedy(ladder: Ladder, prove: Proof) -> Remedy | None:
     return best
 
 
-async def _prune_needless_parts(ladder: Ladder, parts: Sequence[Any], with_all_parts: Remedy, prove: Proof) -> Remedy:
+async def _prune_needless_parts(
+    ladder: EscalatingProposals, parts: Sequence[Any], with_all_parts: Remedy, prove: Proof
+) -> Remedy:
     """Leave out each part in turn, and return the smallest remedy that still helps.
 
     For example, the first three terminating Pods free enough, but so does the third alone. The last part always stays,
@@ -178,7 +180,7 @@ def nearest_domain(plan: PlanGroupResult | None) -> tuple[str, str] | None:
     return root.topology_key, root.nearest_miss.domain
 
 
-def ladders_of_waiting(terminating: Sequence[Item], afterwards: Cycle) -> Iterator[Ladder]:
+def ladders_of_waiting(terminating: Sequence[Item], afterwards: Cycle) -> Iterator[EscalatingProposals]:
     """Propose to wait for terminating items. `afterwards` is the waiting item's cycle without all of them.
 
     The ladder begins with the items on the candidates that are feasible afterwards.
@@ -193,7 +195,7 @@ def ladders_of_waiting(terminating: Sequence[Item], afterwards: Cycle) -> Iterat
         is_useful = row is not None and is_feasible[row]
         return not is_useful, item.assigned_name, item.namespace, item.name
 
-    yield Ladder(sorted(terminating, key=useful_first), _propose_to_await, is_set=True)
+    yield EscalatingProposals(sorted(terminating, key=useful_first), _propose_to_await, is_set=True)
 
 
 def _propose_to_await(items: Sequence[Item]) -> Proposal:

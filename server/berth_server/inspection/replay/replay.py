@@ -22,7 +22,7 @@ import numpy as np
 
 from berth_server.api.decisions import Basis, Decision, Placement, Preempted, Result
 from berth_server.api.results import Diagnosis
-from berth_server.framework.choice import choose_final_row
+from berth_server.framework.score_overrides import choose_final_row
 from berth_server.groups.algorithm.context import never
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree

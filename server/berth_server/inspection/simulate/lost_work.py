@@ -6,7 +6,7 @@ from dataclasses import replace
 from berth_server.api.requests import ExistingItem
 from berth_server.api.simulation import Completion, Step, StepForecast, StepName, StepResult
 from berth_server.api.verdict import FITS, Verdict, VerdictCode
-from berth_server.framework.kind import Casualty
+from berth_server.framework.kind import DrainLoss
 from berth_server.framework.kinds import Kinds
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
@@ -44,7 +44,7 @@ class LostWork:
             if not (item.cancelled or item.terminating or uid in self._fork.removed):
                 yield item
 
-    def _add(self, casualty: Casualty, candidate: Candidate) -> None:
+    def _add(self, casualty: DrainLoss, candidate: Candidate) -> None:
         subject = casualty.subject
         name = StepName(subject.kind, subject.namespace, subject.name)
         step = Step("", ExistingItem(*name), count=1)

@@ -25,11 +25,11 @@ from berth_server.framework.eligibility import (
     Ineligible,
     IneligibleReason,
     Invalid,
+    LastingIneligibility,
     Member,
-    Settled,
     Violation,
 )
-from berth_server.framework.kind import Kind, KindEligibility, Share
+from berth_server.framework.kind import DomainUsage, Kind, KindEligibility
 from berth_server.framework.profile import Profile
 from berth_server.kinds.pod.caveats import blockers, caveats
 from berth_server.kinds.pod.model.pod import routing_of
@@ -88,7 +88,7 @@ class PodEligibility(KindEligibility):
         return self.settled(item) or _why_not_ours(item, self._ownership) or _check_gates(item) or _check_group(item)
 
     @override
-    def settled(self, item: Item) -> Settled | None:
+    def settled(self, item: Item) -> LastingIneligibility | None:
         """Return what in the Pod's own state rules out placing it, or None if nothing does.
 
         The Pod's scheduler is ignored, so that a dry run works for any Pod.
@@ -147,11 +147,11 @@ class PodEligibility(KindEligibility):
         return not (needs.affinities.required or needs.spreads)
 
     @override
-    def shares(self, item: Item) -> Sequence[Share]:
+    def shares(self, item: Item) -> Sequence[DomainUsage]:
         """Return the Pod's cpu and memory as NodeResourcesFit scores them, with defaults for missing requests."""
         millicores, memory_bytes = needs_of(item).asked.assumed
         # ASSUMED_CPU and ASSUMED_MEMORY name the tallies in which a Node sums these amounts for its Pods.
-        return Share(CPU, ASSUMED_CPU, millicores), Share(MEMORY, ASSUMED_MEMORY, memory_bytes)
+        return DomainUsage(CPU, ASSUMED_CPU, millicores), DomainUsage(MEMORY, ASSUMED_MEMORY, memory_bytes)
 
     @override
     def caveats(self, item: Item, view: View, profile: Profile) -> Sequence[str]:

@@ -13,7 +13,7 @@ from typing import Final
 from typing_extensions import override
 
 from berth_server.framework.advice import KindAdvice
-from berth_server.framework.kind import Hides, Kind, KindDecoding, Seen
+from berth_server.framework.kind import Kind, KindDecoding, NoSubstitute, Seen
 from berth_server.kinds.pod.budgets import BUDGETS, PodDisruptionBudget, budget_of
 from berth_server.kinds.pod.devices.resources import device_resources
 from berth_server.kinds.pod.devices.stored import DeviceTaintRule, ResourceClaim, unreadable_claim
@@ -87,7 +87,7 @@ class _PodDecoding(KindDecoding):
         return related_of(resource)
 
     @override
-    def substitute(self, remains: Remains, translated: Seen) -> Seen | Hides:
+    def substitute(self, remains: Remains, translated: Seen) -> Seen | NoSubstitute:
         """Return what counts in place of an undecodable object. `remains` has the fields that are readable."""
         return substitute_for(remains, translated)
 
@@ -119,11 +119,11 @@ _POD_COUNT_THAT_FILLS_NODE: Final = 2**20
 _HIGHEST_PRIORITY: Final = 2**31 - 1
 
 
-def substitute_for(remains: Remains, translated: Seen) -> Seen | Hides:
-    """Return the substitute, `Hides.OBJECTS` if the object could hold anything, or None if no substitute is needed.
+def substitute_for(remains: Remains, translated: Seen) -> Seen | NoSubstitute:
+    """Return the substitute, `NoSubstitute.OBJECTS` if the object could hold anything, or None if no substitute is needed.
 
-    This implements `KindDecoding.substitute`. `translated` is the translation of the readable fields, and
-    `remains` says which fields are lost. With `Hides.OBJECTS`, Berth acts as if it could not list the object's kind.
+    This implements `KindDecoding.substitute`. `translated` is the translation of the readable fields, and `remains`
+    says which fields are lost. With `NoSubstitute.OBJECTS`, Berth acts as if it could not list the object's kind.
 
     What the object holds must not be given to another Pod. A substitute is built from the fields that are readable. If
     a lost field says how much the object holds, the substitute holds all that it could. For example, a bound Pod whose
@@ -136,11 +136,11 @@ def substitute_for(remains: Remains, translated: Seen) -> Seen | Hides:
         return _substitute_for_pod(translated, remains) if translated.uses_capacity else None
     if isinstance(resource, ResourceClaim):
         if remains.lacks(*_DEVICE_IDS):
-            return Hides.OBJECTS
+            return NoSubstitute.OBJECTS
         has_whole_allocation = not remains.lacks_part_of("status.allocation.devices")
         return unreadable_claim(resource, knows_shares=has_whole_allocation)
     if isinstance(resource, _RESTRICTIONS):
-        return Hides.OBJECTS if remains.lacks_part_of("spec", "status") else translated
+        return NoSubstitute.OBJECTS if remains.lacks_part_of("spec", "status") else translated
     return None
 
 

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from berth_server.framework.contracts import PluginError
+from berth_server.framework.extension_points import PluginError
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.volumes.choices import VolumeChoice
 from berth_server.objects.assumptions import Assumptions

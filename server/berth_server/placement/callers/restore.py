@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from berth_server.api.errors import PlacementError
-from berth_server.framework.contracts import PluginError
+from berth_server.framework.extension_points import PluginError
 from berth_server.kinds.pod.devices.reserved import devices_in, reserve_preferring
 from berth_server.objects.clock import SECOND
 from berth_server.objects.frozen import Frozen

@@ -9,8 +9,8 @@ from typing import Final
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.requests import ExistingItem, ReadOptions, WaitRequest, WaitScope
-from berth_server.framework.contracts import PluginError
 from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Member
+from berth_server.framework.extension_points import PluginError
 from berth_server.groups.algorithm.bounds import may_fit_empty_candidates
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree, root_of
 from berth_server.groups.model.faults import fault_of

@@ -21,7 +21,7 @@ import numpy as np
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.config.file import ReservationsConfig
-from berth_server.framework.contracts import FEASIBLE, PluginError
+from berth_server.framework.extension_points import FEASIBLE, PluginError
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item

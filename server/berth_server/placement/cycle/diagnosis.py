@@ -18,8 +18,8 @@ import numpy as np
 
 from berth.amounts import needed, shortage
 from berth_server.api.results import Diagnosis, ReasonCount
-from berth_server.framework.contracts import FEASIBLE, NO_ROW, Codes, Lack, Nearest
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.extension_points import FEASIBLE, NO_ROW, Codes, Lack, NearestRejectedRow
 from berth_server.framework.kind import Kind
 from berth_server.kinds.pod.preemption import preemption_caveats
 from berth_server.objects.candidate import Candidate
@@ -194,7 +194,7 @@ def _heartbeat_text(candidate: Candidate, now: int) -> str:
     return f"oldest {age_seconds} s"
 
 
-def _shortages_text(kind: Kind, view: View, nearest: Nearest) -> str:
+def _shortages_text(kind: Kind, view: View, nearest: NearestRejectedRow) -> str:
     """Say for each lacking resource how much the item needs, and how much is free on the nearest row."""
     clauses = []
     for lack in nearest.lacks:

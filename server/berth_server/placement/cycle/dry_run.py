@@ -9,9 +9,9 @@ from typing import Final
 
 from berth_server.api import results
 from berth_server.api.verdict import Verdict
-from berth_server.framework.contracts import NO_ROW
 from berth_server.framework.cycle import Cycle
-from berth_server.framework.eligibility import Settled
+from berth_server.framework.eligibility import LastingIneligibility
+from berth_server.framework.extension_points import NO_ROW
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.diagnosis import EMPTY_DIAGNOSIS
@@ -53,7 +53,7 @@ def dry_run(
     return build_plan_result(reader, cycle, diagnosis, outcome, verdict, best)
 
 
-def _ineligibility(reader: Reader, evaluation: Evaluation) -> Settled | None:
+def _ineligibility(reader: Reader, evaluation: Evaluation) -> LastingIneligibility | None:
     """Return why the item needs no candidate, cannot get one, or is in its retry delay. Its group is no obstacle."""
     eligibility = evaluation.kind.eligibility
     if settled := eligibility.settled(evaluation.item):

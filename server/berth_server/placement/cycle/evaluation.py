@@ -16,13 +16,19 @@ import numpy as np
 
 from berth_server.api.results import Diagnosis
 from berth_server.api.verdict import FITS, InvalidField, Verdict, VerdictCode
-from berth_server.framework.choice import choose_final_row
-from berth_server.framework.contracts import FEASIBLE, Codes
 from berth_server.framework.cycle import Cycle, Ranked
-from berth_server.framework.eligibility import AlreadyAssigned, Ineligible, IneligibleReason, Invalid, Settled
+from berth_server.framework.eligibility import (
+    AlreadyAssigned,
+    Ineligible,
+    IneligibleReason,
+    Invalid,
+    LastingIneligibility,
+)
 from berth_server.framework.engine import Choice, Engine
+from berth_server.framework.extension_points import FEASIBLE, Codes
 from berth_server.framework.kind import Kind
 from berth_server.framework.recheck import not_judged_reason
+from berth_server.framework.score_overrides import choose_final_row
 from berth_server.framework.steering import ranking
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
@@ -188,7 +194,7 @@ def unschedulable(kind: Kind, diagnosis: Diagnosis) -> Verdict:
     return Verdict(VerdictCode.UNSCHEDULABLE, reason, diagnosis.message)
 
 
-def verdict_of_settled(item: Item, why: Settled) -> Verdict:
+def verdict_of_settled(item: Item, why: LastingIneligibility) -> Verdict:
     """Return the verdict on an item that no candidate could change: it is assigned, ineligible or invalid."""
     message = not_eligible(item, why).message
     match why:

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from berth_server.framework.contracts import FEASIBLE, PluginError
 from berth_server.framework.cycle import ALL, Cycle
 from berth_server.framework.cycle_state import guarded
+from berth_server.framework.extension_points import FEASIBLE, PluginError
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import SLOTS, Item
 from berth_server.placement.context.reader import Reader

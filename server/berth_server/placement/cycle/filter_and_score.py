@@ -11,7 +11,7 @@ import numpy as np
 from berth_server.api import paging, results
 from berth_server.api.requests import ExistingItem, FilterRequest, ItemRef, ScoreRequest
 from berth_server.api.verdict import NO_NAMED_CANDIDATE_FITS, Verdict, VerdictCode
-from berth_server.framework.choice import choose_final_row, why_overridden
+from berth_server.framework.score_overrides import choose_final_row, why_overridden
 from berth_server.objects.candidate import CandidateRef
 from berth_server.placement.cycle.diagnosis import invalid_spec_diagnosis
 from berth_server.placement.cycle.evaluation import Evaluation

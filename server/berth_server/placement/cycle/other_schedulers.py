@@ -19,7 +19,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from berth_server.framework.contracts import FEASIBLE, PluginError
+from berth_server.framework.extension_points import FEASIBLE, PluginError
 from berth_server.framework.recheck import refilter
 from berth_server.groups.model.outcome import Placed
 from berth_server.kinds.pod.eligibility import is_rival

@@ -10,8 +10,8 @@ import numpy as np
 from msgspec.structs import replace
 
 from berth_server.api import results
-from berth_server.framework.contracts import FEASIBLE, Codes, WordedScore
 from berth_server.framework.cycle import Cycle, Ranked
+from berth_server.framework.extension_points import FEASIBLE, Codes, WordedScore
 from berth_server.framework.fast_paths import implements
 from berth_server.framework.steering import steering_of
 from berth_server.objects.candidate import CandidateRef

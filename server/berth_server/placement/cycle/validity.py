@@ -18,9 +18,9 @@ from typing import Final, NamedTuple
 from zlib import crc32
 
 from berth_server.api.errors import PlacementError
-from berth_server.framework.contracts import PluginError
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import Ineligible
+from berth_server.framework.extension_points import PluginError
 from berth_server.framework.recheck import CandidateGone, Rejected, recheck
 from berth_server.kinds.pod.devices.reserved import is_published, is_tainted
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES

@@ -15,8 +15,8 @@ import numpy as np
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.ports.extender import MAX_PRIORITY
-from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE, NO_ROW, CustomPluginError
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.extension_points import FEASIBLE, MAX_NODE_SCORE, NO_ROW, CustomPluginError
 from berth_server.framework.profile import Profile
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item

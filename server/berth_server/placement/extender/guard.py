@@ -20,8 +20,8 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from berth_server.framework.contracts import FEASIBLE, Codes
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.extension_points import FEASIBLE, Codes
 from berth_server.framework.profile import Profile
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item

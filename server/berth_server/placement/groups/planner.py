@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Final
 from berth_server.api.group_results import GroupOutcome, GroupResult, MemberResult, PlanGroupResult
 from berth_server.api.requests import ExistingItem, GroupRef, InlineGroup, PlanGroupRequest
 from berth_server.api.verdict import Verdict, VerdictCode
-from berth_server.framework.contracts import Codes
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import IneligibleReason
+from berth_server.framework.extension_points import Codes
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import IncompleteTree, InvalidTree, ReadyTree

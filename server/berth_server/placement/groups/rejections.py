@@ -10,9 +10,9 @@ from typing import Final
 
 import numpy as np
 
-from berth_server.framework.contracts import Codes, PluginError, Refusal
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import guarded
+from berth_server.framework.extension_points import Codes, PluginError, PreFilterRejection
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.algorithm.filling import Explain
@@ -146,9 +146,9 @@ async def with_blocked_member(reader: Reader, tree: Tree, profile: str, wait: Wa
     return replace(wait, message=message, reasons=tuple(distinct_reasons), shared=False)
 
 
-async def blocking_refusals(reader: Reader, tree: Tree, profile: str, pause: Pause) -> dict[str, Refusal]:
+async def blocking_refusals(reader: Reader, tree: Tree, profile: str, pause: Pause) -> dict[str, PreFilterRejection]:
     """Return why members are refused on every Node, by their UIDs. It is empty if the tree can start without them."""
-    refused: dict[str, Refusal] = {}
+    refused: dict[str, PreFilterRejection] = {}
     for leaf in leaves(tree):
         for item in leaf.pending:
             await pause()
@@ -157,7 +157,7 @@ async def blocking_refusals(reader: Reader, tree: Tree, profile: str, pause: Pau
     return {} if _can_start_without(tree, refused) else refused
 
 
-def find_refusal(reader: Reader, item: Item, profile: str) -> Refusal | None:
+def find_refusal(reader: Reader, item: Item, profile: str) -> PreFilterRejection | None:
     """Return why a filter refuses the item whatever the Node is, or None if no filter does."""
     filters = reader.profile_of(item, profile).refusing
     if not filters:
@@ -165,7 +165,7 @@ def find_refusal(reader: Reader, item: Item, profile: str) -> Refusal | None:
     view = reader.state.view(item)
     for name, plugin in filters.items():
         try:
-            refusal: Refusal | None = guarded(name, plugin.refusal, item, view)
+            refusal: PreFilterRejection | None = guarded(name, plugin.refusal, item, view)
         except PluginError:
             return None  # an evaluation that reaches this member reports the plugin's failure
         if refusal:

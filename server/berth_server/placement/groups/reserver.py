@@ -17,7 +17,7 @@ from berth_server.api.errors import PlacementError
 from berth_server.api.group_results import GroupOutcome, PlanGroupResult
 from berth_server.api.requests import ReserveGroupRequest
 from berth_server.api.verdict import PLACED
-from berth_server.framework.contracts import PluginError
+from berth_server.framework.extension_points import PluginError
 from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.groups.algorithm.recheck import (
     count_still_fitting,

@@ -24,8 +24,8 @@ from typing import Final
 
 import numpy as np
 
-from berth_server.framework.contracts import PluginError
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.extension_points import PluginError
 from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.groups.model.outcome import Placed
 from berth_server.kinds.pod.eligibility import is_rival

@@ -8,7 +8,7 @@ devices or volumes are not released yet.
 from dataclasses import dataclass
 from typing import Final
 
-from berth_server.framework.contracts import PluginError
+from berth_server.framework.extension_points import PluginError
 from berth_server.framework.profile import Profile
 from berth_server.framework.recheck import Rejected, refilter
 from berth_server.groups.model.assembly import ReadyTree

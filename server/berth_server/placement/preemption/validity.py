@@ -18,8 +18,8 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from berth_server.framework.contracts import PluginError
 from berth_server.framework.eligibility import Ineligible
+from berth_server.framework.extension_points import PluginError
 from berth_server.framework.recheck import recheck
 from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.groups.model.assembly import ReadyTree

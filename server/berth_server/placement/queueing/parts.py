@@ -1,6 +1,6 @@
 """Builds the objects that fill the queue and hand out its entries."""
 
-from berth_server.framework.contracts import PluginError
+from berth_server.framework.extension_points import PluginError
 from berth_server.objects.item import Item
 from berth_server.placement.binding.brake import BindBrake
 from berth_server.placement.context.parts import ContextParts

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import PluginError
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.extension_points import PluginError
 from berth_server.groups.algorithm.likeness import classify_by_spec
 from berth_server.groups.algorithm.member_rows import Mask, device_types_of_resources, usable_rows
 from berth_server.groups.algorithm.needs import MAX_CLASSES, Resource, amounts_of

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 from berth_server.api.verdict import VerdictCode
-from berth_server.framework.contracts import PluginError
+from berth_server.framework.extension_points import PluginError
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.parts import Telemetry

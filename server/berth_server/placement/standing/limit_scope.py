@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from berth_server.framework.contracts import PluginError
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.extension_points import PluginError
 from berth_server.groups.algorithm.likeness import classify_by_spec
 from berth_server.groups.algorithm.member_rows import usable_rows
 from berth_server.groups.algorithm.needs import amounts_of

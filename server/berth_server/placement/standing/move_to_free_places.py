@@ -7,7 +7,7 @@ fuller of a and b. That needs no forecast, so there is time for it before a late
 from collections import Counter
 from collections.abc import Container, Hashable, Sequence
 
-from berth_server.framework.contracts import FEASIBLE, PluginError
+from berth_server.framework.extension_points import FEASIBLE, PluginError
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.likeness import MemberLikeness
 from berth_server.groups.algorithm.recheck import place_again

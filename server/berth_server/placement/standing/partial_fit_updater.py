@@ -12,7 +12,7 @@ from functools import cache, partial
 from itertools import chain, compress
 from typing import Final
 
-from berth_server.framework.contracts import PluginError
+from berth_server.framework.extension_points import PluginError
 from berth_server.groups.algorithm.bounds import Supply
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.algorithm.needs import TreeNeed, amounts_of

@@ -18,7 +18,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from berth_server.framework.contracts import PluginError
+from berth_server.framework.extension_points import PluginError
 from berth_server.framework.recheck import recheck
 from berth_server.kinds.pod.eligibility import why_declined
 from berth_server.kinds.pod.writes import shows_rejection

@@ -7,8 +7,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from berth_server.framework.contracts import NO_ROW
 from berth_server.framework.engine import Engine
+from berth_server.framework.extension_points import NO_ROW
 from berth_server.groups.algorithm.batch_placer import BatchPlacer
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluators import count_fitting_members

@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 from berth_server.api.requests import HypotheticalItem
 from berth_server.api.simulation import Completion, Step, StepForecast, StepResult
 from berth_server.api.verdict import Verdict, VerdictCode
-from berth_server.framework.contracts import CustomPluginError
+from berth_server.framework.extension_points import CustomPluginError
 from berth_server.inspection.controllers.chance import Chance
 from berth_server.inspection.controllers.refusals import ALL_AT_ONCE
 from berth_server.inspection.simulate.changes import Editor

@@ -14,8 +14,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth_server.api.simulation import StepResult
-from berth_server.framework.choice import choose_final_row
-from berth_server.framework.contracts import NO_ROW
+from berth_server.framework.extension_points import NO_ROW
+from berth_server.framework.score_overrides import choose_final_row
 from berth_server.framework.steering import ranking
 from berth_server.groups.model.outcome import Placed
 from berth_server.inspection.controllers.chance import Chance
@@ -75,7 +75,7 @@ class RehearsedScheduler:
             return int(feasible_rows[0])
 
         scored_rows = self._rows_to_score(evaluation.item, feasible_rows)
-        scores = ranking(evaluation.cycle, scored_rows).merit()
+        scores = ranking(evaluation.cycle, scored_rows).steered_total()
         tied_rows = scored_rows[scores == scores.max()]
         best_row = self._chance.one_of(tied_rows.tolist())
         return choose_final_row(evaluation.cycle, best_row)  # applies what overrides the scores, such as a nomination

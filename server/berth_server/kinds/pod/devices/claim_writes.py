@@ -23,7 +23,7 @@ from typing import Any, Final
 
 import msgspec
 
-from berth_server.framework.contracts import Await, Fail, PreBindStep, Send
+from berth_server.framework.extension_points import PreBindFailure, PreBindStep, PreBindWait, PreBindWrite
 from berth_server.kinds.pod.devices import extended
 from berth_server.kinds.pod.devices.allocation import as_status, chosen_options
 from berth_server.kinds.pod.devices.claims import Claim, allocation_of
@@ -66,9 +66,9 @@ def next_step(item: Item, node: str, assumed: Assumptions, view: View, wall: int
     claims = pod_claims(item, view)
     row = view.columns.row_of_name.get(node)
     if isinstance(claims, DeviceRefusal):
-        return Fail(claims.message)
+        return PreBindFailure(claims.message)
     if row is None:
-        return Fail(f"Node {node} is gone")
+        return PreBindFailure(f"Node {node} is gone")
 
     pre_bind = _DevicePreBind(item, row, view, wall, timeout)
     claims_by_key = {pod_claim.claim.key: pod_claim for pod_claim in claims}
@@ -81,14 +81,14 @@ def _combine_steps(steps: Sequence[PreBindStep]) -> PreBindStep:
     writes: list[ObjectWrite | StatusPatch] = []
     waits = []
     for step in steps:
-        if isinstance(step, Fail):
+        if isinstance(step, PreBindFailure):
             return step
-        if isinstance(step, Send):
+        if isinstance(step, PreBindWrite):
             writes.extend(step.writes)
-        elif isinstance(step, Await):
+        elif isinstance(step, PreBindWait):
             waits.append(step)
     if writes:
-        return Send(writes)
+        return PreBindWrite(writes)
     return waits[0] if waits else None
 
 
@@ -119,27 +119,27 @@ class _DevicePreBind(Frozen):
         name_in_status = routing_of(self.item).extended_claim
         if not spec_json:
             # This Node needs no claim, so remove the name that an earlier attempt has left in the Pod's status.
-            return Send([StatusPatch({_POD_STATUS_FIELD: None})]) if name_in_status else None
+            return PreBindWrite([StatusPatch({_POD_STATUS_FIELD: None})]) if name_in_status else None
 
         spec = _extended_claim_decoder.decode(spec_json)
         claim = self.view.index(DeviceIndex).claims.get(assumption.claim)
         if claim is None:
-            return Send([create_extended_claim(self.item, assumption.claim, spec.devices)])
+            return PreBindWrite([create_extended_claim(self.item, assumption.claim, spec.devices)])
         if claim.stored.controller != self.item.uid or claim.stored.deleting:
-            return Fail(f"{claim.title} is being deleted or belongs to another Pod")
+            return PreBindFailure(f"{claim.title} is being deleted or belongs to another Pod")
 
         step = self._step_for_claim(assumption, PodClaim(claim))
         if step is not None:
             return step
         if name_in_status != claim.name:
             status = {"resourceClaimName": claim.name, "requestMappings": msgspec.to_builtins(spec.mappings)}
-            return Send([StatusPatch({_POD_STATUS_FIELD: status})])
+            return PreBindWrite([StatusPatch({_POD_STATUS_FIELD: status})])
         return None
 
     def _step_for_claim(self, assumption: Assumption, pod_claim: PodClaim | None) -> PreBindStep:
         """Allocate an existing claim, reserve it for the Pod, and wait for its devices."""
         if pod_claim is None or not pod_claim.claim.is_meant_by(devices_of(assumption).uid):
-            return Fail(f"claim {'/'.join(assumption.claim)} was replaced")
+            return PreBindFailure(f"claim {'/'.join(assumption.claim)} was replaced")
         claim = pod_claim.claim
         consumer = _consumer_of(self.item, pod_claim)
         if claim.allocation is None:
@@ -147,34 +147,34 @@ class _DevicePreBind(Frozen):
 
         usable_nodes = nodes_matching_selector(claim.allocation.node_selector, self.view)
         if not usable_nodes[self.row]:
-            return Fail(f"{claim.title} was allocated for other Nodes in the meantime")
+            return PreBindFailure(f"{claim.title} was allocated for other Nodes in the meantime")
         if failure := failed_device(claim, claim.allocation, self.view.index(DeviceIndex)):
             # After a refusal, the next attempt prefers other devices.
-            return Fail(failure, is_refusal=True, devices=unready_devices(claim))
+            return PreBindFailure(failure, is_refusal=True, devices=unready_devices(claim))
 
         if not pod_claim.is_reserved(self.item):
-            return Send([set_consumers(claim, [*claim.consumers, consumer])])
+            return PreBindWrite([set_consumers(claim, [*claim.consumers, consumer])])
         return self._await_binding_conditions(claim, claim.allocation)
 
-    def _allocate(self, claim: Claim, assumption: Assumption, consumer: Consumer) -> Send | Fail:
+    def _allocate(self, claim: Claim, assumption: Assumption, consumer: Consumer) -> PreBindWrite | PreBindFailure:
         """Return the writes that store the assumed allocation, after checking that its devices are still free."""
         index = self.view.index(DeviceIndex)
         # The view shows one assumption for each claim, and only the devices of that one are kept from other claims.
         other_assumptions = dict(self.view.assumed(DYNAMIC_RESOURCES))
         shown_assumption = other_assumptions.pop(claim.key, None)
         if shown_assumption is not None and shown_assumption != assumption:
-            return Fail(f"{claim.title} is being allocated for another Pod")
+            return PreBindFailure(f"{claim.title} is being allocated for another Pod")
 
         # Switch the shared table of devices in use to these assumptions. The claim's own is left out, or the
         # check would find the chosen devices taken.
         index.usage.switch_to(other_assumptions, released=frozenset())
         allocation = allocation_of(devices_of(assumption).allocation)
         if loss := self._describe_lost_device(claim, allocation, index.usage.uses):
-            return Fail(f"{loss}, so it cannot be allocated to {claim.title}")
+            return PreBindFailure(f"{loss}, so it cannot be allocated to {claim.title}")
 
         timestamp = format_time(datetime.fromtimestamp(self.wall // SECOND, UTC))
         status = as_status(claim, allocation, index.classes, timestamp)
-        return Send(store_allocation(claim, status, consumer))
+        return PreBindWrite(store_allocation(claim, status, consumer))
 
     def _describe_lost_device(self, claim: Claim, allocation: Allocation, uses_of_others: Uses) -> str:
         """Describe a chosen device that the claim can no longer get, or return "".
@@ -198,15 +198,15 @@ class _DevicePreBind(Frozen):
                 return f"device {'/'.join(result.device_id)} is now {obstacle}"
         return ""
 
-    def _await_binding_conditions(self, claim: Claim, allocation: Allocation) -> Await | Fail | None:
+    def _await_binding_conditions(self, claim: Claim, allocation: Allocation) -> PreBindWait | PreBindFailure | None:
         condition = awaited_condition(claim)
         if not condition:
             return None
         allocated_at = micros(allocation.allocation_timestamp) or self.wall
         if self.wall - allocated_at > self.timeout * SECOND:
             message = f"device binding timeout: waited {self.timeout:.0f} s for {condition}"
-            return Fail(message, is_refusal=True, devices=unready_devices(claim))
-        return Await(condition, uids=[claim.uid], devices=unready_devices(claim), timeout=self.timeout)
+            return PreBindFailure(message, is_refusal=True, devices=unready_devices(claim))
+        return PreBindWait(condition, uids=[claim.uid], devices=unready_devices(claim), timeout=self.timeout)
 
 
 def _consumer_of(item: Item, pod_claim: PodClaim) -> Consumer:

@@ -22,7 +22,7 @@ from dataclasses import dataclass, field, replace
 import numpy as np
 from msgspec import structs
 
-from berth_server.framework.contracts import Codes
+from berth_server.framework.extension_points import Codes
 from berth_server.kinds.pod.devices import extended
 from berth_server.kinds.pod.devices.allocation import allocation_for, chosen_options
 from berth_server.kinds.pod.devices.allocator import DeviceSearch

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from berth_server.framework.contracts import NO_ROW, Nearest
+from berth_server.framework.extension_points import NO_ROW, NearestRejectedRow
 from berth_server.kinds.pod.devices.allocator import DeviceSearch
 from berth_server.kinds.pod.devices.claims import MAX_DEVICES, Claim, Option
 from berth_server.kinds.pod.devices.conditions import failed_device
@@ -84,7 +84,7 @@ def detail(demand: Demand, row: int, code: int) -> str:
     return demand.solve(row).message or "the search used up its steps on other Nodes"
 
 
-def nearest(demand: Demand, rows: Rows, code: int) -> Nearest:
+def nearest(demand: Demand, rows: Rows, code: int) -> NearestRejectedRow:
     """Return the Node among `rows` that lacks the fewest devices.
 
     For another reason than INSUFFICIENT, the first row serves as an example, or no row if the reason is not about a
@@ -93,12 +93,12 @@ def nearest(demand: Demand, rows: Rows, code: int) -> Nearest:
     first_row = int(rows[0])
     refusal = _refusal_on_all_nodes(demand, code)
     if refusal is not None:
-        return Nearest(NO_ROW, refusal.message, missing_kind=refusal.missing_kind, error=refusal.error)
+        return NearestRejectedRow(NO_ROW, refusal.message, missing_kind=refusal.missing_kind, error=refusal.error)
     if code == DeviceReason.SELECTOR_LIMIT:
-        return Nearest(NO_ROW, detail(demand, first_row, code))
+        return NearestRejectedRow(NO_ROW, detail(demand, first_row, code))
 
     row = _row_with_least_shortfall(demand, rows) if code == DeviceReason.INSUFFICIENT else first_row
-    return Nearest(row, detail(demand, row, code))
+    return NearestRejectedRow(row, detail(demand, row, code))
 
 
 def _refusal_on_all_nodes(demand: Demand, code: int) -> DeviceRefusal | None:

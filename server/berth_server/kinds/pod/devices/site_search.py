@@ -13,7 +13,7 @@ from typing import Final
 
 import numpy as np
 
-from berth_server.framework.contracts import Codes
+from berth_server.framework.extension_points import Codes
 from berth_server.kinds.pod.devices.allocator import AllocationError, DeviceSearch, SearchLimitError, UnusablePoolError
 from berth_server.kinds.pod.devices.claims import Claim, Option
 from berth_server.kinds.pod.devices.index import DeviceIndex

@@ -12,7 +12,7 @@ from msgspec import Meta
 
 from berth.durations import parse_duration
 from berth.manifests.schema import SchemaError, Text, convert
-from berth_server.framework.contracts import ArgumentError
+from berth_server.framework.extension_points import ArgumentError
 from berth_server.objects.frozen import Frozen
 from berth_server.state.pool import Int64s
 

@@ -10,7 +10,7 @@ a candidate is a Node, and a target is a placed Pod.
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Final
 
-from berth_server.framework.contracts import Nearest
+from berth_server.framework.extension_points import NearestRejectedRow
 from berth_server.objects.changes import ChangeKind
 from berth_server.queue.events import ADDED, QueueingHint, Scope
 from berth_server.state.view import Rows, View
@@ -68,7 +68,7 @@ class Flat:
         """Return the messages in one line."""
         return ", ".join(self.words(prepared, view, row, code))
 
-    def nearest(self, prepared: Any, view: View, rows: Rows, code: int) -> Nearest | None:
+    def nearest(self, prepared: Any, view: View, rows: Rows, code: int) -> NearestRejectedRow | None:
         """Return the first Node as an example, so that the user sees the message."""
         row = int(rows[0])
-        return Nearest(row, self.detail(prepared, view, row, code))
+        return NearestRejectedRow(row, self.detail(prepared, view, row, code))

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from berth_server.framework.contracts import NO_ROW, Nearest
+from berth_server.framework.extension_points import NO_ROW, NearestRejectedRow
 from berth_server.kinds.pod.model.affinity import Term
 from berth_server.kinds.pod.model.node_selectors import Mask, NodeOperator, NodeRequirement, NodeTerm, term_rows
 from berth_server.kinds.pod.model.spec import HostPort, PodNeeds
@@ -22,7 +22,7 @@ _MAX_NOTE_LENGTH: Final = 400
 _SIGNS: Final = {NodeOperator.IN: "=", NodeOperator.NOT_IN: "!=", NodeOperator.GT: ">", NodeOperator.LT: "<"}
 
 
-def describe_culprit(needs: PodNeeds, view: View, rows: Rows, reason: str) -> Nearest | None:
+def describe_culprit(needs: PodNeeds, view: View, rows: Rows, reason: str) -> NearestRejectedRow | None:
     """Name the Pod's constraint for which `rows` are rejected, or return None to leave that to the filter."""
     if reason == "NodeAffinity":
         row, note = _missing_labels(needs, view, rows)
@@ -33,8 +33,8 @@ def describe_culprit(needs: PodNeeds, view: View, rows: Rows, reason: str) -> Ne
     if not note:
         return None
     if len(note) > _MAX_NOTE_LENGTH:
-        return Nearest(row, f"{note[:_MAX_NOTE_LENGTH]}...")
-    return Nearest(row, note)
+        return NearestRejectedRow(row, f"{note[:_MAX_NOTE_LENGTH]}...")
+    return NearestRejectedRow(row, note)
 
 
 def _describe_constraint(needs: PodNeeds, view: View, row: int, reason: str) -> str:

@@ -10,7 +10,7 @@ from typing import ClassVar, Final, NamedTuple
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, WordedScore
+from berth_server.framework.extension_points import MAX_NODE_SCORE, WordedScore
 from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.candidate import Candidate
@@ -42,7 +42,7 @@ class ImageLocality(IncrementalScore, WordedScore):
         return view.pool.image_facet("scores", wanted, lambda: _score_nodes(view.pool, wanted))
 
     def is_default_for(self, _item: Item) -> bool:
-        """No Pod can ask for this score. Implements `DefaultWish`."""
+        """No Pod can ask for this score. Implements `DefaultPreference`."""
         return True
 
     @override

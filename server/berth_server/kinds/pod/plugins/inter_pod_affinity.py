@@ -27,8 +27,8 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import FEASIBLE, MAX_NODE_SCORE, Codes, Score, WordedScore
-from berth_server.framework.fast_paths import Alike, Excluding, Repeatable
+from berth_server.framework.extension_points import FEASIBLE, MAX_NODE_SCORE, Codes, ScorePlugin, WordedScore
+from berth_server.framework.fast_paths import CountsExclusions, PredictsCopies, SignPlugin
 from berth_server.kinds.pod.kept_places import kept_domains
 from berth_server.kinds.pod.model.affinity import Affinities, PlacedTerm, Term, TermRole
 from berth_server.kinds.pod.model.spec import needs_of
@@ -64,7 +64,7 @@ class _Prepared(Frozen):
     """int64[N]: the sum of the weights of the matching terms, both the Pod's own and those of existing Pods."""
 
 
-class InterPodAffinity(Flat, Excluding, Repeatable, Alike, Score, WordedScore):
+class InterPodAffinity(Flat, CountsExclusions, PredictsCopies, SignPlugin, ScorePlugin, WordedScore):
     """Filter: the Pod's required terms and existing Pods' anti-affinity. Score: the weights of preferred terms.
 
     `prepare` does all the work, for all rows, and `filter` and `score` only read its arrays. The methods `class_key`,

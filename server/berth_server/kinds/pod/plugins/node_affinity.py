@@ -6,13 +6,13 @@ from typing import Any, ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import (
+from berth_server.framework.extension_points import (
     MAX_NODE_SCORE,
     ArgumentError,
     Codes,
     Configurable,
-    Filter,
-    Refusal,
+    FilterPlugin,
+    PreFilterRejection,
     WordedScore,
 )
 from berth_server.framework.fast_paths import IncrementalScore
@@ -56,7 +56,7 @@ class _Prepared(Frozen):
     weights: Int64s
 
 
-class NodeAffinity(Flat, Configurable, Filter, IncrementalScore, WordedScore):
+class NodeAffinity(Flat, Configurable, FilterPlugin, IncrementalScore, WordedScore):
     """Filter: nodeSelector and required node affinity. Score: the sum of the weights of the preferred terms."""
 
     NAME: ClassVar[str] = "NodeAffinity"
@@ -120,8 +120,8 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore, WordedScore):
             codes[~any_term(view, self._added_required)] = _ADDED_AFFINITY
         return codes
 
-    def refusal(self, item: Item, view: View) -> Refusal | None:
-        """Refuse a Pod that is tied by name to Nodes which do not exist. Implements `RefusingFilter`.
+    def refusal(self, item: Item, view: View) -> PreFilterRejection | None:
+        """Refuse a Pod that is tied by name to Nodes which do not exist. Implements `PreFilterCheck`.
 
         Any other selector may match a Node of a group that an autoscaler has scaled to zero.
         """
@@ -131,7 +131,7 @@ class NodeAffinity(Flat, Configurable, Filter, IncrementalScore, WordedScore):
         is_tied_by_name = HOSTNAME in dict(needs.selector) or names_its_nodes(needs.nodes, HOSTNAME)
         if not is_tied_by_name or nodes_selected_by(view, needs).any():
             return None
-        return Refusal("NodeAffinity", "no Node has the name and the labels that it selects")
+        return PreFilterRejection("NodeAffinity", "no Node has the name and the labels that it selects")
 
     @override
     def class_key(self, item: Item) -> Hashable:

@@ -6,7 +6,7 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Filter
+from berth_server.framework.extension_points import Codes, FilterPlugin
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.base import NODE_CHANGED, Flat
@@ -24,7 +24,7 @@ class _Prepared(Frozen):
     codes: Codes
 
 
-class NodeDeclaredFeatures(Flat, Filter):
+class NodeDeclaredFeatures(Flat, FilterPlugin):
     """Filter: `status.declaredFeatures` of the Node must list every feature that the Pod needs."""
 
     NAME: ClassVar[str] = "NodeDeclaredFeatures"

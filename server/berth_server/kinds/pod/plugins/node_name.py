@@ -6,14 +6,14 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Filter
+from berth_server.framework.extension_points import Codes, FilterPlugin
 from berth_server.kinds.pod.plugins.base import Flat
 from berth_server.objects.item import Item
 from berth_server.queue.events import ADDED, QueueingHints
 from berth_server.state.view import Rows, View
 
 
-class NodeName(Flat, Filter):
+class NodeName(Flat, FilterPlugin):
     """Filter: the Node that `spec.nodeName` names."""
 
     NAME: ClassVar[str] = "NodeName"

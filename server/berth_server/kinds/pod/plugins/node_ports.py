@@ -6,8 +6,8 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Filter
-from berth_server.framework.fast_paths import Excluding
+from berth_server.framework.extension_points import Codes, FilterPlugin
+from berth_server.framework.fast_paths import CountsExclusions
 from berth_server.kinds.pod.model.spec import HostPort, needs_of
 from berth_server.kinds.pod.plugins.base import POD_REMOVED, Flat
 from berth_server.kinds.pod.plugins.nodes import Mask, nodes_with_conflict
@@ -16,7 +16,7 @@ from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View
 
 
-class NodePorts(Flat, Filter, Excluding):
+class NodePorts(Flat, FilterPlugin, CountsExclusions):
     """Filter: Nodes on which the Pod's host ports are free."""
 
     NAME: ClassVar[str] = "NodePorts"

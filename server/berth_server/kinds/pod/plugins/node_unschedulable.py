@@ -6,7 +6,7 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Filter
+from berth_server.framework.extension_points import Codes, FilterPlugin
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import UNSCHEDULABLE, tolerated
@@ -21,7 +21,7 @@ _INVALID = 1
 _UNSCHEDULABLE = 2
 
 
-class NodeUnschedulable(Flat, Filter):
+class NodeUnschedulable(Flat, FilterPlugin):
     """Filter: rejects Nodes that are cordoned or malformed."""
 
     NAME: ClassVar[str] = "NodeUnschedulable"

@@ -20,7 +20,14 @@ from typing import ClassVar, Final, Literal, NamedTuple
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Configurable, Filter, Nearest, Refusal, WarmsUp
+from berth_server.framework.extension_points import (
+    Codes,
+    Configurable,
+    FilterPlugin,
+    NearestRejectedRow,
+    PreFilterRejection,
+    WarmsUp,
+)
 from berth_server.kinds.pod.model.disks import BETA_REGION, BETA_ZONE, REGION, ZONE, InlineDisk
 from berth_server.kinds.pod.model.node_selectors import names_its_nodes
 from berth_server.kinds.pod.model.pod import routing_of
@@ -98,7 +105,7 @@ class _Filtered(Frozen):
         return ""
 
 
-class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
+class NodeVolumes(Flat, Configurable, WarmsUp, FilterPlugin):
     """Filter: Nodes on which all volumes of the Pod can be attached."""
 
     NAME: ClassVar[str] = "NodeVolumes"
@@ -159,19 +166,21 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
     def _is_enabled(self, reason: str) -> bool:
         return _CHECK_OF[reason] not in self.disabled_checks
 
-    def refusal(self, item: Item, view: View) -> Refusal | None:
-        """Return why no Node could mount one of the Pod's claims. Implements `RefusingFilter`."""
+    def refusal(self, item: Item, view: View) -> PreFilterRejection | None:
+        """Return why no Node could mount one of the Pod's claims. Implements `PreFilterCheck`."""
         if not needs_of(item).claims:
             return None
         if refused := refusal(item, view):
-            return Refusal(refused.reason, refused.message)
+            return PreFilterRejection(refused.reason, refused.message)
 
         if self._is_enabled("ClaimInUse") and _is_claim_in_use_everywhere(item, view):
-            return Refusal("ClaimInUse", _MESSAGES["ClaimInUse"])
+            return PreFilterRejection("ClaimInUse", _MESSAGES["ClaimInUse"])
         if self._is_enabled("VolumeNodeAffinity"):
             stranded = find_stranded_claim(item, view)
             if stranded:
-                return Refusal("VolumeNodeAffinity", f"the Node that has the volume of claim {stranded.name} is gone")
+                return PreFilterRejection(
+                    "VolumeNodeAffinity", f"the Node that has the volume of claim {stranded.name} is gone"
+                )
         return None
 
     @override
@@ -204,11 +213,11 @@ class NodeVolumes(Flat, Configurable, WarmsUp, Filter):
         return f"{message}: {cause}" if cause else message
 
     @override
-    def nearest(self, prepared: _Filtered, view: View, rows: Rows, code: int) -> Nearest | None:
+    def nearest(self, prepared: _Filtered, view: View, rows: Rows, code: int) -> NearestRejectedRow | None:
         """Return the first Node as an example."""
         row = int(rows[0])
         missing_kind = "" if prepared.refusal is None else prepared.refusal.missing_kind
-        return Nearest(row, self.detail(prepared, view, row, code), missing_kind=missing_kind)
+        return NearestRejectedRow(row, self.detail(prepared, view, row, code), missing_kind=missing_kind)
 
 
 def _check_bound_volumes(item: Item, view: View) -> Iterator[_FailedCheck]:

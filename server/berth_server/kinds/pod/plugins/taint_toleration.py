@@ -6,7 +6,7 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, Codes, Filter, WordedScore
+from berth_server.framework.extension_points import MAX_NODE_SCORE, Codes, FilterPlugin, WordedScore
 from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.kinds.pod.model.neighbours import is_being_set_up
 from berth_server.kinds.pod.model.pod import tolerations_of
@@ -38,7 +38,7 @@ class _Prepared(Frozen):
     """int64[N]: the number of untolerated PreferNoSchedule taints."""
 
 
-class TaintToleration(Flat, Filter, IncrementalScore, WordedScore):
+class TaintToleration(Flat, FilterPlugin, IncrementalScore, WordedScore):
     """Filter: the Pod must tolerate the Node's taints. Score: fewer untolerated PreferNoSchedule taints are better."""
 
     NAME: ClassVar[str] = "TaintToleration"

@@ -11,7 +11,14 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Nearest, PreBindStep, Reserve, Score, WordedScore
+from berth_server.framework.extension_points import (
+    Codes,
+    NearestRejectedRow,
+    PreBindStep,
+    ReservePlugin,
+    ScorePlugin,
+    WordedScore,
+)
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING, needs_of
 from berth_server.kinds.pod.plugins.arguments import ShapePoint, parse_argument, score_table
 from berth_server.kinds.pod.plugins.base import STORAGE_CHANGED, Flat
@@ -27,7 +34,7 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 
-class VolumeBinding(Flat, Reserve, Score, WordedScore):
+class VolumeBinding(Flat, ReservePlugin, ScorePlugin, WordedScore):
     """Filter: Nodes on which each waiting claim can get a volume.
 
     Score: by default, more storage to spare is better.
@@ -79,17 +86,17 @@ class VolumeBinding(Flat, Reserve, Score, WordedScore):
         return f"{self.MESSAGES[code - 1]}: {prepared.explain(row)}"  # the codes count from 1
 
     @override
-    def nearest(self, prepared: VolumePlan, view: View, rows: Rows, code: int) -> Nearest | None:
+    def nearest(self, prepared: VolumePlan, view: View, rows: Rows, code: int) -> NearestRejectedRow | None:
         """Return the Node with the most available storage."""
         row = prepared.nearest(rows)
-        return Nearest(row, prepared.explain(row))
+        return NearestRejectedRow(row, prepared.explain(row))
 
     @override
     def score(self, prepared: VolumePlan, view: View, rows: Rows) -> Int64s:
         return prepared.scores(rows, self._score_by_utilization)
 
     def is_default_for(self, _item: Item) -> bool:
-        """No Pod can ask for this score. Implements `DefaultWish`."""
+        """No Pod can ask for this score. Implements `DefaultPreference`."""
         return True
 
     @override

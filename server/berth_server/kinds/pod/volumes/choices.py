@@ -9,7 +9,7 @@ scheduler takes, is never overwritten, and a write that another component undoes
 
 from typing import Any, Final
 
-from berth_server.framework.contracts import Await, Fail, PreBindStep, Send
+from berth_server.framework.extension_points import PreBindFailure, PreBindStep, PreBindWait, PreBindWrite
 from berth_server.kinds.pod.model.spec import ClaimUse
 from berth_server.kinds.pod.volumes.facts import CLAIM, SELECTED_NODE, VOLUME, ClaimFacts, VolumeFacts, volume_of
 from berth_server.objects.assumptions import Assumptions
@@ -44,18 +44,18 @@ def next_step(assumed: Assumptions, view: View) -> PreBindStep:
     """
     steps = [_next_step_for_claim(ClaimUse(*assumption.claim), assumption.value, view) for assumption in assumed]
 
-    failures = [step for step in steps if isinstance(step, Fail)]
+    failures = [step for step in steps if isinstance(step, PreBindFailure)]
     if failures:
         return failures[0]
 
-    sends = [step for step in steps if isinstance(step, Send)]
+    sends = [step for step in steps if isinstance(step, PreBindWrite)]
     if sends:
         writes = [write for send in sends for write in send.writes]
         volume_writes = [write for write in writes if isinstance(write, PatchObject) and write.kind == VOLUME]
         claim_writes = [write for write in writes if write not in volume_writes]
-        return Send(volume_writes + claim_writes, sends[0].then_awaits)
+        return PreBindWrite(volume_writes + claim_writes, sends[0].then_awaits)
 
-    waits = [step for step in steps if isinstance(step, Await)]
+    waits = [step for step in steps if isinstance(step, PreBindWait)]
     return waits[0] if waits else None
 
 
@@ -63,7 +63,7 @@ def _next_step_for_claim(use: ClaimUse, choice: Any, view: View) -> PreBindStep:
     """Return the next step for one claim, or None if it is bound. `choice` is a VolumeChoice."""
     claim = view.related_object(CLAIM, use.namespace, use.name)
     if claim is None or claim.uid != choice.claim_uid or claim.value.is_deleting:
-        return Fail(f"{_claim_title(use)} was deleted")
+        return PreBindFailure(f"{_claim_title(use)} was deleted")
 
     if claim.value.volume:
         return _await_completed_binding(use, claim, choice, view)
@@ -72,7 +72,9 @@ def _next_step_for_claim(use: ClaimUse, choice: Any, view: View) -> PreBindStep:
     return _provision_new_volume(use, claim, choice)
 
 
-def _await_completed_binding(use: ClaimUse, claim: Related, choice: VolumeChoice, view: View) -> Await | Fail | None:
+def _await_completed_binding(
+    use: ClaimUse, claim: Related, choice: VolumeChoice, view: View
+) -> PreBindWait | PreBindFailure | None:
     """Return the next step for a claim that names a volume already, or None if the two are bound.
 
     This may be another volume than the chosen one. The check before the bind finds out whether the Node can reach it.
@@ -82,26 +84,28 @@ def _await_completed_binding(use: ClaimUse, claim: Related, choice: VolumeChoice
     if facts.is_completed and volume_exists:
         return None
     if choice.volume == facts.volume and not volume_exists:
-        return Fail(f"{VOLUME} {choice.volume} was deleted")
-    return Await(f"{_claim_title(use)} to be bound to {VOLUME} {facts.volume}", uids=[claim.uid])
+        return PreBindFailure(f"{VOLUME} {choice.volume} was deleted")
+    return PreBindWait(f"{_claim_title(use)} to be bound to {VOLUME} {facts.volume}", uids=[claim.uid])
 
 
-def _bind_existing_volume(use: ClaimUse, claim: Related, choice: VolumeChoice, view: View) -> Send | Await | Fail:
+def _bind_existing_volume(
+    use: ClaimUse, claim: Related, choice: VolumeChoice, view: View
+) -> PreBindWrite | PreBindWait | PreBindFailure:
     """Return the next step in binding the chosen volume to the claim."""
     volume = view.related_object(VOLUME, namespace="", name=choice.volume)
     volume_title = f"{VOLUME} {choice.volume}"
     if volume is None:
-        return Fail(f"{volume_title} was deleted")
+        return PreBindFailure(f"{volume_title} was deleted")
 
     facts: VolumeFacts = volume.value
     awaited = f"{_claim_title(use)} to be bound to {volume_title}"
     is_claim_ref_written = facts.claim == use and facts.claim_uid == claim.uid
     if is_claim_ref_written:
-        return Await(awaited, uids=[claim.uid, volume.uid])
+        return PreBindWait(awaited, uids=[claim.uid, volume.uid])
     if volume.version != choice.version:
         what = "was changed" if facts.claim in (None, use) else "was given to another claim"
-        return Fail(f"{volume_title} {what} after it was chosen for {_claim_title(use)}")
-    return Send([_write_claim_ref(volume, use, claim)], then_awaits=awaited)
+        return PreBindFailure(f"{volume_title} {what} after it was chosen for {_claim_title(use)}")
+    return PreBindWrite([_write_claim_ref(volume, use, claim)], then_awaits=awaited)
 
 
 def _write_claim_ref(volume: Related, use: ClaimUse, claim: Related) -> PatchObject:
@@ -120,21 +124,27 @@ def _write_claim_ref(volume: Related, use: ClaimUse, claim: Related) -> PatchObj
     return PatchObject(VOLUME, namespace="", name=volume.name, uid=volume.uid, version=volume.version, body=body)
 
 
-def _provision_new_volume(use: ClaimUse, claim: Related, choice: VolumeChoice) -> Send | Await | Fail:
+def _provision_new_volume(
+    use: ClaimUse, claim: Related, choice: VolumeChoice
+) -> PreBindWrite | PreBindWait | PreBindFailure:
     """Return the next step in having a volume provisioned for the claim."""
     title = _claim_title(use)
     awaited = f"{title} to be provisioned"
     selected_node = claim.value.selected_node
     if selected_node == choice.node:
-        return Await(awaited, uids=[claim.uid])
+        return PreBindWait(awaited, uids=[claim.uid])
     if selected_node is not None:
-        return Fail(f"{title} is being provisioned for another Node")
+        return PreBindFailure(f"{title} is being provisioned for another Node")
     if claim.version != choice.version:
         # A provisioner that cannot serve a Node removes the annotation. After a refusal, the Pod prefers other Nodes.
-        return Fail(f"{title} was changed, or its provisioner has refused Node {choice.node}", is_refusal=True)
+        return PreBindFailure(
+            f"{title} was changed, or its provisioner has refused Node {choice.node}", is_refusal=True
+        )
 
     body = {"metadata": {"annotations": {SELECTED_NODE: choice.node}}}
-    return Send([PatchObject(CLAIM, claim.namespace, claim.name, claim.uid, claim.version, body)], then_awaits=awaited)
+    return PreBindWrite(
+        [PatchObject(CLAIM, claim.namespace, claim.name, claim.uid, claim.version, body)], then_awaits=awaited
+    )
 
 
 def _claim_title(use: ClaimUse) -> str:

@@ -27,7 +27,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from berth.amounts import rounded
-from berth_server.framework.contracts import FEASIBLE
+from berth_server.framework.extension_points import FEASIBLE
 from berth_server.kinds.pod.kept_places import Assumed, with_kept_claims
 from berth_server.kinds.pod.model.node_selectors import Mask
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING

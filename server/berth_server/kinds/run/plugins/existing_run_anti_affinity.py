@@ -10,8 +10,8 @@ from typing import Any, ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import Codes, Nearest
-from berth_server.framework.fast_paths import Alike
+from berth_server.framework.extension_points import Codes, NearestRejectedRow
+from berth_server.framework.fast_paths import SignPlugin
 from berth_server.kinds.run.spec import SESSION, parsed
 from berth_server.objects.changes import ChangeKind
 from berth_server.objects.item import Item
@@ -20,7 +20,7 @@ from berth_server.queue.events import ADDED, QueueingHint, QueueingHints, Scope
 from berth_server.state.view import Rows, View
 
 
-class ExistingRunAntiAffinity(Alike):
+class ExistingRunAntiAffinity(SignPlugin):
     """Filter: rejects Pods with a Run, or kept for a Run, whose anti-affinity selects this Run."""
 
     NAME: ClassVar[str] = "ExistingRunAntiAffinity"
@@ -81,6 +81,6 @@ class ExistingRunAntiAffinity(Alike):
         return "a Run on this Pod has anti-affinity to this Run"
 
     @override
-    def nearest(self, prepared: Rows, view: View, rows: Rows, code: int) -> Nearest | None:
+    def nearest(self, prepared: Rows, view: View, rows: Rows, code: int) -> NearestRejectedRow | None:
         """Return None: no Pod is closer to fitting than another."""
         return None

@@ -4,7 +4,7 @@ from typing import Final
 
 import numpy as np
 
-from berth_server.framework.contracts import MAX_NODE_SCORE
+from berth_server.framework.extension_points import MAX_NODE_SCORE
 from berth_server.kinds.run.plugins.loads import Loads
 from berth_server.objects.frozen import Frozen
 from berth_server.state.pool import Int64s

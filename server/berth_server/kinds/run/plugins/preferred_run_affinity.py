@@ -10,14 +10,14 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.contracts import MAX_NODE_SCORE, Score, WordedScore
+from berth_server.framework.extension_points import MAX_NODE_SCORE, ScorePlugin, WordedScore
 from berth_server.kinds.run.spec import parsed
 from berth_server.objects.item import Item
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 
-class PreferredRunAffinity(Score, WordedScore):
+class PreferredRunAffinity(ScorePlugin, WordedScore):
     """Score: the sum of the weights of the satisfied terms, relative to the largest sum among the feasible Pods."""
 
     NAME: ClassVar[str] = "PreferredRunAffinity"

@@ -6,8 +6,8 @@ from typing import Any
 import numpy as np
 import pytest
 
-from berth_server.framework.contracts import Lack, Nearest
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.extension_points import Lack, NearestRejectedRow
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.quantity import MAX_UNITS
 from testkit.builders import candidate, cycle_of, item, reasons_in, state_of
@@ -125,8 +125,8 @@ def test_nearest_miss() -> None:
         mem=4,
     )
     code = int(cycle.filter()[0])
-    assert cycle.nearest(np.arange(5), code) == Nearest(2, lacks=(Lack("mem", 4, 3),))
-    least = Nearest(1, lacks=(Lack("mem", 4, 1),))
+    assert cycle.nearest(np.arange(5), code) == NearestRejectedRow(2, lacks=(Lack("mem", 4, 3),))
+    least = NearestRejectedRow(1, lacks=(Lack("mem", 4, 1),))
     assert cycle.nearest(np.array([0, 1]), code) == least
     assert cycle.nearest(np.array([1, 4]), code) == least, "short of one thing, if of more of it"
     assert cycle.nearest(np.array([0, 1]), 1) is None
@@ -135,12 +135,14 @@ def test_nearest_miss() -> None:
 @pytest.mark.parametrize(
     ("capacity", "held", "want"),
     [
-        pytest.param(8, 7, Nearest(1, lacks=(Lack("gpu", 4, 2),)), id="the hold makes the larger Pod the worse one"),
-        pytest.param(3, 2, Nearest(1, lacks=(Lack("gpu", 4, 2),)), id="the hold adds to a shortfall"),
-        pytest.param(8, 5, Nearest(0, lacks=(Lack("gpu", 4, 3),)), id="nearest in spite of the hold"),
+        pytest.param(
+            8, 7, NearestRejectedRow(1, lacks=(Lack("gpu", 4, 2),)), id="the hold makes the larger Pod the worse one"
+        ),
+        pytest.param(3, 2, NearestRejectedRow(1, lacks=(Lack("gpu", 4, 2),)), id="the hold adds to a shortfall"),
+        pytest.param(8, 5, NearestRejectedRow(0, lacks=(Lack("gpu", 4, 3),)), id="nearest in spite of the hold"),
     ],
 )
-def test_nearest_miss_counts_held_capacity(capacity: int, held: int, want: Nearest) -> None:
+def test_nearest_miss_counts_held_capacity(capacity: int, held: int, want: NearestRejectedRow) -> None:
     """Capacity that is held for a nominated Run is not free."""
     nominee = replace(item("nominee", requests={"gpu": held}), nominated="a")
     cycle = cycle_on(candidate("a", capacity={"gpu": capacity}), candidate("b", capacity={"gpu": 2}), nominee, gpu=4)

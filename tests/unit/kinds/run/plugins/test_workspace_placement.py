@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 from berth_server.config.file import PluginConfig
-from berth_server.framework.contracts import NO_ROW, Nearest
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.extension_points import NO_ROW, NearestRejectedRow
 from berth_server.framework.profile import build
 from berth_server.kinds.run.plugins import PLUGINS
 from berth_server.objects.related import Related
@@ -96,4 +96,4 @@ def test_details(found: Related | None, want: str) -> None:
     code = int(cycle.filter()[1])
     assert cycle.detail(1, code) == want
     is_lost = reasons_in(cycle)["p2"] == "WorkspaceLost"
-    assert cycle.nearest(np.arange(2), code) == (Nearest(NO_ROW, want) if is_lost else None)
+    assert cycle.nearest(np.arange(2), code) == (NearestRejectedRow(NO_ROW, want) if is_lost else None)

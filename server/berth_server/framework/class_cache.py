@@ -27,16 +27,16 @@ from typing import Final
 import numpy as np
 
 from berth_server.framework.cached_class import CachedClass, compute_class
-from berth_server.framework.contracts import FEASIBLE, NO_ROW, Codes, PluginError, Prepared
+from berth_server.framework.cached_totals import CachedTotals
 from berth_server.framework.cycle import ALL, Cycle
 from berth_server.framework.cycle_state import (
     CycleState,
     assemble,
     prepare_some,
 )
+from berth_server.framework.extension_points import FEASIBLE, NO_ROW, Codes, PluginError, Prepared
 from berth_server.framework.merged_codes import fixed_filter_codes, merge_codes
 from berth_server.framework.profile import Profile
-from berth_server.framework.scored import CachedTotals
 from berth_server.framework.steering import best_of_totals
 from berth_server.state.pool import Int64s
 
@@ -227,7 +227,7 @@ def decide_from_class(cycle: Cycle, cached: CachedClass, volatile: Mapping[str, 
     `volatile` has the prepared values of the volatile plugins. It is empty if none of them applies to the item.
 
     Steering away from the rows that a waiting gang wants is applied here too, and `cycle.is_steered` tells
-    `framework.choice` not to repeat it.
+    `framework.score_overrides` not to repeat it.
     """
     set_cycle_state(cycle, cached.cycle_state, volatile)
     if volatile:

@@ -10,8 +10,8 @@ Among the feasible candidates (the rows of the pool), the order is:
 
 import numpy as np
 
-from berth_server.framework.contracts import FEASIBLE, NO_ROW
 from berth_server.framework.cycle import Cycle
+from berth_server.framework.extension_points import FEASIBLE, NO_ROW
 from berth_server.framework.steering import ranking, steering_of
 from berth_server.objects.item import Item
 from berth_server.state.refusals import Refusals
@@ -59,8 +59,8 @@ def why_overridden(cycle: Cycle, top_row: int, final_row: int) -> str:
     if columns.uids[top_row] in refused_uids:
         return f"{top_name} has recently refused this {cycle.item.kind} or a similar one"
     for plugin in cycle.profile.reluctant:
-        reluctance = plugin.reluctance(cycle.item, cycle.view)
-        if reluctance is not None and reluctance[top_row] > reluctance[final_row]:
+        last_resort_ranks = plugin.last_resort_ranks(cycle.item, cycle.view)
+        if last_resort_ranks is not None and last_resort_ranks[top_row] > last_resort_ranks[final_row]:
             return f"{top_name} {plugin.RELUCTANT_BECAUSE}"
     # Scores are relative, so two rows can change places when a rule sets a third one aside.
     return f"{final_name} scores best once the avoided candidates are left out"
@@ -88,10 +88,10 @@ def _apply_steering(cycle: Cycle, best_row: int, feasible: Rows | None) -> int:
 def _least_reluctant_row(cycle: Cycle, best_row: int, feasible: Rows | None) -> int:
     reluctances = []
     for plugin in cycle.profile.reluctant:
-        reluctance = plugin.reluctance(cycle.item, cycle.view)
-        if reluctance is not None:
-            reluctances.append(reluctance)
-    if not any(reluctance[best_row] for reluctance in reluctances):
+        last_resort_ranks = plugin.last_resort_ranks(cycle.item, cycle.view)
+        if last_resort_ranks is not None:
+            reluctances.append(last_resort_ranks)
+    if not any(last_resort_ranks[best_row] for last_resort_ranks in reluctances):
         return best_row
     rows = _feasible_rows(cycle, feasible)
     totals = np.sum(reluctances, axis=0)[rows]
