@@ -70,7 +70,7 @@ class ClaimsSafety:
     def __init__(self, world: ClaimsWorld) -> None:
         self._world, self._service = world, world.replica.service
         reservations = self._service.reservations
-        send, commit, ended = reservations.send, reservations.commit, reservations._ended
+        send, commit, ended = reservations.send, reservations.commit, reservations.ended
 
         def checked_send(reservation: Reservation, version: int) -> None:
             world.checked(lambda: self._check_ready(reservation))
@@ -86,7 +86,7 @@ class ClaimsSafety:
             ended(reservation, end)
 
         reservations.send, reservations.commit = checked_send, checked_commit  # type: ignore[method-assign]
-        reservations._ended = counted_end
+        reservations.ended = counted_end
 
     def check(self) -> None:
         """Check CAP and CLAIM. The server must be idle."""

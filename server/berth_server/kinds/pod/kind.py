@@ -120,7 +120,7 @@ _HIGHEST_PRIORITY: Final = 2**31 - 1
 
 
 def substitute_for(remains: Remains, translated: Seen) -> Seen | NoSubstitute:
-    """Return the substitute, `NoSubstitute.OBJECTS` if the object could hold anything, or None if no substitute is needed.
+    """Return the substitute, `NoSubstitute.OBJECTS` if the object could hold anything, or None if it needs none.
 
     This implements `KindDecoding.substitute`. `translated` is the translation of the readable fields, and `remains`
     says which fields are lost. With `NoSubstitute.OBJECTS`, Berth acts as if it could not list the object's kind.

@@ -50,7 +50,7 @@ class PartialGroups:
         self._partial_since: dict[str, float] = {}
         """When each tree was first seen to be below its minimum, in monotonic seconds, by root UID."""
         self._unstarted_since: dict[str, float] = {}
-        """The same for those of these trees that have not started (`GroupBoost.PARTLY_BOUND`). Only they can time out."""
+        """The same for the trees that have not started (`GroupBoost.PARTLY_BOUND`). Only they can time out."""
 
     def __len__(self) -> int:
         return len(self._partial_since)

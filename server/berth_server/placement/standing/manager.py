@@ -144,7 +144,7 @@ class StandingManager:
     # --- a failed attempt of a gang ---------------------------------------------------------------------------------
 
     async def gang_failed(self, ready: ReadyTree, pause: Pause) -> None:
-        """Record what a gang needs and where its members fit right now, if too few do. `PartialFitUpdater` calls this too.
+        """Record what a gang needs and where its members fit right now, if too few do.
 
         If the gang has no reservation, it gets a soft one. This cannot wait for the next `check`: a later Pod could
         take a freed Node before then.

@@ -53,7 +53,7 @@ class _Ends(Frozen):
     amounts: Int64s
     """What each item frees, indexed by [item, resource]."""
     times: NDArray[np.float64]
-    """When each item ends: in seconds from now or, in a forecast from `UsageForecast.by_use`, as a share of capacity."""
+    """When each item ends: in seconds from now or, in a forecast from `by_use`, as a share of capacity."""
     ends_by_itself: NDArray[np.bool_]
     """False for the Pod of a service, which goes only if somebody changes that service."""
 
