@@ -63,5 +63,6 @@ def index_key(change: ChangeKind, pool: PoolKey) -> EventIndexKey:
 
 ADDED: Final = QueueingHint(ChangeKind.CANDIDATE_ADDED, Scope.POOL)
 """A hint that applies to every rejection reason, because any item may fit on a new candidate."""
+CANDIDATE_ADDED_OR_CHANGED: Final = frozenset({ADDED, QueueingHint(ChangeKind.CANDIDATE_CHANGED, Scope.POOL)})
 QueueingHints = Mapping[str, frozenset[QueueingHint]]
 """The hints of each rejection reason. If a reason has none, a rejected item waits until the item itself changes."""

@@ -1,22 +1,20 @@
 """How a Pod filter describes its rejections to the framework.
 
 Each reason has queueing hints, which are the events after which a rejected Pod is retried. It also has kube-scheduler's
-message, which the base class `Flat` looks up.
+message, which the base class `KubeSchedulerMessages` looks up.
 
 All Nodes form one pool of candidates, so every `Scope` used here covers the whole cluster. In the names of the events,
 a candidate is a Node, and a target is a placed Pod.
 """
 
-from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Final
 
-from berth_server.framework.extension_points import NearestRejectedRow
 from berth_server.objects.changes import ChangeKind
-from berth_server.queue.events import ADDED, QueueingHint, Scope
-from berth_server.state.view import Rows, View
+from berth_server.queue.events import ADDED, CANDIDATE_ADDED_OR_CHANGED, QueueingHint, Scope
+from berth_server.state.view import View
 
 # Each set below has ADDED, the hint for a new Node.
-NODE_CHANGED: Final = frozenset({ADDED, QueueingHint(ChangeKind.CANDIDATE_CHANGED, Scope.POOL)})
+NODE_CHANGED: Final = CANDIDATE_ADDED_OR_CHANGED
 """A Node was added, or its labels, taints or cordon changed."""
 NODE_READABLE: Final = NODE_CHANGED | {QueueingHint(ChangeKind.CANDIDATE_AVAILABLE, Scope.POOL)}
 """As NODE_CHANGED, or a malformed Node became readable."""
@@ -48,14 +46,9 @@ VOLUMES_FREED: Final = STORAGE_CHANGED | POD_REMOVED
 """As STORAGE_CHANGED, or a Pod was removed that may have used a volume or an attach slot."""
 
 
-class Flat:
-    """A filter that has one fixed message per reason and treats all rejected Nodes as equally far from fitting.
+class KubeSchedulerMessages:
+    """Gives a filter one fixed message for each reason, in the words of kube-scheduler."""
 
-    "Flat" means that the filter does not rank the Nodes that it rejects: a Node has a taint or it has not. A filter
-    that can tell which Node came closest, such as NodeResourcesFit, overrides `nearest`.
-    """
-
-    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
     MESSAGES: ClassVar[tuple[str, ...]] = ()
     """kube-scheduler's message for each entry of REASONS."""
 
@@ -67,8 +60,3 @@ class Flat:
     def detail(self, prepared: Any, view: View, row: int, code: int) -> str:
         """Return the messages in one line."""
         return ", ".join(self.words(prepared, view, row, code))
-
-    def nearest(self, prepared: Any, view: View, rows: Rows, code: int) -> NearestRejectedRow | None:
-        """Return the first Node as an example, so that the user sees the message."""
-        row = int(rows[0])
-        return NearestRejectedRow(row, self.detail(prepared, view, row, code))

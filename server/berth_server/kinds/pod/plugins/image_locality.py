@@ -3,7 +3,7 @@
 An image that few Nodes have counts less, so that Pods do not pile up on those Nodes.
 """
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Sequence
 from functools import partial
 from typing import ClassVar, Final, NamedTuple
 
@@ -29,8 +29,6 @@ class ImageLocality(IncrementalScore, WordedScore):
     """Score: the total size of the Pod's images on the Node, each weighted by the fraction of Nodes with that image."""
 
     NAME: ClassVar[str] = "ImageLocality"
-    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
-    DEFAULT_WEIGHT: ClassVar[int] = 1
     FIXED: ClassVar[bool] = True  # the scores do not depend on resource usage
     SCALED: ClassVar[bool] = False  # a Node's score is final: it is not scaled by the scores of other Nodes
 
@@ -54,11 +52,6 @@ class ImageLocality(IncrementalScore, WordedScore):
     def score(self, prepared: Int64s, view: View, rows: Rows | slice) -> Int64s:
         """Return the scores of `rows`, which `prepare` has computed. The framework calls them keys."""
         return prepared[rows]
-
-    @override
-    def normalize(self, raw_scores: Int64s) -> Int64s:
-        """Return `raw_scores` unchanged, because `score` already returns values from 0 to 100."""
-        return raw_scores
 
     @override
     def scale(self, raw_scores: Int64s, low: int, high: int) -> Int64s:

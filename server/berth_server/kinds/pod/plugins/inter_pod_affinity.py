@@ -33,7 +33,7 @@ from berth_server.kinds.pod.kept_places import kept_domains
 from berth_server.kinds.pod.model.affinity import Affinities, PlacedTerm, Term, TermRole
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.plugins.arguments import Percent, parse_argument
-from berth_server.kinds.pod.plugins.base import NEIGHBOURS_CHANGED, Flat
+from berth_server.kinds.pod.plugins.base import NEIGHBOURS_CHANGED, KubeSchedulerMessages
 from berth_server.kinds.pod.plugins.nodes import Mask
 from berth_server.kinds.pod.related import NAMESPACE, namespace_labels
 from berth_server.objects.frozen import Frozen
@@ -64,7 +64,7 @@ class _Prepared(Frozen):
     """int64[N]: the sum of the weights of the matching terms, both the Pod's own and those of existing Pods."""
 
 
-class InterPodAffinity(Flat, CountsExclusions, PredictsCopies, SignPlugin, ScorePlugin, WordedScore):
+class InterPodAffinity(KubeSchedulerMessages, CountsExclusions, PredictsCopies, SignPlugin, ScorePlugin, WordedScore):
     """Filter: the Pod's required terms and existing Pods' anti-affinity. Score: the weights of preferred terms.
 
     `prepare` does all the work, for all rows, and `filter` and `score` only read its arrays. The methods `class_key`,
@@ -73,7 +73,6 @@ class InterPodAffinity(Flat, CountsExclusions, PredictsCopies, SignPlugin, Score
     """
 
     NAME: ClassVar[str] = "InterPodAffinity"
-    ROW_LOCAL: ClassVar[bool] = False
     DEFAULT_WEIGHT: ClassVar[int] = 2
     REASONS: ClassVar[tuple[str, ...]] = ("PodAffinity", "PodAntiAffinity", "ExistingPodAntiAffinity")
     MESSAGES: ClassVar[tuple[str, ...]] = (

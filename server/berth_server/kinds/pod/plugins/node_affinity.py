@@ -11,7 +11,7 @@ from berth_server.framework.extension_points import (
     ArgumentError,
     Codes,
     Configurable,
-    FilterPlugin,
+    LabelFilter,
     PreFilterRejection,
     WordedScore,
 )
@@ -28,13 +28,12 @@ from berth_server.kinds.pod.model.node_selectors import (
 from berth_server.kinds.pod.model.spec import PodNeeds, needs_of
 from berth_server.kinds.pod.model.untyped import REQUIRED_TERMS
 from berth_server.kinds.pod.plugins.arguments import parse_argument
-from berth_server.kinds.pod.plugins.base import NODE_CHANGED, Flat
+from berth_server.kinds.pod.plugins.base import KubeSchedulerMessages
 from berth_server.kinds.pod.plugins.nodes import nodes_selected_by
 from berth_server.objects.candidate import HOSTNAME
 from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
-from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -56,13 +55,11 @@ class _Prepared(Frozen):
     weights: Int64s
 
 
-class NodeAffinity(Flat, Configurable, FilterPlugin, IncrementalScore, WordedScore):
+class NodeAffinity(KubeSchedulerMessages, Configurable, LabelFilter, IncrementalScore, WordedScore):
     """Filter: nodeSelector and required node affinity. Score: the sum of the weights of the preferred terms."""
 
     NAME: ClassVar[str] = "NodeAffinity"
-    ROW_LOCAL: ClassVar[bool] = True
-    # The results do not depend on resource usage (FIXED). Scores are relative to the best Node's (SCALED).
-    FIXED: ClassVar[bool] = True
+    # Scores are relative to the best Node's.
     SCALED: ClassVar[bool] = True
     DEFAULT_WEIGHT: ClassVar[int] = 2
     REASONS: ClassVar[tuple[str, ...]] = ("NodeAffinity", "AddedNodeAffinity")
@@ -70,7 +67,6 @@ class NodeAffinity(Flat, Configurable, FilterPlugin, IncrementalScore, WordedSco
         "node(s) didn't match Pod's node affinity/selector",
         "node(s) didn't match scheduler-enforced node affinity",
     )
-    HINTS: ClassVar[QueueingHints] = dict.fromkeys(REASONS, NODE_CHANGED)
     ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {"addedAffinity": (), "onlyNodeNames": ()}
 
     def __init__(self, addedAffinity: Any = None, *, onlyNodeNames: object = False) -> None:  # noqa: N803 -- profile keys

@@ -6,14 +6,13 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.extension_points import Codes, FilterPlugin
+from berth_server.framework.extension_points import Codes, LabelFilter
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.spec import needs_of
-from berth_server.kinds.pod.plugins.base import NODE_CHANGED, Flat
+from berth_server.kinds.pod.plugins.base import KubeSchedulerMessages
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
-from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View
 
 
@@ -24,16 +23,12 @@ class _Prepared(Frozen):
     codes: Codes
 
 
-class NodeDeclaredFeatures(Flat, FilterPlugin):
+class NodeDeclaredFeatures(KubeSchedulerMessages, LabelFilter):
     """Filter: `status.declaredFeatures` of the Node must list every feature that the Pod needs."""
 
     NAME: ClassVar[str] = "NodeDeclaredFeatures"
-    ROW_LOCAL: ClassVar[bool] = True
-    # The result does not depend on resource usage.
-    FIXED: ClassVar[bool] = True
     REASONS: ClassVar[tuple[str, ...]] = ("MissingFeature",)
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't match Pod's required features",)
-    HINTS: ClassVar[QueueingHints] = {"MissingFeature": NODE_CHANGED}
 
     @override
     def prepare(self, item: Item, view: View) -> _Prepared | None:

@@ -6,20 +6,17 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.extension_points import Codes, FilterPlugin
-from berth_server.kinds.pod.plugins.base import Flat
+from berth_server.framework.extension_points import Codes, LabelFilter
+from berth_server.kinds.pod.plugins.base import KubeSchedulerMessages
 from berth_server.objects.item import Item
 from berth_server.queue.events import ADDED, QueueingHints
 from berth_server.state.view import Rows, View
 
 
-class NodeName(Flat, FilterPlugin):
+class NodeName(KubeSchedulerMessages, LabelFilter):
     """Filter: the Node that `spec.nodeName` names."""
 
     NAME: ClassVar[str] = "NodeName"
-    ROW_LOCAL: ClassVar[bool] = True
-    # The result does not depend on resource usage.
-    FIXED: ClassVar[bool] = True
     REASONS: ClassVar[tuple[str, ...]] = ("OtherNode",)
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't match the requested node name",)
     HINTS: ClassVar[QueueingHints] = {"OtherNode": frozenset({ADDED})}  # retry the Pod when a Node is added

@@ -9,18 +9,17 @@ from typing_extensions import override
 from berth_server.framework.extension_points import Codes, FilterPlugin
 from berth_server.framework.fast_paths import CountsExclusions
 from berth_server.kinds.pod.model.spec import HostPort, needs_of
-from berth_server.kinds.pod.plugins.base import POD_REMOVED, Flat
+from berth_server.kinds.pod.plugins.base import POD_REMOVED, KubeSchedulerMessages
 from berth_server.kinds.pod.plugins.nodes import Mask, nodes_with_conflict
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
 from berth_server.state.view import Rows, View
 
 
-class NodePorts(Flat, FilterPlugin, CountsExclusions):
+class NodePorts(KubeSchedulerMessages, FilterPlugin, CountsExclusions):
     """Filter: Nodes on which the Pod's host ports are free."""
 
     NAME: ClassVar[str] = "NodePorts"
-    ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = ("PortsTaken",)
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) didn't have free ports for the requested pod ports",)
     RESOLVABLE: ClassVar[tuple[str, ...]] = ("PortsTaken",)  # an eviction can free a port

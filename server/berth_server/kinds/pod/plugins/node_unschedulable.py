@@ -6,11 +6,11 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.extension_points import Codes, FilterPlugin
+from berth_server.framework.extension_points import Codes, LabelFilter
 from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.model.taints import UNSCHEDULABLE, tolerated
-from berth_server.kinds.pod.plugins.base import NODE_CHANGED, NODE_READABLE, Flat
+from berth_server.kinds.pod.plugins.base import NODE_CHANGED, NODE_READABLE, KubeSchedulerMessages
 from berth_server.kinds.pod.plugins.nodes import any_unschedulable, unschedulable
 from berth_server.objects.item import Item
 from berth_server.queue.events import QueueingHints
@@ -21,13 +21,10 @@ _INVALID = 1
 _UNSCHEDULABLE = 2
 
 
-class NodeUnschedulable(Flat, FilterPlugin):
+class NodeUnschedulable(KubeSchedulerMessages, LabelFilter):
     """Filter: rejects Nodes that are cordoned or malformed."""
 
     NAME: ClassVar[str] = "NodeUnschedulable"
-    ROW_LOCAL: ClassVar[bool] = True
-    # The result does not depend on resource usage.
-    FIXED: ClassVar[bool] = True
     REASONS: ClassVar[tuple[str, ...]] = ("InvalidNode", "NodeUnschedulable")
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) can't be read", "node(s) were unschedulable")
     # A rejected Pod is retried when a Node is added or changed, and for InvalidNode also when one becomes readable.

@@ -33,7 +33,7 @@ from berth_server.kinds.pod.model.node_selectors import names_its_nodes
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.spec import ClaimUse, needs_of
 from berth_server.kinds.pod.plugins.arguments import parse_argument
-from berth_server.kinds.pod.plugins.base import VOLUMES_FREED, Flat
+from berth_server.kinds.pod.plugins.base import VOLUMES_FREED, KubeSchedulerMessages
 from berth_server.kinds.pod.plugins.nodes import Mask, nodes_with_conflict
 from berth_server.kinds.pod.volumes.affinities import rows_matching_affinity
 from berth_server.kinds.pod.volumes.claims import UNBOUND_IMMEDIATE, VolumeRefusal, refusal
@@ -105,11 +105,10 @@ class _Filtered(Frozen):
         return ""
 
 
-class NodeVolumes(Flat, Configurable, WarmsUp, FilterPlugin):
+class NodeVolumes(KubeSchedulerMessages, Configurable, WarmsUp, FilterPlugin):
     """Filter: Nodes on which all volumes of the Pod can be attached."""
 
     NAME: ClassVar[str] = "NodeVolumes"
-    ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = tuple(_MESSAGES)
     MESSAGES: ClassVar[tuple[str, ...]] = tuple(_MESSAGES.values())
     RESOLVABLE: ClassVar[tuple[str, ...]] = ("TooManyVolumes", "ClaimInUse", "DiskConflict")

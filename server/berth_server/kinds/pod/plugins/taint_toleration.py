@@ -6,7 +6,7 @@ from typing import ClassVar
 import numpy as np
 from typing_extensions import override
 
-from berth_server.framework.extension_points import MAX_NODE_SCORE, Codes, FilterPlugin, WordedScore
+from berth_server.framework.extension_points import MAX_NODE_SCORE, Codes, LabelFilter, WordedScore
 from berth_server.framework.fast_paths import IncrementalScore
 from berth_server.kinds.pod.model.neighbours import is_being_set_up
 from berth_server.kinds.pod.model.pod import tolerations_of
@@ -17,13 +17,12 @@ from berth_server.kinds.pod.model.taints import (
     first_untolerated,
     tolerated,
 )
-from berth_server.kinds.pod.plugins.base import NODE_CHANGED, Flat
+from berth_server.kinds.pod.plugins.base import KubeSchedulerMessages
 from berth_server.kinds.pod.plugins.nodes import Mask, evaluate_taints
 from berth_server.kinds.pod.plugins.nodes import tolerated as tolerated_rows
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.item import Item
 from berth_server.objects.plural import counted
-from berth_server.queue.events import QueueingHints
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
@@ -38,18 +37,15 @@ class _Prepared(Frozen):
     """int64[N]: the number of untolerated PreferNoSchedule taints."""
 
 
-class TaintToleration(Flat, FilterPlugin, IncrementalScore, WordedScore):
+class TaintToleration(KubeSchedulerMessages, LabelFilter, IncrementalScore, WordedScore):
     """Filter: the Pod must tolerate the Node's taints. Score: fewer untolerated PreferNoSchedule taints are better."""
 
     NAME: ClassVar[str] = "TaintToleration"
-    ROW_LOCAL: ClassVar[bool] = True
-    # The results do not depend on resource usage (FIXED). Scores are relative to the worst Node's (SCALED).
-    FIXED: ClassVar[bool] = True
+    # Scores are relative to the worst Node's.
     SCALED: ClassVar[bool] = True
     DEFAULT_WEIGHT: ClassVar[int] = 3
     REASONS: ClassVar[tuple[str, ...]] = ("UntoleratedTaint",)
     MESSAGES: ClassVar[tuple[str, ...]] = ("node(s) had untolerated taint(s)",)
-    HINTS: ClassVar[QueueingHints] = {"UntoleratedTaint": NODE_CHANGED}
 
     @override
     def prepare(self, item: Item, view: View) -> _Prepared:

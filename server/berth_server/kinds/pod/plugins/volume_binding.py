@@ -8,7 +8,6 @@ the write stays, and restricts the Pod's next attempt.
 from collections.abc import Hashable, Mapping, Sequence
 from typing import ClassVar
 
-import numpy as np
 from typing_extensions import override
 
 from berth_server.framework.extension_points import (
@@ -21,7 +20,7 @@ from berth_server.framework.extension_points import (
 )
 from berth_server.kinds.pod.model.spec import VOLUME_BINDING, needs_of
 from berth_server.kinds.pod.plugins.arguments import ShapePoint, parse_argument, score_table
-from berth_server.kinds.pod.plugins.base import STORAGE_CHANGED, Flat
+from berth_server.kinds.pod.plugins.base import STORAGE_CHANGED, KubeSchedulerMessages
 from berth_server.kinds.pod.volumes.choices import next_step
 from berth_server.kinds.pod.volumes.facts import VOLUME
 from berth_server.kinds.pod.volumes.planning import VolumePlan, plan_volumes
@@ -34,15 +33,13 @@ from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows, View
 
 
-class VolumeBinding(Flat, ReservePlugin, ScorePlugin, WordedScore):
+class VolumeBinding(KubeSchedulerMessages, ReservePlugin, ScorePlugin, WordedScore):
     """Filter: Nodes on which each waiting claim can get a volume.
 
     Score: by default, more storage to spare is better.
     """
 
     NAME: ClassVar[str] = VOLUME_BINDING
-    DEFAULT_WEIGHT: ClassVar[int] = 1
-    ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = ("NoVolumeToBind", "InsufficientStorage")
     MESSAGES: ClassVar[tuple[str, ...]] = (
         "node(s) didn't find available persistent volumes to bind",
@@ -98,15 +95,6 @@ class VolumeBinding(Flat, ReservePlugin, ScorePlugin, WordedScore):
     def is_default_for(self, _item: Item) -> bool:
         """No Pod can ask for this score. Implements `DefaultPreference`."""
         return True
-
-    @override
-    def normalize(self, raw_scores: Int64s) -> Int64s:
-        """Return `raw_scores` unchanged, because `score` already returns values from 0 to 100."""
-        return raw_scores
-
-    @override
-    def raw(self, prepared: VolumePlan, view: View, row: int) -> int:
-        return int(self.score(prepared, view, np.array([row]))[0])
 
     @override
     def measured(self, prepared: VolumePlan, view: View, row: int) -> str:

@@ -4,7 +4,7 @@ For example, a Run with anti-affinity to `team: b` is on a Runtime Pod (row). A 
 although it has no terms of its own. The kruntimes scheduler does not have this rule. A profile can disable it.
 """
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Sequence
 from typing import Any, ClassVar
 
 import numpy as np
@@ -24,8 +24,6 @@ class ExistingRunAntiAffinity(SignPlugin):
     """Filter: rejects Pods with a Run, or kept for a Run, whose anti-affinity selects this Run."""
 
     NAME: ClassVar[str] = "ExistingRunAntiAffinity"
-    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
-    ROW_LOCAL: ClassVar[bool] = False
     REASONS: ClassVar[tuple[str, ...]] = ("ExistingRunAntiAffinity",)
 
     RESOLVABLE: ClassVar[tuple[str, ...]] = REASONS

@@ -4,7 +4,7 @@ A Pod satisfies an affinity term if a matching Run is on it, and an anti-affinit
 whose satisfied terms have the weights 80, 20 and 0 in sum score 100, 25 and 0.
 """
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable
 from typing import ClassVar
 
 import numpy as np
@@ -21,8 +21,6 @@ class PreferredRunAffinity(ScorePlugin, WordedScore):
     """Score: the sum of the weights of the satisfied terms, relative to the largest sum among the feasible Pods."""
 
     NAME: ClassVar[str] = "PreferredRunAffinity"
-    ARGUMENTS: ClassVar[Mapping[str, Sequence[object]]] = {}
-    DEFAULT_WEIGHT: ClassVar[int] = 1
 
     @override
     def prepare(self, item: Item, view: View) -> Int64s | None:
