@@ -86,7 +86,7 @@ class Model:
         record.entry = entry
         record.activate(now, reset=reset)
 
-    def happened(self, event: ClusterEvent, now: float) -> int:
+    def on_cluster_event(self, event: ClusterEvent, now: float) -> int:
         """See SchedulingQueue."""
         self.history.append(event)
         cured = [record for record in self.among(UNSCHEDULABLE) if self.cured(record, [event])]
@@ -97,7 +97,7 @@ class Model:
     def cured(self, record: Record, events: list[ClusterEvent]) -> bool:
         """Whether one of `events` matches a queueing hint for one of the record's rejection reasons."""
         return any(
-            cure.kind is event.kind
+            cure.change is event.change
             and event.pool[:2] == record.pool[:2]
             and (cure.scope is Scope.NAMESPACE or event.pool.name in {"", record.pool.name})
             for event in events

@@ -87,9 +87,9 @@ class Queue(RuleBasedStateMachine):
             self.model.records[uid].activate(self.now, reset=reset)
 
     @rule(event=EVENTS)
-    def happened(self, event: ClusterEvent) -> None:
+    def on_cluster_event(self, event: ClusterEvent) -> None:
         """The cluster changes."""
-        assert self.queue.happened(event, self.now) == self.model.happened(event, self.now)
+        assert self.queue.on_cluster_event(event, self.now) == self.model.on_cluster_event(event, self.now)
 
     @rule(limit=st.integers(1, 3))
     def pop(self, limit: int) -> None:
@@ -111,7 +111,7 @@ class Queue(RuleBasedStateMachine):
         if self.model.among(EntryState.IN_FLIGHT):
             self.planned(0)
             if event is not None:
-                self.happened(event)
+                self.on_cluster_event(event)
             self.done(0, rejected(reasons, ""))
 
     def flying(self, pick: int) -> Record:

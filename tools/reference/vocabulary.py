@@ -54,7 +54,7 @@ def reasons() -> Iterator[str]:
     profile = _ENGINES["default"]["Pod"].profile
     rows = []
     for plugin, word in profile.reasons:
-        events = sorted({hint.kind.replace("_", " ") for hint in profile.hints[word]})
+        events = sorted({hint.change.replace("_", " ") for hint in profile.hints[word]})
         rows.append([code(word), plugin, PHRASES[word], ", ".join(events)])
     yield table(["reason", "plugin", "in a status message", "tried again after"], rows)
     yield "## Why something waits otherwise"

@@ -10,7 +10,7 @@ from typing import Final
 
 from berth_server.api.server_info import PluginInfo, ProfileInfo, ViewInfo
 from berth_server.framework.profile import Profile
-from berth_server.groups.model.rank import rank_of
+from berth_server.groups.model.boost import boost_of
 from berth_server.kinds.pod.devices.index import conflicts
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.cycle.shared_nodes import SharedNodeCounter
@@ -79,7 +79,7 @@ async def count_objects(service: PlacementService, process_counts: Callable[[], 
     partly_bound_groups = 0
     async for group in ShortSteps(service.clock).each(groups):
         # Only a group that has bound members, but fewer than its minimum, has another rank in the queue.
-        if rank_of(state, service.kinds, group) is not GroupBoost.FRESH:
+        if boost_of(state, service.kinds, group) is not GroupBoost.NONE:
             partly_bound_groups += 1
 
     return {

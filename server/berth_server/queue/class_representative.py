@@ -4,25 +4,23 @@ A class is a set of entries that look the same to the filters, such as the repli
 equal Pods wait, and a Node for three is added. Three Pods are tried and reserved, and the fourth is rejected. The other
 996 are not tried at all.
 
-The members of a cleared class are tried one by one, in queue order. Each such probe ends when the member is reserved,
-finishes its attempt, is removed, changes, or times out.
+The member that is being tried is the class's representative. It leaves the unschedulable entries, and passes through
+the other sub-queues like any entry:
 
-While several classes of a pool are clear, only the first that fits starts a probe: see `fit_search`.
+1. An event wakes the class. `wake_class` makes its first member the representative, and activates it. If several
+   classes of the pool are woken, `fit_search` first selects one that fits.
+2. When the representative is popped, `try_to_join_class` sends it back if its class has been rejected again meanwhile.
+3. If it is reserved, `record_success` activates the next member. If the filters reject it, `mark_class_unschedulable`
+   lets the whole class wait for the next event.
+4. If it is removed or changes, or its driver does not answer in time, `try_next_member` goes on with the next member.
 
-The member that probes leaves the unschedulable pool, and passes through the other sub-queues like any entry:
-
-1. `wake_class` starts its probe, and activates it.
-2. When it is popped, `try_to_join_class` returns it to the pool if its class has been blocked again meanwhile.
-3. If it is reserved, `record_success` starts the probe of the next member. If it is rejected, `try_next_member` ends
-   the probe, and `mark_class_unschedulable` blocks the class.
-
-A popped entry that does not probe, such as a new Pod, joins its class in the pool without an attempt, if that class
-waits. An entry that was activated by itself, for example because its item has changed, is always tried.
+Any other popped entry, such as a new Pod, joins its waiting class without an attempt. Only an entry that was activated
+by itself, for example because its item has changed, is always tried.
 
 An entry whose wait says nothing about equal entries, such as one that is not eligible, waits in a class of its own.
 
-Members that are never tried still need a status that says why they wait. `take_unreported` hands them out. While a
-class is clear, its members may be placed in a moment, so they are set aside as `newcomers` until it is blocked again.
+Members that are never tried still need a status that says why they wait, so `take_unreported` hands them out. While a
+class is woken, its members may be placed in a moment, so their status waits until the class is rejected again.
 """
 
 from collections import OrderedDict
@@ -51,12 +49,12 @@ def no_signature(_uid: str) -> Signature:
 
 
 class ClassRepresentatives:
-    """Moves entries between the unschedulable pool and the other sub-queues. Only `SchedulingQueue` calls it."""
+    """Moves entries between the unschedulable entries and the other sub-queues. Only `SchedulingQueue` calls it."""
 
     __slots__ = (
+        "_driver_deadlines",
         "_fit_search",
-        "_open_to_review",
-        "_probe_deadlines",
+        "_may_be_overtaken",
         "_queues",
         "_schedule_wakeup",
         "_unreported",
@@ -74,180 +72,184 @@ class ClassRepresentatives:
         self._fit_search = fit_search
         self.signature = signature
         self._schedule_wakeup = schedule_wakeup
-        self._probe_deadlines: LazyHeap[str, float] = LazyHeap()
-        """The deadline of each in-flight probe, by UID."""
-        self._open_to_review: dict[EntryClass, None] = {}
-        """The classes in which a member may overtake the probing one before that is planned."""
+        self._driver_deadlines: LazyHeap[str, float] = LazyHeap()
+        """By the UID of a popped representative: when its class stops waiting for the driver's answer."""
+        self._may_be_overtaken: dict[EntryClass, None] = {}
+        """The classes in which a member may overtake the representative before that is planned."""
         self._unreported: OrderedDict[str, None] = OrderedDict()
         """The UIDs of the entries whose status does not show the latest rejection of their class, oldest first."""
 
     # --- class membership -----------------------------------------------------------------------------------------
 
-    def refresh_signature(self, record: QueuedEntryInfo, now: float) -> None:
-        """Recompute the signature of an entry that is not waiting as unschedulable. A change ends the entry's probe.
+    def refresh_signature(self, info: QueuedEntryInfo, now: float) -> None:
+        """Recompute the signature of an entry that is not unschedulable. With a new one, it leaves its class.
 
         Signatures are expensive to compute. If no class waits that the entry could join, the signature is left unset
         until `ensure_signature` needs it. For example, a Pod cannot join a class of gangs.
         """
         signature: Signature = None
-        if self._queues.waiting.may_have_class_for(record.entry):
-            signature = self.signature(record.entry.uid)
+        if self._queues.unschedulable.may_have_class_for(info.entry):
+            signature = self.signature(info.entry.uid)
 
-        leaves_its_class = signature != record.signature or record.in_own_class  # a class of its own lasts for one wait
+        leaves_its_class = signature != info.signature or info.in_own_class  # a class of its own lasts for one wait
         if leaves_its_class:
-            self.try_next_member(record, now)
-            record.signature = signature
-            record.in_own_class = False
+            self.try_next_member(info, now)
+            info.signature = signature
+            info.in_own_class = False
 
-    def try_to_join_class(self, record: QueuedEntryInfo, now: float) -> bool:
-        """Move a popped entry into the unschedulable pool if its class waits there. Return whether it was moved."""
-        self.refresh_signature(record, now)
-        entry_class = self._waiting_class(record)
+    def try_to_join_class(self, info: QueuedEntryInfo, now: float) -> bool:
+        """Make a popped entry unschedulable at once if its class is waiting. Return whether it was moved."""
+        self.refresh_signature(info, now)
+        entry_class = self._waiting_class(info)
         if entry_class is None:
             return False
-        if record.must_be_tried:
+        if info.must_be_tried:
             return False  # the entry was activated by itself
 
-        is_probing = entry_class.representative_uid == record.entry.uid
-        if is_probing and entry_class.is_woken:
+        is_representative = entry_class.representative_uid == info.entry.uid
+        if is_representative and entry_class.is_woken:
             return False
-        if is_probing:
-            self._end_probe(entry_class)  # the class was blocked again before the entry was popped
-        self._join_class(record, entry_class, now)
+        if is_representative:
+            self._drop_representative(entry_class)  # the class was rejected again before the entry was popped
+        self._join_class(info, entry_class, now)
         return True
 
-    def _join_class(self, record: QueuedEntryInfo, entry_class: EntryClass, now: float) -> None:
-        self._fit_search.unselect(record.entry.pool, record.entry.uid)
-        self._queues.enter(record, EntryState.UNSCHEDULABLE)
-        record.signature = entry_class.signature  # an equal value, of which all members share one copy
+    def _join_class(self, info: QueuedEntryInfo, entry_class: EntryClass, now: float) -> None:
+        self._fit_search.unselect(info.entry.pool, info.entry.uid)
+        self._queues.enter(info, EntryState.UNSCHEDULABLE)
+        info.signature = entry_class.signature  # an equal value, of which all members share one copy
         if entry_class.is_woken:
-            # The entry may be placed in a moment, so its status is updated only if the class is blocked again.
-            entry_class.newcomers.append(record.entry.uid)
-            self._start_next_probe(entry_class, now)
-            self._open_to_review[entry_class] = None
+            # The entry may be placed in a moment, so its status is updated only if the class is rejected again.
+            entry_class.members_without_status.append(info.entry.uid)
+            self._continue_with_class(entry_class, now)
+            self._may_be_overtaken[entry_class] = None
         else:
-            self._unreported[record.entry.uid] = None
+            self._unreported[info.entry.uid] = None
 
-    def _waiting_class(self, record: QueuedEntryInfo) -> EntryClass | None:
+    def _waiting_class(self, info: QueuedEntryInfo) -> EntryClass | None:
         """Return the class of the entries that are equal to this one, or None if no such entry is unschedulable."""
-        return self._queues.waiting.find(record.class_id)
+        return self._queues.unschedulable.find(info.class_id)
 
-    def ensure_signature(self, record: QueuedEntryInfo) -> None:
+    def ensure_signature(self, info: QueuedEntryInfo) -> None:
         """Compute the signature of an entry that the filters rejected, so that its class shares the result."""
-        if record.signature is None:
-            record.signature = self.signature(record.entry.uid)
+        if info.signature is None:
+            info.signature = self.signature(info.entry.uid)
 
-    def mark_class_unschedulable(self, record: QueuedEntryInfo, hints: frozenset[QueueingHint]) -> None:
-        """Block the class of a newly unschedulable entry until an event matches `hints`."""
-        entry_class = self._queues.waiting.class_of(record.entry.uid)
+    def mark_class_unschedulable(self, info: QueuedEntryInfo, hints: frozenset[QueueingHint]) -> None:
+        """Let the class of a newly unschedulable entry wait until an event matches `hints`."""
+        entry_class = self._queues.unschedulable.class_of(info.entry.uid)
         assert entry_class is not None
-        record.signature = entry_class.signature  # the shared copy, or None in a class of its own
-        self._queue_status_updates(entry_class, rejected=record)
+        info.signature = entry_class.signature  # the shared copy, or None in a class of its own
+        self._queue_status_updates(entry_class, rejected=info)
 
-        self._queues.waiting.block(entry_class, hints, record.wait)
-        self._fit_search.index_class(entry_class, record.entry.uid)
-        if record.wait.until is not None:
-            self._schedule_wakeup(record.wait.until)
+        self._queues.unschedulable.mark_unschedulable(entry_class, hints, info.wait)
+        self._fit_search.index_class(entry_class, info.entry.uid)
+        if info.wait.until is not None:
+            self._schedule_wakeup(info.wait.until)
 
     def _queue_status_updates(self, entry_class: EntryClass, rejected: QueuedEntryInfo) -> None:
         """Queue the members whose status does not show the reasons for which one of them was just rejected."""
         earlier_reasons = entry_class.wait.reasons
         have_reasons_changed = bool(earlier_reasons) and earlier_reasons != rejected.wait.reasons
-        # With the same reasons as before, only the members that joined while the class was clear lack them.
-        outdated_uids = entry_class.members if have_reasons_changed else entry_class.newcomers
+        # With the same reasons as before, only the members that joined while the class was woken lack them.
+        outdated_uids = entry_class.members if have_reasons_changed else entry_class.members_without_status
         self._unreported.update(dict.fromkeys(outdated_uids))
         self._unreported.pop(rejected.entry.uid, None)  # this entry's own attempt reports its status
-        entry_class.newcomers.clear()
+        entry_class.members_without_status.clear()
 
-    def forget(self, record: QueuedEntryInfo, now: float) -> None:
-        """Drop an entry that was removed from the queue, and end its probe."""
-        self._unreported.pop(record.entry.uid, None)
-        self.try_next_member(record, now)
+    def forget(self, info: QueuedEntryInfo, now: float) -> None:
+        """Drop an entry that was removed from the queue. If it represented its class, the next member follows."""
+        self._unreported.pop(info.entry.uid, None)
+        self.try_next_member(info, now)
 
-    # --- probes ---------------------------------------------------------------------------------------------------
+    # --- representatives ------------------------------------------------------------------------------------------
 
-    def clear_classes(self, classes: Sequence[EntryClass], now: float) -> int:
-        """Clear the classes that one event has woken. Return how many were activated or added to the search."""
+    def wake_classes(self, classes: Sequence[EntryClass], now: float) -> int:
+        """Wake the classes that wait for one event. Return how many were activated or added to the search."""
         return sum(self.wake_class(entry_class, now, is_alone=len(classes) == 1) for entry_class in classes)
 
-    def clear_class_of(self, record: QueuedEntryInfo, now: float, places: Iterable[EventLocation]) -> None:
-        """Clear the class of an unschedulable entry, which has missed events in these places."""
-        entry_class = self._waiting_class(record)
+    def wake_class_of(self, info: QueuedEntryInfo, now: float, locations: Iterable[EventLocation]) -> None:
+        """Wake the class of an unschedulable entry, if an event that it has missed in these locations can help it."""
+        entry_class = self._waiting_class(info)
         assert entry_class is not None
-        if any(map(entry_class.reach.includes, places)):
+        if any(map(entry_class.usable_candidates.includes, locations)):
             self.wake_class(entry_class, now)
 
     def wake_class(self, entry_class: EntryClass, now: float, *, is_alone: bool = True) -> bool:
-        """Clear a class, and go on with its next member. Return False if a member is being tried already."""
+        """Wake a class, and go on with its next member. Return False if a member is being tried already."""
         entry_class.is_woken = True
-        return self._start_next_probe(entry_class, now, is_alone=is_alone)
+        return self._continue_with_class(entry_class, now, is_alone=is_alone)
 
-    def _start_next_probe(self, entry_class: EntryClass, now: float, *, is_alone: bool = True) -> bool:
-        """Start a probe with a cleared class's first member, or add the class to the search. Not during a probe."""
-        if entry_class.representative_uid != NOBODY or not entry_class.waiting:
+    def _continue_with_class(self, entry_class: EntryClass, now: float, *, is_alone: bool = True) -> bool:
+        """Activate a woken class's first member, or add the class to the search. Not while one is being tried."""
+        if entry_class.representative_uid != NOBODY or not entry_class.member_heap:
             return False
-        # A single class of items needs no search, and newcomers need an attempt for their status.
+        # A single class of items needs no search, and new members need an attempt for their status.
         pool = entry_class.pools[0]
-        may_cut_backoff = self._queues.trees and self._queues.precedence.has_woken_in(pool)  # that of a gang
+        may_cut_backoff = self._queues.trees and self._queues.woken_entries.has_woken_in(pool)  # that of a gang
         is_worth_a_search = (
             not is_alone or entry_class.is_of_groups or may_cut_backoff or self._fit_search.has_woken_classes(pool)
         )
-        if entry_class.indexed is not None and is_worth_a_search and not entry_class.newcomers:
+        if entry_class.indexed is not None and is_worth_a_search and not entry_class.members_without_status:
             self._fit_search.add_woken(entry_class)
         else:
-            self._start_probe(entry_class, now)
+            self._activate_representative(entry_class, now)
         return True
 
     def activate_first_fit(self, pool: PoolKey, now: float) -> None:
         """Activate the first entry of the pool's woken classes that may fit, whatever its backoff."""
         entry_class = self._fit_search.find_first_fit(pool, now)
         if entry_class is not None:
-            self._start_probe(entry_class, now, skips_backoff=True)
+            self._activate_representative(entry_class, now, skips_backoff=True)
             self._fit_search.mark_selected(pool, entry_class.representative_uid)
 
     def refresh(self, entry_class: EntryClass, now: float) -> None:
         """Activate the first member of a class in the search, only to update the class's message."""
-        self._start_probe(entry_class, now, skips_backoff=True)
+        self._activate_representative(entry_class, now, skips_backoff=True)
 
     def invalidate_requirements(self, dependency: Hashable, now: float) -> None:
         """Give the classes whose requirements are outdated an attempt, as soon as they are woken."""
         for entry_class in self._fit_search.invalidate_requirements(dependency):
             if entry_class.is_woken:
-                self._start_next_probe(entry_class, now)
+                self._continue_with_class(entry_class, now)
 
-    def review_probes(self, now: float) -> None:
-        """Pass each probe to the member that has overtaken it, if one has.
+    def replace_overtaken_representatives(self, now: float) -> None:
+        """Replace each representative that another member of its class has overtaken in queue order.
 
         For example, a freed slot wakes a Run of team a. Before its Plan, two Runs of team b end too, so that team b has
         the smaller share. Or a Run of higher priority joins the class.
         """
         order_of = self._queues.shares.order_of
-        for entry_class in list(self._open_to_review):
-            probing = self._queues.records.get(entry_class.representative_uid)
-            if probing is None or not entry_class.waiting:
-                del self._open_to_review[entry_class]
-            elif entry_class.is_woken and order_of(entry_class.waiting.first()) < self._queues.order_before(probing):
-                self._end_probe(entry_class)
-                if probing.state is EntryState.IN_FLIGHT:
-                    self._fit_search.unselect(probing.entry.pool, probing.entry.uid)  # its Plan is postponed
-                elif not probing.must_be_tried:
-                    self._queues.leave(probing)
-                    self._join_class(probing, entry_class, now)
-                self._start_next_probe(entry_class, now)
+        for entry_class in list(self._may_be_overtaken):
+            representative = self._queues.info_by_uid.get(entry_class.representative_uid)
+            if representative is None or not entry_class.member_heap:
+                del self._may_be_overtaken[entry_class]
+            elif entry_class.is_woken and order_of(entry_class.member_heap.first()) < self._queues.order_before(
+                representative
+            ):
+                self._drop_representative(entry_class)
+                if representative.state is EntryState.IN_FLIGHT:
+                    self._fit_search.unselect(
+                        representative.entry.pool, representative.entry.uid
+                    )  # its Plan is postponed
+                elif not representative.must_be_tried:
+                    self._queues.leave(representative)
+                    self._join_class(representative, entry_class, now)
+                self._continue_with_class(entry_class, now)
 
-    def _start_probe(self, entry_class: EntryClass, now: float, *, skips_backoff: bool = False) -> None:
-        """Move the first member out of the unschedulable pool, so that it is tried once its backoff has ended."""
+    def _activate_representative(self, entry_class: EntryClass, now: float, *, skips_backoff: bool = False) -> None:
+        """Make the first member the representative, so that it is tried once its backoff has ended."""
         self._fit_search.discard_woken(entry_class)
-        if len(entry_class.waiting.tracks) > 1:
-            self._open_to_review[entry_class] = None
-        record = self._queues.records[entry_class.waiting.first().uid]
-        entry_class.representative_uid = record.entry.uid
-        record.wait = entry_class.wait  # the member may never have been tried itself
-        if record.backoff_until > now and not skips_backoff:
-            self._swap_for_earliest_backoff(entry_class, record)
-        must_back_off = record.backoff_until > now and not skips_backoff
-        self._queues.leave(record)
-        self._queues.enter(record, EntryState.BACKOFF if must_back_off else EntryState.ACTIVE)
+        if len(entry_class.member_heap.sub_heaps) > 1:
+            self._may_be_overtaken[entry_class] = None
+        info = self._queues.info_by_uid[entry_class.member_heap.first().uid]
+        entry_class.representative_uid = info.entry.uid
+        info.wait = entry_class.wait  # the member may never have been tried itself
+        if info.backoff_until > now and not skips_backoff:
+            self._swap_for_earliest_backoff(entry_class, info)
+        must_back_off = info.backoff_until > now and not skips_backoff
+        self._queues.leave(info)
+        self._queues.enter(info, EntryState.BACKOFF if must_back_off else EntryState.ACTIVE)
 
     def _swap_for_earliest_backoff(self, entry_class: EntryClass, first: QueuedEntryInfo) -> None:
         """Swap the backoff of the first member with that of the member whose backoff ends first.
@@ -259,75 +261,75 @@ class ClassRepresentatives:
             return
         earliest_end, donor_uid = earliest
         if earliest_end < first.backoff_until:
-            donor = self._queues.records[donor_uid]
+            donor = self._queues.info_by_uid[donor_uid]
             first.backoff_until, donor.backoff_until = donor.backoff_until, first.backoff_until
             entry_class.backoffs.push(donor.entry.uid, donor.backoff_until)
 
-    def start_probe_timeout(self, record: QueuedEntryInfo, now: float) -> None:
-        """Start the timeout of a popped entry's probe, so that its class moves on even if the caller never responds."""
-        entry_class = self._waiting_class(record)
-        is_probing = entry_class is not None and entry_class.representative_uid == record.entry.uid
-        if is_probing or self._fit_search.is_selected(record.entry.pool, record.entry.uid):
-            self._probe_deadlines.push(record.entry.uid, now + DRIVER_RESPONSE_SECONDS)
+    def start_driver_timeout(self, info: QueuedEntryInfo, now: float) -> None:
+        """Limit how long the class of a popped entry waits for its driver, which may never answer."""
+        entry_class = self._waiting_class(info)
+        is_representative = entry_class is not None and entry_class.representative_uid == info.entry.uid
+        if is_representative or self._fit_search.is_selected(info.entry.pool, info.entry.uid):
+            self._driver_deadlines.push(info.entry.uid, now + DRIVER_RESPONSE_SECONDS)
             self._schedule_wakeup(now + DRIVER_RESPONSE_SECONDS)
 
-    def has_successor(self, record: QueuedEntryInfo) -> bool:
+    def has_successor(self, info: QueuedEntryInfo) -> bool:
         """Whether another entry of the same class is activated as soon as this one is reserved."""
-        entry_class = self._waiting_class(record)
-        return entry_class is not None and bool(entry_class.waiting)
+        entry_class = self._waiting_class(info)
+        return entry_class is not None and bool(entry_class.member_heap)
 
-    def record_success(self, record: QueuedEntryInfo, now: float) -> None:
+    def record_success(self, info: QueuedEntryInfo, now: float) -> None:
         """Record that the entry was reserved, and try the next member of its class, which may fit too."""
-        entry_class = self._waiting_class(record)
+        entry_class = self._waiting_class(info)
         if entry_class is None:
             return
-        if entry_class.representative_uid == record.entry.uid:
-            self._end_probe(entry_class)
+        if entry_class.representative_uid == info.entry.uid:
+            self._drop_representative(entry_class)
         self.wake_class(entry_class, now)
 
-    def try_next_member(self, record: QueuedEntryInfo, now: float, *, rejects_whole_class: bool = False) -> None:
-        """End the entry's probe, if it has one, and activate the next member of a cleared class.
+    def try_next_member(self, info: QueuedEntryInfo, now: float, *, rejects_whole_class: bool = False) -> None:
+        """If the entry represents its class, end that, and activate the next member if the class is woken.
 
         With `rejects_whole_class` no member is activated, because the entry's rejection applies to them all.
         """
-        self._probe_deadlines.discard(record.entry.uid)
-        self._fit_search.unselect(record.entry.pool, record.entry.uid)
-        entry_class = self._waiting_class(record)
-        if entry_class is None or entry_class.representative_uid != record.entry.uid:
+        self._driver_deadlines.discard(info.entry.uid)
+        self._fit_search.unselect(info.entry.pool, info.entry.uid)
+        entry_class = self._waiting_class(info)
+        if entry_class is None or entry_class.representative_uid != info.entry.uid:
             return
-        self._end_probe(entry_class)
+        self._drop_representative(entry_class)
         if entry_class.is_woken and not rejects_whole_class:
-            self._start_next_probe(entry_class, now)
+            self._continue_with_class(entry_class, now)
 
-    def _end_probe(self, entry_class: EntryClass) -> None:
-        self._probe_deadlines.discard(entry_class.representative_uid)
-        self._open_to_review.pop(entry_class, None)
+    def _drop_representative(self, entry_class: EntryClass) -> None:
+        self._driver_deadlines.discard(entry_class.representative_uid)
+        self._may_be_overtaken.pop(entry_class, None)
         entry_class.representative_uid = NOBODY
 
     # --- time -----------------------------------------------------------------------------------------------------
 
     def next_due(self) -> float:
-        """Return when the next probe or the next wait of a class ends, in monotonic seconds, or infinity."""
-        return min(self._next_probe_end(), self._next_wait_end())
+        """Return when the next wait of a class, or for a driver, ends, in monotonic seconds, or infinity."""
+        return min(self._next_driver_deadline(), self._next_wait_end())
 
-    def _next_probe_end(self) -> float:
-        head = self._probe_deadlines.head()
+    def _next_driver_deadline(self) -> float:
+        head = self._driver_deadlines.head()
         if head is None:
             return inf
-        probe_ends, _uid = head
-        return probe_ends
+        deadline, _uid = head
+        return deadline
 
     def _next_wait_end(self) -> float:
-        head = self._queues.waiting.deadlines.head()
+        head = self._queues.unschedulable.deadlines.head()
         if head is None:
             return inf
         (wait_ends, _serial), _entry_class = head
         return wait_ends
 
     def run_expired_timers(self, now: float) -> None:
-        """End the waits and the probes that have timed out."""
+        """Wake the classes whose wait has ended, and stop waiting for the drivers that have not answered in time."""
         while self._next_wait_end() <= now:
-            entry_class = self._queues.waiting.deadlines.pop()
+            entry_class = self._queues.unschedulable.deadlines.pop()
             assert entry_class is not None
             self.wake_class(entry_class, now)
             if entry_class.is_in_fit_search and entry_class.wait.until is not None:
@@ -335,12 +337,12 @@ class ClassRepresentatives:
                 entry_class.wait = replace(entry_class.wait, until=now + _RECOUNT_SECONDS)
                 self._queues.wake_at(entry_class, now + _RECOUNT_SECONDS)
 
-        while self._next_probe_end() <= now:
-            uid = self._probe_deadlines.pop()
+        while self._next_driver_deadline() <= now:
+            uid = self._driver_deadlines.pop()
             assert uid is not None
-            record = self._queues.records.get(uid)
-            if record is not None:
-                self.try_next_member(record, now)
+            info = self._queues.info_by_uid.get(uid)
+            if info is not None:
+                self.try_next_member(info, now)
 
     # --- pending status updates -----------------------------------------------------------------------------------
 
@@ -352,11 +354,11 @@ class ClassRepresentatives:
     def take_unreported(self) -> tuple[str, str] | None:
         """Return the UID of an entry that needs a status update and its class's message, or None if it needs none."""
         uid, _ = self._unreported.popitem(last=False)
-        entry_class = self._queues.waiting.class_of(uid)
+        entry_class = self._queues.unschedulable.class_of(uid)
         if entry_class is None:
             return None
         if entry_class.is_woken and entry_class.representative_uid != NOBODY:
-            # The entry may be placed in a moment. It is queued again if its class is blocked first.
-            entry_class.newcomers.append(uid)
+            # The entry may be placed in a moment. It is queued again if its class is rejected first.
+            entry_class.members_without_status.append(uid)
             return None
         return uid, entry_class.wait.message

@@ -14,7 +14,7 @@ from berth_server.objects.sensitive import PSEUDONYM
 from berth_server.queue.wait import WaitReason
 
 _ABOVE_ALL: Final = 2**40
-"""Added to a level, this puts it above the level of every priority. Priorities are 32-bit integers."""
+"""Added to an effective priority, this puts it above all others. Priorities are 32-bit integers."""
 _LAST: Final = 2**64
 """A sort key above all others."""
 
@@ -22,8 +22,8 @@ _LAST: Final = 2**64
 class GroupBoost(IntEnum):
     """A boost in queue order for a group that is below its minimum."""
 
-    FRESH = 0
-    """No boost. Every single item has this rank."""
+    NONE = 0
+    """No boost. No item outside a group has one."""
     DEGRADED = 1
     """A running group that fell below its minimum. It goes before new work of the same priority."""
     PARTLY_BOUND = 2
@@ -59,7 +59,7 @@ class QueueEntry:
     """Whether the entry represents a tree of groups. `uid` is then the root's."""
     others: tuple[PoolKey, ...] = ()
     """The pools of the tree's members, other than `pool`."""
-    rank: GroupBoost = GroupBoost.FRESH
+    boost: GroupBoost = GroupBoost.NONE
     sort_key: int = 0
     """The result of a custom QueueSort plugin, or 0 without such a plugin. Smaller values go first."""
     ordinal: int = 0
@@ -79,31 +79,31 @@ class QueueEntry:
         return self.pool, *self.others
 
     @property
-    def seniority(self) -> int:
-        """The position within a level: the sort key, then the arrival. Smaller goes first."""
+    def sort_key_and_arrival(self) -> int:
+        """One number that orders the entries of equal priority. Smaller goes first."""
         # The shift puts the sort key above every time of arrival. `arrival` has whole seconds, so the ordinal takes the
         # place of its microseconds.
         return (self.sort_key << 64) + self.arrival + self.ordinal
 
     @property
-    def level(self) -> int:
-        """The priority combined with the rank. Higher levels go first."""
-        # Doubling leaves a gap for DEGRADED. At priority 5 a fresh entry has level 10 and a degraded group has 11,
+    def effective_priority(self) -> int:
+        """The priority combined with the boost. Higher goes first."""
+        # Doubling leaves a gap for DEGRADED. At priority 5 an ordinary entry gets 10 and a degraded group 11,
         # which is still below the 12 of priority 6.
-        level = 2 * self.priority
-        if self.rank is GroupBoost.FRESH:
-            return level
-        if self.rank is GroupBoost.DEGRADED:
-            return level + 1
-        return level + _ABOVE_ALL
+        effective_priority = 2 * self.priority
+        if self.boost is GroupBoost.NONE:
+            return effective_priority
+        if self.boost is GroupBoost.DEGRADED:
+            return effective_priority + 1
+        return effective_priority + _ABOVE_ALL
 
     @property
     def order(self) -> tuple[int, int, str]:
-        """The sort key within a share: level, then seniority, then UID. A requeued entry keeps its position."""
-        return -self.level, self.seniority, self.uid
+        """The sort key among the entries of one share. It never changes, so a requeued entry keeps its position."""
+        return -self.effective_priority, self.sort_key_and_arrival, self.uid
 
-    def last_of_level(self) -> "QueueEntry":
-        """Return a copy that sorts after the other entries of its level."""
+    def last_of_its_priority(self) -> "QueueEntry":
+        """Return a copy that sorts after the other entries of its effective priority."""
         return replace(self, sort_key=_LAST)
 
 

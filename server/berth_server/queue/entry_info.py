@@ -1,6 +1,4 @@
-"""The queue's record of one entry: a Pod, a Run or a tree of groups. Only `SchedulingQueue` and its parts change it.
-
-The entries of a class share the result of one attempt.
+"""The queue's mutable state of one entry, which is a Pod, a Run or a tree of groups.
 
 The wait with which an attempt ends decides where `begin_wait` sends the entry:
 
@@ -27,7 +25,7 @@ DRIVER_RESPONSE_SECONDS: Final = 1.0
 
 
 class QueuedEntryInfo(Mutable, eq=False):
-    """The mutable state of one entry. Times are monotonic seconds."""
+    """Only `SchedulingQueue` and its parts change this. Times are monotonic seconds."""
 
     entry: QueueEntry
     signature: Signature = None
@@ -35,15 +33,15 @@ class QueuedEntryInfo(Mutable, eq=False):
     state: EntryState = EntryState.ACTIVE
 
     # The backoff, which grows with each failure in a row.
-    attempts: int = 0
+    unschedulable_count: int = 0
     """The number of consecutive unschedulable outcomes."""
-    errors: int = 0
+    consecutive_errors: int = 0
     """The number of consecutive errors. Any other outcome resets it to 0."""
     backoff_until: float = -inf
     """When the backoff ends. It is kept in every state, because a later activation must still wait for it."""
 
     # The attempt in flight.
-    attempt: int = 0
+    attempt_number: int = 0
     """The ID of the attempt in flight."""
     is_non_competing: bool = False
     """Whether the attempt has passed earlier entries, which it cannot affect."""
@@ -51,7 +49,7 @@ class QueuedEntryInfo(Mutable, eq=False):
     done_expected_by: float = inf
     """If the attempt has placed nothing: until when later entries may be postponed while its Done is missing."""
     has_inverted_priority: bool = False
-    """Whether the attempt was counted for passing a higher level. Both its Filter and its Reserve check the order."""
+    """Whether the attempt was counted for going before a higher priority. Its Filter and Reserve both check that."""
     was_activated_in_flight: bool = False
     """Whether the entry was activated while in flight. This takes effect when the attempt is done."""
     must_reset_at_done: bool = False
@@ -61,13 +59,13 @@ class QueuedEntryInfo(Mutable, eq=False):
     in_own_class: bool = False
     """Whether the entry waits in a class of its own, because its last outcome does not apply to equivalent entries."""
     must_be_tried: bool = False
-    """Whether this very entry was activated, as by a change of its item. It is tried even if its class is blocked."""
+    """Whether this very entry was activated, as by a change of its item. It is tried even if its class waits."""
     was_ever_unschedulable: bool = False
-    """Whether the entry has ever been unschedulable, or is a postponed Run. Only such an entry gets precedence."""
-    reach: UsableCandidates | None = None
+    """Whether the entry has ever been unschedulable, or is a postponed Run. Only such an entry counts as woken."""
+    usable_candidates: UsableCandidates | None = None
     """Set by `queue.non_competing` on first use, until the entry changes."""
     competes_with_earlier: bool = False
-    """Whether the entry was found to be no bystander. It is not examined again."""
+    """Whether the entry could use a candidate that an earlier entry needs. It is not examined again."""
 
     # The latest attempt, which may have ended.
     started_at: float = 0.0
@@ -91,7 +89,7 @@ class QueuedEntryInfo(Mutable, eq=False):
         if wait.reason in FAILED:
             self._back_off_after_error(wait, now, jitter)
             return EntryState.BACKOFF
-        self.errors = 0
+        self.consecutive_errors = 0
 
         if wait.reason in REJECTED:
             self._back_off_after_rejection(wait, now, jitter)
@@ -111,18 +109,18 @@ class QueuedEntryInfo(Mutable, eq=False):
 
     def _back_off_after_error(self, wait: Wait, now: float, jitter: Jitter) -> None:
         self.wait = wait
-        self.errors += 1
-        backoff_ends = now + self._backoff_seconds(self.errors, jitter)
+        self.consecutive_errors += 1
+        backoff_ends = now + self._backoff_seconds(self.consecutive_errors, jitter)
         # The wait can end later than the backoff, for example if the API server sent a Retry-After.
         self.backoff_until = max(backoff_ends, wait.until or now)
 
     def _back_off_after_rejection(self, wait: Wait, now: float, jitter: Jitter) -> None:
         self.wait = wait
-        self.attempts += 1
+        self.unschedulable_count += 1
         if self.is_preempting:
             self.backoff_until = now + PREEMPTOR_BACKOFF
         else:
-            self.backoff_until = now + self._backoff_seconds(self.attempts, jitter)
+            self.backoff_until = now + self._backoff_seconds(self.unschedulable_count, jitter)
 
     def _backoff_seconds(self, failures: int, jitter: Jitter) -> float:
         """Return the backoff after this many failures in a row. Its limit grows with the entry's number of items."""
@@ -131,12 +129,12 @@ class QueuedEntryInfo(Mutable, eq=False):
     def end_preemptor_backoff(self, jitter: Jitter) -> None:
         """Replace the long backoff of a preemptor with the one that an ordinary rejection would have caused."""
         self.wait = replace(self.wait, reason=WaitReason.UNSCHEDULABLE)
-        self.backoff_until = self.started_at + self._backoff_seconds(self.attempts, jitter)
+        self.backoff_until = self.started_at + self._backoff_seconds(self.unschedulable_count, jitter)
 
     def reset_failures(self) -> None:
         """Forget all rejections and errors, and end the backoff."""
-        self.attempts = 0
-        self.errors = 0
+        self.unschedulable_count = 0
+        self.consecutive_errors = 0
         self.backoff_until = -inf
 
     @property

@@ -28,16 +28,16 @@ class Scope(Enum):
 
 
 class QueueingHint(Frozen):
-    """Declares that an event of this kind, within this scope, may make a rejected item schedulable."""
+    """Declares that a change of this type, within this scope, may make a rejected item schedulable."""
 
-    kind: ChangeKind
+    change: ChangeKind
     scope: Scope
 
 
 class ClusterEvent(Struct, frozen=True):
     """One change in the cluster. If `pool` has no name, it affects all pools of that kind in the namespace."""
 
-    kind: ChangeKind
+    change: ChangeKind
     pool: PoolKey
 
 
@@ -46,7 +46,7 @@ class EventLocation(Struct, frozen=True):
 
     candidate: str
     """The candidate's UID, or "" if that is not known."""
-    neighbours: Sequence[Item] | None = None
+    changed_items: Sequence[Item] | None = None
     """The items that have come or gone there, or None if the candidate itself has changed."""
 
 

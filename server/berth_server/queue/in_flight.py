@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 _NEVER: Final = 0
 """The position of an event that is not in the log. The first event has position 1."""
-_MOST_PLACES: Final = 256
+_MOST_LOCATIONS: Final = 256
 
 
 class InFlightEvents:
@@ -39,7 +39,7 @@ class InFlightEvents:
     A position is a sequence number of events. Only `SchedulingQueue` changes the log.
     """
 
-    __slots__ = ("_events", "_newest", "_places", "_position", "_snapshots")
+    __slots__ = ("_events", "_locations", "_newest", "_position", "_snapshots")
 
     def __init__(self) -> None:
         self._position = 0
@@ -49,8 +49,8 @@ class InFlightEvents:
         """The latest position of each event, in ascending order."""
         self._newest: dict[EventIndexKey, int] = {}
         """The latest position for each (type of change, kind of item, namespace)."""
-        self._places: deque[tuple[ChangeKind, EventLocation]] = deque(maxlen=_MOST_PLACES)
-        """The type and the place of the latest events, the newest first."""
+        self._locations: deque[tuple[ChangeKind, EventLocation]] = deque(maxlen=_MOST_LOCATIONS)
+        """The type and the location of the latest events, the newest first."""
 
     def __len__(self) -> int:
         return len(self._events)
@@ -65,23 +65,23 @@ class InFlightEvents:
         self._snapshots.discard(attempt)
         self._trim()
 
-    def append(self, event: ClusterEvent, place: EventLocation = ANYWHERE) -> None:
+    def append(self, event: ClusterEvent, location: EventLocation = ANYWHERE) -> None:
         """Keep `event` for the attempts in flight, if any."""
         if not self._snapshots:
             return
         self._position += 1
         self._events[event] = self._position
         self._events.move_to_end(event)
-        self._newest[index_key(event.kind, event.pool)] = self._position
-        self._places.appendleft((event.kind, place))
+        self._newest[index_key(event.change, event.pool)] = self._position
+        self._locations.appendleft((event.change, location))
 
-    def missed_places(self, attempt: int, hints: frozenset[QueueingHint]) -> list[EventLocation]:
+    def missed_locations(self, attempt: int, hints: frozenset[QueueingHint]) -> list[EventLocation]:
         """Return where changes of the hints' types have happened after the attempt's snapshot."""
         missed_count = self._position - self._snapshots[attempt]
-        if missed_count > len(self._places):
+        if missed_count > len(self._locations):
             return [ANYWHERE]
-        kinds = {hint.kind for hint in hints}
-        return [place for kind, place in islice(self._places, missed_count) if kind in kinds]
+        changes = {hint.change for hint in hints}
+        return [location for change, location in islice(self._locations, missed_count) if change in changes]
 
     def has_missed_event(self, attempt: int, entry: QueueEntry, hints: frozenset[QueueingHint]) -> bool:
         """Whether an event that matches `hints` for `entry` happened after the attempt's snapshot."""
@@ -98,22 +98,22 @@ class InFlightEvents:
 
     def _last_match_in(self, hint: QueueingHint, pool: PoolKey) -> int:
         if hint.scope is Scope.NAMESPACE:
-            return self._newest.get(index_key(hint.kind, pool), _NEVER)
-        in_this_pool = ClusterEvent(hint.kind, pool)
-        in_all_pools = ClusterEvent(hint.kind, pool._replace(name=""))  # no name means every pool of the namespace
+            return self._newest.get(index_key(hint.change, pool), _NEVER)
+        in_this_pool = ClusterEvent(hint.change, pool)
+        in_all_pools = ClusterEvent(hint.change, pool._replace(name=""))  # no name means every pool of the namespace
         return max(self._events.get(in_this_pool, _NEVER), self._events.get(in_all_pools, _NEVER))
 
     def _trim(self) -> None:
         """Drop the events that every attempt in flight has already seen."""
         seen_by_all = self._oldest_snapshot()
         if seen_by_all == self._position:
-            self._places.clear()
+            self._locations.clear()
         while self._events:
             event, position = next(iter(self._events.items()))
             if position > seen_by_all:
                 return
             del self._events[event]
-            indexed_as = index_key(event.kind, event.pool)
+            indexed_as = index_key(event.change, event.pool)
             if self._newest[indexed_as] == position:
                 del self._newest[indexed_as]
 

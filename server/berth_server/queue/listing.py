@@ -19,12 +19,12 @@ if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
 
 ListedEntry = tuple[QueuedEntryInfo, int, int]
-"""A record, its position among the entries of its state, and its position among those of its state and pool, from 1."""
+"""An entry, its position among the entries of its state, and its position among those of its state and pool, from 1."""
 _PAUSE: Final = None
 """Yielded in place of an entry, so that the caller can yield to the event loop."""
 _STATES_AFTER_ACTIVE: Final = (EntryState.IN_FLIGHT, EntryState.BACKOFF, EntryState.RETRY_DELAY)
-_RecordHeap = list[tuple[Any, int, QueuedEntryInfo]]
-"""A heap of (`QueuedEntryInfo.order`, a serial number that breaks ties, record)."""
+_InfoHeap = list[tuple[Any, int, QueuedEntryInfo]]
+"""A heap of (`QueuedEntryInfo.order`, a serial number that breaks ties, info)."""
 
 
 def list_entries(queues: SubQueues, must_pause: Callable[[], bool]) -> Iterator[ListedEntry | None]:
@@ -32,16 +32,16 @@ def list_entries(queues: SubQueues, must_pause: Callable[[], bool]) -> Iterator[
 
     An entry that changes during a pause may appear in its old or its new state. A full listing costs O(n log n).
     """
-    inactive_records = [record for record in queues.records.values() if record.state is not EntryState.ACTIVE]
+    inactive_infos = [info for info in queues.info_by_uid.values() if info.state is not EntryState.ACTIVE]
     yield from _list_active(queues, must_pause)
 
-    heaps: dict[EntryState, _RecordHeap] = {state: [] for state in _STATES_AFTER_ACTIVE}
+    heaps: dict[EntryState, _InfoHeap] = {state: [] for state in _STATES_AFTER_ACTIVE}
     unschedulable: dict[str, QueuedEntryInfo] = {}
-    for serial, record in enumerate(inactive_records):
-        if record.state is EntryState.UNSCHEDULABLE:
-            unschedulable[record.entry.uid] = record
-        elif record.state in heaps:  # the entry may have become active during a pause
-            heaps[record.state].append((record.order, serial, record))
+    for serial, info in enumerate(inactive_infos):
+        if info.state is EntryState.UNSCHEDULABLE:
+            unschedulable[info.entry.uid] = info
+        elif info.state in heaps:  # the entry may have become active during a pause
+            heaps[info.state].append((info.order, serial, info))
         if must_pause():
             yield _PAUSE
 
@@ -53,66 +53,66 @@ def list_entries(queues: SubQueues, must_pause: Callable[[], bool]) -> Iterator[
 def _list_active(queues: SubQueues, must_pause: Callable[[], bool]) -> Iterator[ListedEntry | None]:
     pool_positions: Counter[PoolKey] = Counter()
     for position, uid in enumerate(queues.active_uids(), start=1):
-        record = queues.records.get(uid)
-        if record is not None:  # the entry may have been removed during a pause
-            pool_positions[record.entry.pool] += 1
-            yield record, position, pool_positions[record.entry.pool]
+        info = queues.info_by_uid.get(uid)
+        if info is not None:  # the entry may have been removed during a pause
+            pool_positions[info.entry.pool] += 1
+            yield info, position, pool_positions[info.entry.pool]
         if must_pause():
             yield _PAUSE
 
 
-def _list_in_order(heap: _RecordHeap, must_pause: Callable[[], bool]) -> Iterator[ListedEntry | None]:
+def _list_in_order(heap: _InfoHeap, must_pause: Callable[[], bool]) -> Iterator[ListedEntry | None]:
     heapify(heap)
     pool_positions: Counter[PoolKey] = Counter()
     for position in range(1, len(heap) + 1):
-        _order, _serial, record = heappop(heap)
-        pool_positions[record.entry.pool] += 1
-        yield record, position, pool_positions[record.entry.pool]
+        _order, _serial, info = heappop(heap)
+        pool_positions[info.entry.pool] += 1
+        yield info, position, pool_positions[info.entry.pool]
         if must_pause():
             yield _PAUSE
 
 
 def _list_unschedulable(
-    records: dict[str, QueuedEntryInfo], shares: FairShareOrder, must_pause: Callable[[], bool]
+    info_by_uid: dict[str, QueuedEntryInfo], shares: FairShareOrder, must_pause: Callable[[], bool]
 ) -> Iterator[ListedEntry | None]:
     """Yield the entries in the order in which they would get new capacity, if nothing ended meanwhile."""
     heap = EntryHeap(shares)
-    for record in records.values():
-        heap.push(record.entry)
+    for info in info_by_uid.values():
+        heap.push(info.entry)
         if must_pause():
             yield _PAUSE
 
     pool_positions: Counter[PoolKey] = Counter()
     for position in range(1, len(heap) + 1):
         entry = heap.pop()
-        shares.play(entry)
+        shares.simulate_placement(entry)
         pool_positions[entry.pool] += 1
-        yield records[entry.uid], position, pool_positions[entry.pool]
+        yield info_by_uid[entry.uid], position, pool_positions[entry.pool]
         if must_pause():
             yield _PAUSE
 
 
-def pending_row(queues: SubQueues, record: QueuedEntryInfo, position: int, pool_position: int) -> PendingRow:
+def pending_row(queues: SubQueues, info: QueuedEntryInfo, position: int, pool_position: int) -> PendingRow:
     """Return the listing row of an entry. An entry that waits with a class shows the class's reasons and message."""
-    current_wait = queues.wait_of(record)
-    latest_wait = current_wait or record.wait
+    current_wait = queues.wait_of(info)
+    latest_wait = current_wait or info.wait
     wait_reason = None
     wait_until = None
     if current_wait is not None:
         wait_reason = current_wait.reason
-        wait_until = record.not_before or current_wait.until
+        wait_until = info.not_before or current_wait.until
 
     return PendingRow(
-        entry=record.entry,
-        state=record.state,
+        entry=info.entry,
+        state=info.state,
         position=position,
         pool_position=pool_position,
-        attempts=record.attempts,
-        errors=record.errors,
+        attempts=info.unschedulable_count,
+        errors=info.consecutive_errors,
         reasons=latest_wait.reasons,
         message=latest_wait.message,
-        not_before=record.not_before,
+        not_before=info.not_before,
         wait_reason=wait_reason,
         wait_until=wait_until,
-        is_due=queues.shares.is_due(record.entry.uid),
+        is_due=queues.shares.is_due(info.entry.uid),
     )

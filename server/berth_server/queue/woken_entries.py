@@ -1,15 +1,13 @@
-"""Offers freed capacity in queue order, even to entries that are in backoff.
+"""Gives freed capacity to the waiting entries in queue order, even to those that are in backoff.
 
-An entry is a Pod, a Run or a tree of groups. Suppose that a freed Node wakes a gang that has 8 s of backoff
-left. If a younger Pod of the same pool were tried meanwhile, it could take that Node. Two things prevent that:
+An entry is woken if it was rejected, and an event may since have made it fit. Suppose that a freed Node wakes a gang
+that has 8 s of backoff left. If a younger Pod of the same pool were tried meanwhile, it could take that Node. Two
+things prevent that:
 
-- `ahead_of`: when an entry is about to be popped, a woken entry that is earlier in queue order ends its backoff early.
-- `outranking`: an attempt that was already popped is postponed.
+- When an entry is about to be popped, `ahead_of` finds an earlier woken entry, whose backoff then ends early.
+- If the later entry has been popped already, `queue.postponement` postpones its attempt.
 
 Early attempts that fail, and postponed attempts, are wasted work. `WastedWorkLimiter` limits that work.
-
-An entry is *woken* if it was rejected, and an event may since have made it fit. Its *level* is its priority, with a
-boost for a group that is placed below its minimum.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -30,27 +28,27 @@ REJECTED_WORK: Final = 75
 PRE_CHECK_WORK: Final = 5
 """The work of ruling a class out by the filters, without an attempt."""
 BURST_WORK: Final = 60_000
-"""The largest allowance."""
+"""The most work that can be wasted at once."""
 WORK_PER_SECOND: Final = 6_000
-"""How fast the allowance grows, up to BURST_WORK."""
+"""How fast the token bucket refills, up to BURST_WORK."""
 _MOST_DEBT: Final = 30 * WORK_PER_SECOND
-"""How far the allowance can fall below zero. It then takes 30 s to recover, however large the attempt was."""
+"""How far the token bucket can fall below zero. It then takes 30 s to recover, however large the attempt was."""
 
-_KEPT_FOR_HIGHER_LEVELS: Final = BURST_WORK / 2
-"""The part of the allowance that an entry may not spend on going before an entry of its own level."""
+_KEPT_FOR_HIGHER_PRIORITIES: Final = BURST_WORK / 2
+"""The part of the token bucket that an entry may not spend on going before an entry of its own priority."""
 
 
 class WokenEntries:
-    """The woken entries of each pool that have not been planned yet, and the allowance. Times are monotonic seconds."""
+    """The woken entries of each pool that have not been planned yet. Times are monotonic seconds."""
 
-    __slots__ = ("_heaps", "_shares", "_woken", "allowance")
+    __slots__ = ("_heaps", "_shares", "_woken", "wasted_work")
 
     def __init__(self, shares: FairShareOrder) -> None:
         self._shares = shares
         self._heaps: dict[PoolKey, EntryHeap] = {}
         """For each pool, its woken entries. A tree can be in several pools."""
         self._woken: dict[str, QueueEntry] = {}
-        self.allowance = WastedWorkLimiter()
+        self.wasted_work = WastedWorkLimiter()
 
     def __len__(self) -> int:
         return len(self._woken)
@@ -84,17 +82,17 @@ class WokenEntries:
         return pool in self._heaps
 
     def ahead_of(self, entry: QueueEntry, now: float) -> str | None:
-        """Return the UID of the woken entry to try before `entry`. None if there is none, or too little allowance."""
+        """Return the UID of the woken entry to try before `entry`. None if there is none, or if it costs too much."""
         first = self.first_woken_in_pools_of(entry)
         if first is None or self._shares.order_of(first) >= self._shares.order_of(entry):
             return None
         return first.uid if self.can_afford(first, entry, now) else None
 
     def can_afford(self, first: QueueEntry, later: QueueEntry, now: float) -> bool:
-        """Whether the allowance lets `first` go before `later`."""
-        if first.level > later.level:
-            return not self.allowance.is_spent(now)
-        return self.allowance.is_over_half_full(now)
+        """Whether the limit on wasted work lets `first` go before `later`."""
+        if first.effective_priority > later.effective_priority:
+            return not self.wasted_work.is_spent(now)
+        return self.wasted_work.is_over_half_full(now)
 
     def first_woken_in_pools_of(self, entry: QueueEntry) -> QueueEntry | None:
         """Return the first woken entry, in queue order, that shares a pool with `entry`."""
@@ -108,10 +106,10 @@ class WastedWorkLimiter:
     """Limits the work that the queue spends on keeping its order during backoffs. Times are monotonic seconds.
 
     Backoff exists to limit the cost of entries that keep failing. But `WokenEntries` ends backoffs early and postpones
-    other attempts, so a gang that never fits could be tried again and again. Such attempts therefore draw on an
-    *allowance*, which is a token bucket. While it is spent, woken entries get no precedence.
+    other attempts, so a gang that never fits could be tried again and again. Such attempts therefore draw on a token
+    bucket. While that is empty, every entry waits for its whole backoff.
 
-    The allowance counts work instead of time, so that a slow API server or a busy machine does not spend it. Each step
+    The bucket counts work instead of time, so that a slow API server or a busy machine does not spend it. Each step
     of an evaluation, such as trying a member or a topology domain, is a work of 1. That is in the order of 0.03 ms.
     """
 
@@ -129,13 +127,13 @@ class WastedWorkLimiter:
         return self.work_left(now) <= 0
 
     def is_over_half_full(self, now: float) -> bool:
-        """Whether more is left than is kept for the order between levels."""
-        return self.work_left(now) > _KEPT_FOR_HIGHER_LEVELS
+        """Whether more is left than is kept for the order between priorities."""
+        return self.work_left(now) > _KEPT_FOR_HIGHER_PRIORITIES
 
     def charge(self, work: int, started_at: float, now: float) -> None:
         """Charge the work of an attempt that placed nothing.
 
-        The allowance has not grown during the attempt. Otherwise a slow machine could do nothing else for ever.
+        The bucket is not refilled during the attempt. Otherwise a slow machine could do nothing else for ever.
         """
         grown_until = max(started_at, self._bucket.refilled_at)  # attempts overlap
         self._bucket.balance = max(self.work_left(grown_until) - work, -_MOST_DEBT)

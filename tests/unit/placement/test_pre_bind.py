@@ -5,10 +5,10 @@ import pytest
 
 from berth_server.api.ports import OutcomeUnknownError, RefusedError
 from berth_server.framework.engine import Engine
-from berth_server.framework.extension_points import PreBindWait, PreBindWrite
+from berth_server.framework.extension_points import FilterPlugin, PreBindWait, PreBindWrite
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import build
-from berth_server.kinds.pod.plugins.base import Flat
+from berth_server.kinds.pod.plugins.base import KubeSchedulerMessages
 from berth_server.objects.assumptions import Assumption
 from berth_server.objects.writes import PatchObject
 from berth_server.placement.binding.pre_bind import TIMEOUT_SECONDS
@@ -19,8 +19,8 @@ from testkit.pods import SCHEDULING, claim_json, class_json, condition_of, node_
 CLAIM = "PersistentVolumeClaim"
 
 
-class Provisioning(Flat):
-    NAME, ROW_LOCAL, REASONS = "Provisioning", False, ()
+class Provisioning(KubeSchedulerMessages, FilterPlugin):
+    NAME, REASONS = "Provisioning", ()
     HINTS = dict.fromkeys(REASONS)
 
     def prepare(self, item, view):

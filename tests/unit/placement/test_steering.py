@@ -368,7 +368,7 @@ def tainted(key, **more):
 
 
 def spend_allowance(harness):
-    harness.service.queue._queues.precedence.allowance.charge(9 * BURST_WORK, 0, harness.clock.monotonic())
+    harness.service.queue._queues.woken_entries.wasted_work.charge(9 * BURST_WORK, 0, harness.clock.monotonic())
 
 
 @pytest.mark.parametrize(

@@ -73,7 +73,7 @@ def test_one_verdict_is_that_of_all() -> None:
 def test_a_cure_lets_them_be_tried_one_after_the_other_until_a_verdict() -> None:
     """Entries are tried in queue order, and the result of the first one that does not fit applies to the rest."""
     queue = full("a", "b", "c", "d", "e")
-    assert queue.happened(RELEASED, LATER) == 1
+    assert queue.on_cluster_event(RELEASED, LATER) == 1
     assert attempt(queue, LATER, None) == "a"
     assert attempt(queue, LATER, None) == "b"
     assert attempt(queue, LATER, FULL) == "c"
@@ -84,7 +84,7 @@ def test_a_cure_lets_them_be_tried_one_after_the_other_until_a_verdict() -> None
 def test_the_next_one_waits_for_no_bind() -> None:
     """The next entry is popped as soon as the previous one is reserved. Only the decisions are serialized."""
     queue = full("a", "b", "c")
-    queue.happened(RELEASED, LATER)
+    queue.on_cluster_event(RELEASED, LATER)
     (first,) = queue.pop(LATER, limit=3)
     assert queue.pop(LATER, limit=3) == []
     queue.reserved(first.attempt, LATER)
@@ -105,7 +105,7 @@ def test_the_next_one_waits_for_no_bind() -> None:
 def test_whoever_cannot_be_tried_steps_aside(outcome: Wait | None) -> None:
     """Only a filter result applies to the rest of the class."""
     queue = full("a", "b", "c")
-    queue.happened(RELEASED, LATER)
+    queue.on_cluster_event(RELEASED, LATER)
     assert attempt(queue, LATER, outcome) == "a"
     assert attempt(queue, LATER, None) == "b"
 
@@ -114,17 +114,17 @@ def test_the_head_is_tried_while_any_member_is_out_of_backoff() -> None:
     """The head takes over another member's turn. The class backs off once it has had one attempt for each member."""
     queue = full("a", "b", "c")
     for _ in "bc":
-        queue.happened(RELEASED, NOW + 0.5)
+        queue.on_cluster_event(RELEASED, NOW + 0.5)
         assert queue.state_of("a") is EntryState.ACTIVE
         assert attempt(queue, NOW + 0.5, FULL) == "a"
-    queue.happened(RELEASED, NOW + 0.5)
+    queue.on_cluster_event(RELEASED, NOW + 0.5)
     assert queue.state_of("a") is EntryState.BACKOFF
 
 
 def test_a_conflict_keeps_its_turn() -> None:
     """After a conflict, the same entry is retried at once."""
     queue = full("a", "b")
-    queue.happened(RELEASED, LATER)
+    queue.on_cluster_event(RELEASED, LATER)
     assert attempt(queue, LATER, CONFLICT) == "a"
     assert attempt(queue, LATER, None) == "a"
     assert attempt(queue, LATER, None) == "b"
@@ -143,7 +143,7 @@ def _moved(queue: SchedulingQueue) -> None:
 def test_a_turn_is_not_lost_with_its_entry(change: Callable[[SchedulingQueue], None], *, in_flight: bool) -> None:
     """If the head is deleted or changes pool before it reserves capacity, the next entry is tried."""
     queue = full("a", "b")
-    queue.happened(RELEASED, LATER)
+    queue.on_cluster_event(RELEASED, LATER)
     if in_flight:
         queue.pop(LATER)
     change(queue)
@@ -156,7 +156,7 @@ def test_newcomers_fall_in_line() -> None:
     queue.add(entry("later", arrival=9), LATER)
     assert queue.pop(LATER) == []
     assert [queue.take_unreported(), queue.take_unreported()] == [("b", FULL.message), ("later", FULL.message)]
-    queue.happened(RELEASED, LATER)
+    queue.on_cluster_event(RELEASED, LATER)
     (first,) = queue.pop(LATER)
     queue.add(entry("last", arrival=10), LATER)
     assert queue.pop(LATER) == []
@@ -170,7 +170,7 @@ def test_others_are_told_when_the_reasons_change() -> None:
     queue = full("a", "b", "c")
     assert told(queue) == ["b", "c"]
     for now, outcome, want in ((LATER, FULL, []), (LATER + 60, LONELY, ["b", "c"])):
-        queue.happened(RELEASED, now)
+        queue.on_cluster_event(RELEASED, now)
         assert attempt(queue, now, outcome) == "a"
         assert sorted(told(queue)) == want
 
@@ -191,7 +191,7 @@ def test_likeness_is_that_of_the_moment() -> None:
     attempt(queue, NOW, FULL)
     assert queue.pop(NOW) == []
     signature["a"] = ("repelled",)
-    queue.happened(RELEASED, NOW + 0.5)
+    queue.on_cluster_event(RELEASED, NOW + 0.5)
     assert attempt(queue, NOW + 0.5, LONELY) == "a"
     assert attempt(queue, NOW + 0.5, None) == "b"
 
@@ -199,10 +199,10 @@ def test_likeness_is_that_of_the_moment() -> None:
 def test_an_event_in_flight_opens_the_class_again() -> None:
     """The result was computed before the capacity was released, so it is stale."""
     queue = full("a", "b", "c")
-    queue.happened(RELEASED, LATER)
+    queue.on_cluster_event(RELEASED, LATER)
     (first,) = queue.pop(LATER)
     queue.mark_snapshot(first.attempt, LATER)
-    queue.happened(RELEASED, LATER)
+    queue.on_cluster_event(RELEASED, LATER)
     queue.done(first.attempt, FULL, LATER)
     assert [attempt(queue, LATER, None) for _ in "ab"] == ["a", "b"]
 
@@ -220,10 +220,10 @@ def test_every_slot_is_used_in_queue_order(rooms: list[int], asides: list[Wait |
     queue, now, free = full(*uids), LATER, 0
     placed: list[str] = []
     for room in rooms:
-        queue.happened(RELEASED, now)
+        queue.on_cluster_event(RELEASED, now)
         popped = queue.pop(now) if in_flight else []
         for _ in range(room):
-            queue.happened(RELEASED, now)
+            queue.on_cluster_event(RELEASED, now)
         free += room
         while popped := popped or queue.pop(now):
             (one,) = popped
@@ -256,7 +256,7 @@ def test_important_entries_that_never_fit_delay_nobody_for_long() -> None:
     while now - fits_since <= LIMIT:
         now, tick = now + 0.01, tick + 1
         if tick % 10 == 0:
-            queue.happened(RELEASED, now)
+            queue.on_cluster_event(RELEASED, now)
         if "fits" not in queue and now >= fits_since:
             queue.add(entry("fits"), now)
         for one in queue.pop(now):

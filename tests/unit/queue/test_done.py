@@ -86,9 +86,9 @@ def test_what_happens_in_flight_takes_effect_at_the_end(
     queue.mark_snapshot(number, NOW)
     match disturbance:
         case "cure":
-            assert queue.happened(RELEASED, NOW) == 0
+            assert queue.on_cluster_event(RELEASED, NOW) == 0
         case "stranger":
-            queue.happened(FOREIGN, NOW)
+            queue.on_cluster_event(FOREIGN, NOW)
         case _:
             assert queue.activate("a", NOW, reset=disturbance == "spec change")
     assert queue.state_of("a") is EntryState.IN_FLIGHT
@@ -129,9 +129,9 @@ def test_an_event_cures_alike_in_flight_and_after(
     queue, number = queue_in(EntryState.IN_FLIGHT)
     if waits:
         queue.done(number, outcome, NOW)
-        assert queue.happened(event, NOW) == (want is BACKOFF)
+        assert queue.on_cluster_event(event, NOW) == (want is BACKOFF)
     else:
-        queue.happened(event, NOW)
+        queue.on_cluster_event(event, NOW)
         queue.done(number, outcome, NOW)
     assert queue.state_of("a") is want
 
@@ -139,7 +139,7 @@ def test_an_event_cures_alike_in_flight_and_after(
 def test_only_the_last_look_counts() -> None:
     """Events from before the attempt's latest snapshot do not requeue the entry."""
     queue, number = queue_in(EntryState.IN_FLIGHT)
-    queue.happened(RELEASED, NOW)
+    queue.on_cluster_event(RELEASED, NOW)
     assert queue.mark_snapshot(number, NOW)
     assert queue.inflight_events == 0
     queue.done(number, FULL, NOW)
@@ -150,7 +150,7 @@ def test_several_reasons_are_cured_by_any() -> None:
     """Resolving any one reason may be enough to make the item fit."""
     queue, number = queue_in(EntryState.IN_FLIGHT)
     queue.done(number, rejected(("Hopeless", "Lonely", "Full"), ""), NOW)
-    assert queue.happened(event(ChangeKind.TARGET_ADDED, "ns/js"), NOW + 5) == 1
+    assert queue.on_cluster_event(event(ChangeKind.TARGET_ADDED, "ns/js"), NOW + 5) == 1
     assert queue.state_of("a") is ACTIVE
 
 
@@ -160,7 +160,7 @@ def test_several_reasons_are_cured_by_any() -> None:
 def test_the_end_of_an_attempt_that_is_over(outcome: Wait | None) -> None:
     """Done for an old attempt neither restores a removed entry nor affects a new entry with the same UID."""
     queue, old = queue_in(EntryState.IN_FLIGHT)
-    queue.happened(RELEASED, NOW)
+    queue.on_cluster_event(RELEASED, NOW)
     queue.remove("a", NOW)
     assert queue.inflight_events == 0
     assert not queue.mark_snapshot(old, NOW)

@@ -78,7 +78,7 @@ def test_a_storm_beside_stuck_attempts_is_bounded() -> None:
     attempts = {popped.entry.uid: popped.attempt for popped in queue.pop(NOW, limit=10)}
     storm = [RELEASED, FOREIGN, ADDED, event(ChangeKind.CANDIDATE_AVAILABLE, "ns/py")]
     for number in range(100_000):
-        queue.happened(storm[number % len(storm)], NOW)
+        queue.on_cluster_event(storm[number % len(storm)], NOW)
     assert queue.inflight_events == len(storm)
     queue.remove("a1", NOW)
     queue.done(attempts["a1"], None, NOW)

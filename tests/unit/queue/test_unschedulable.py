@@ -22,7 +22,7 @@ def wait(
 ) -> EntryClass:
     """Add an entry that waits for `hints`, in a shared class if `alike`. Its backoff ends `rest` seconds after NOW."""
     known = room.add(one, (one.pool, ALIKE if alike else one.uid), NOW + rest)
-    room.block(known, hints, NOT_TRIED)
+    room.mark_unschedulable(known, hints, NOT_TRIED)
     return known
 
 
@@ -64,7 +64,7 @@ def test_an_event_finds_a_class_once_however_many_wait_in_it() -> None:
     classes = {id(wait(room, entry(f"u{number:02}"), HINTS["Full"], alike=True)) for number in range(50)}
     (known,) = room.woken_by(RELEASED)
     assert classes == {id(known)}
-    assert len(known.waiting) == 50
+    assert len(known.member_heap) == 50
 
 
 def test_a_class_waits_for_what_its_last_verdict_says() -> None:

@@ -58,9 +58,9 @@ def test_a_stream_of_wakeups_ends_no_backoff() -> None:
     """An event moves an entry from unschedulable to backoff, but does not shorten the backoff."""
     queue, _ = queue_in(EntryState.UNSCHEDULABLE)
     due = NOW + 1.0
-    assert queue.happened(RELEASED, NOW) == 1
+    assert queue.on_cluster_event(RELEASED, NOW) == 1
     for tick in range(100):
-        queue.happened(RELEASED, NOW + tick / 1000)
+        queue.on_cluster_event(RELEASED, NOW + tick / 1000)
         queue.activate("a", NOW + tick / 1000)
     assert queue.state_of("a") is EntryState.BACKOFF
     assert queue.next_due() == due
@@ -109,7 +109,7 @@ def test_a_failing_server_is_not_hurried() -> None:
     queue = queue_of(entry("a"))
     fail(queue, NOW, failed())
     queue.activate("a", NOW)
-    queue.happened(RELEASED, NOW)
+    queue.on_cluster_event(RELEASED, NOW)
     assert queue.pop(NOW) == []
     assert queue.next_due() == NOW + 1.0
 

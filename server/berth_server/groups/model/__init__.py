@@ -10,7 +10,7 @@ From the objects to an evaluation:
 - `assembly`: builds the tree, if it has enough members. `faults` checks that it is valid.
 - `relatives`: finds all groups of an invalid tree, also one that is too deep or has a cycle.
 - `headcount`: counts how much of a group is scheduled.
-- `rank`: the boost in the queue for a tree that is placed below its minimum.
+- `boost`: the boost in the queue for a tree that is placed below its minimum.
 
 One gang name can be used many times, as by each Job of a CronJob. These files say which Pods must start together:
 

@@ -14,7 +14,7 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.groups.model.rank import rank_of
+from berth_server.groups.model.boost import boost_of
 from berth_server.objects.item import is_waiting
 from berth_server.objects.stored_texts import end_message
 from berth_server.placement.context.reader import Reader
@@ -177,8 +177,8 @@ class EndCauses:
         """Whether a tree has scheduled members, but fewer than its minimum."""
         state = self._reader.state
         root = state.groups.get(root_uid)
-        # The queue ranks such trees specially, and gives every other tree the rank FRESH.
-        return root is not None and rank_of(state, self._reader.kinds, root) is not GroupBoost.FRESH
+        # Only such trees get a boost in the queue.
+        return root is not None and boost_of(state, self._reader.kinds, root) is not GroupBoost.NONE
 
     def _find_ending(self, hold_id: str, owner: str) -> _Ending | None:
         """Return how a reservation has ended, or None if that is unknown."""

@@ -83,7 +83,7 @@ class EventualFit:
             else:
                 verdicts = guarded(plugin.NAME, plugin.filter, prepared, cycle.view, ALL)
             for verdict in set(verdicts.tolist()) - {FEASIBLE}:
-                awaited = {hint.kind for hint in plugin.HINTS[plugin.REASONS[verdict - 1]]}
+                awaited = {hint.change for hint in plugin.HINTS[plugin.REASONS[verdict - 1]]}
                 if ChangeKind.CAPACITY_RELEASED in awaited:
                     continue
                 if ChangeKind.TARGET_REMOVED in awaited and ChangeKind.TARGET_ADDED not in awaited:

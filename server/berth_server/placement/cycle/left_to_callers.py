@@ -12,9 +12,9 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from berth_server.api.errors import PlacementError, Reason
+from berth_server.groups.model.boost import boost_of
 from berth_server.groups.model.headcount import headcount
 from berth_server.groups.model.outcome import Placed
-from berth_server.groups.model.rank import rank_of
 from berth_server.objects.group import Group
 from berth_server.objects.item import PLACED_BY, Item
 from berth_server.placement.context.attempts import CycleResult, FinalOutcome, put_back
@@ -74,7 +74,7 @@ def _root_of(subjects: Sequence[Item | Group]) -> Group | None:
 def _is_partly_bound(reader: Reader, root: Group) -> bool:
     """Whether a tree has scheduled members, but fewer than its minimum."""
     # The queue boosts exactly those trees. FRESH is the rank without a boost.
-    return rank_of(reader.state, reader.kinds, root) is not GroupBoost.FRESH
+    return boost_of(reader.state, reader.kinds, root) is not GroupBoost.NONE
 
 
 def is_left_to_caller(wait: Wait | None) -> bool:

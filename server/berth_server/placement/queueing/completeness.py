@@ -66,13 +66,13 @@ class TreeCompleteness:
 
     # --- the short waits --------------------------------------------------------------------------------------------
 
-    def start_gate_wait(self, top_uid: str) -> None:
+    def start_gate_wait(self, topmost_uid: str) -> None:
         """Make a tree wait up to RELEASE_SECONDS for the gates of its other members to be removed."""
-        self._gate_waits.set(top_uid, self._clock.monotonic() + RELEASE_SECONDS)
+        self._gate_waits.set(topmost_uid, self._clock.monotonic() + RELEASE_SECONDS)
 
-    def cancel_gate_wait(self, top_uid: str) -> None:
+    def cancel_gate_wait(self, topmost_uid: str) -> None:
         """Stop waiting for the gates of a tree's members."""
-        self._gate_waits.cancel(top_uid)
+        self._gate_waits.cancel(topmost_uid)
 
     def note_member_change(self, before: Item | None, after: Item | None) -> None:
         """If an operator's Pod has joined or left a PodGroup, note that more may follow within ARRIVAL_SECONDS."""
@@ -88,31 +88,31 @@ class TreeCompleteness:
 
     # --- the check --------------------------------------------------------------------------------------------------
 
-    def why_incomplete(self, top: Group) -> WhyIncomplete | None:
+    def why_incomplete(self, topmost: Group) -> WhyIncomplete | None:
         """Return why the tree is incomplete, or None if it is worth an attempt."""
-        root = root_of(self._state, top)
+        root = root_of(self._state, topmost)
         if isinstance(root, IncompleteTree):  # a parent is missing, or Berth cannot honour a declared gang
             return WhyIncomplete(root.why.value, root.message)
 
-        if top.uid in self._gate_waits:
-            gated = self._first_gated_member(top)
+        if topmost.uid in self._gate_waits:
+            gated = self._first_gated_member(topmost)
             if gated is not None:
                 message = f"{gated.title} has scheduling gates, which may be removed next"
                 return WhyIncomplete(IncompleteReason.GATED.value, message)
-            self.cancel_gate_wait(top.uid)
+            self.cancel_gate_wait(topmost.uid)
 
-        is_too_deep_or_cyclic = root is not top  # in any other tree, the topmost group is the root
-        if is_too_deep_or_cyclic or fault_of(self._state, top):
+        is_too_deep_or_cyclic = root is not topmost  # in any other tree, the topmost group is the root
+        if is_too_deep_or_cyclic or fault_of(self._state, topmost):
             return None  # the tree is invalid, which its attempt reports
-        lack_of_members = describe_missing_members(self._state, top, self._count_members)
+        lack_of_members = describe_missing_members(self._state, topmost, self._count_members)
         if not lack_of_members:
-            lack_of_members = self._why_more_may_arrive(top)
+            lack_of_members = self._why_more_may_arrive(topmost)
         if lack_of_members:
             return WhyIncomplete(IncompleteReason.WAITING_FOR_MEMBERS.value, lack_of_members)
         return None
 
-    def _first_gated_member(self, top: Group) -> Item | None:
-        for uid in members_below(self._state, top):
+    def _first_gated_member(self, topmost: Group) -> Item | None:
+        for uid in members_below(self._state, topmost):
             member = self._state.items[uid]
             if member.gates:
                 return member
@@ -136,9 +136,9 @@ class TreeCompleteness:
         waits_in_part = 0 < len(waiting_uids) < self._state.groups.size(leaf)
         return waits_in_part and all(has_non_job_controller(self._state.items[uid]) for uid in waiting_uids)
 
-    def _why_more_may_arrive(self, top: Group) -> str:
+    def _why_more_may_arrive(self, topmost: Group) -> str:
         """Return a message if a part of a wave could start while the rest is being created, or else ""."""
-        for leaf in leaves_below(self._state, top):
+        for leaf in leaves_below(self._state, topmost):
             has_just_changed = (leaf.namespace, leaf.name) in self._arrival_waits
             if not leaf.gang or not has_just_changed or not self._waiting.uids_in(leaf):
                 continue

@@ -1,6 +1,6 @@
 """Keeps one queue entry for each tree of groups that has pending members. The members get no entries of their own.
 
-An entry has the UID of the tree's top.
+An entry has the UID of the tree's topmost existing group, which is the root unless a parent is missing.
 
 1. `EventHandlers` reports each change of a member or group. If the change can affect the placement, the PodGroup is
    marked as changed.
@@ -9,7 +9,7 @@ An entry has the UID of the tree's top.
 3. If a cheap check shows that the tree is incomplete, such as a gang with 3 of its 4 Pods, the entry waits without an
    attempt. Otherwise it is activated.
 
-A tree's *top* is its topmost group that exists, which is the root unless a parent is missing. A *leaf* is a PodGroup.
+A leaf of a tree is a PodGroup.
 """
 
 from collections import Counter
@@ -18,8 +18,8 @@ from dataclasses import replace
 from typing import Final
 
 from berth_server.groups.model.assembly import groups_below
+from berth_server.groups.model.boost import boost_of
 from berth_server.groups.model.faults import fault_of
-from berth_server.groups.model.rank import rank_of
 from berth_server.groups.model.relatives import leaf_of_member, leaves_below, topmost_group_of
 from berth_server.groups.model.seats import seat_of
 from berth_server.groups.model.succeeded import has_succeeded, record_of
@@ -119,10 +119,10 @@ class GroupEntries:
 
     def _waiting_uids_by_leaf(self, uid: str) -> list[Collection[str]]:
         """Return the UIDs of the unassigned members, as one collection for each PodGroup under this entry."""
-        top = self._state.groups.get(uid)
-        if top is None:
+        topmost = self._state.groups.get(uid)
+        if topmost is None:
             return []
-        leaves = [leaf for leaf in leaves_below(self._state, top) if self._is_under_entry(leaf, uid)]
+        leaves = [leaf for leaf in leaves_below(self._state, topmost) if self._is_under_entry(leaf, uid)]
         return [self._waiting.uids_in(leaf) for leaf in leaves]
 
     def _is_under_entry(self, leaf: Group, uid: str) -> bool:
@@ -131,11 +131,11 @@ class GroupEntries:
 
     def entry(self, uid: str) -> QueueEntry | None:
         """Return the current queue entry of a tree, or None if it has no member to place now."""
-        top = self._state.groups.get(uid)
+        topmost = self._state.groups.get(uid)
         members = [item for item in self.waiting(uid) if not self._retry_delays.is_delayed(item.uid)]
-        if top is None or not members:
+        if topmost is None or not members:
             return None
-        first_pool, *other_pools = self._pools_of_tree(top, members)
+        first_pool, *other_pools = self._pools_of_tree(topmost, members)
         with_share = [item for item in members if item.share is not None and item.pool == first_pool]
         oldest = min(with_share, key=lambda item: (item.arrival, item.name), default=None)
         requested = Counter[str]()
@@ -144,21 +144,21 @@ class GroupEntries:
         return QueueEntry(
             uid,
             pool=first_pool,
-            priority=top.priority,
-            arrival=top.arrival,
+            priority=topmost.priority,
+            arrival=topmost.arrival,
             is_group=True,
             others=tuple(other_pools),
-            rank=rank_of(self._state, self._reader.kinds, top),  # a partly bound gang goes first
+            boost=boost_of(self._state, self._reader.kinds, topmost),  # a partly bound gang goes first
             sort_key=min(map(self._reader.sort_key, members)) if self._reader.sorts_queue else 0,
             ordinal=self._reader.arrivals.ordinal(uid),
             share=None if oldest is None else oldest.share,
             requests=tuple(sorted(requested.items())),
         )
 
-    def _pools_of_tree(self, top: Group, members: Sequence[Item]) -> list[PoolKey]:
+    def _pools_of_tree(self, topmost: Group, members: Sequence[Item]) -> list[PoolKey]:
         """Return the pools whose events can wake the tree."""
         pools = {item.pool for item in members}
-        has_topology_key = any(group.key for group in groups_below(self._state, top))
+        has_topology_key = any(group.key for group in groups_below(self._state, topmost))
         if has_topology_key:
             # Changes of a Node's topology labels are events for the whole kind, not for one pool.
             pools |= {PoolKey(pool.kind, "", "") for pool in pools}
@@ -167,17 +167,17 @@ class GroupEntries:
     def signature(self, uid: str) -> Signature:
         """Return the values that determine whether a tree fits, or None if it must be tried separately.
 
-        Trees with equal signatures get the same verdict, so the queue tries one on behalf of all. Raises PluginError.
+        Trees with equal signatures get the same result, so the queue tries one on behalf of all. Raises PluginError.
         """
-        top = self._state.groups.get(uid)
+        topmost = self._state.groups.get(uid)
         members = self.waiting(uid)
-        if top is None or fault_of(self._state, top):
+        if topmost is None or fault_of(self._state, topmost):
             return None  # the tree is gone or invalid
         if any(self._retry_delays.is_delayed(item.uid) for item in members):
             return None
-        if why_left_to_caller(self._reader, [*groups_below(self._state, top), *members]):
+        if why_left_to_caller(self._reader, [*groups_below(self._state, topmost), *members]):
             return None
-        return signature_of_tree(self._reader, top, members)
+        return signature_of_tree(self._reader, topmost, members)
 
     # --- requests of other components -------------------------------------------------------------------------------
 
@@ -293,11 +293,11 @@ class GroupEntries:
             self._have_candidates_changed = True
             self._schedule_flush()
 
-    def _gate_wait_ended(self, top_uid: str) -> None:
-        top = self._state.groups.get(top_uid)
-        if top is None:
+    def _gate_wait_ended(self, topmost_uid: str) -> None:
+        topmost = self._state.groups.get(topmost_uid)
+        if topmost is None:
             return
-        for leaf in leaves_below(self._state, top):
+        for leaf in leaves_below(self._state, topmost):
             self._mark_changed(leaf)
 
     def _arrival_wait_ended(self, name: PodGroupName) -> None:
@@ -358,19 +358,19 @@ class GroupEntries:
         cached_entry = self._incomplete_entries.get(uid)
         self._forget_last_update(uid)
 
-        top = self._state.groups.get(uid)
-        if top is None:
+        topmost = self._state.groups.get(uid)
+        if topmost is None:
             self._completeness.cancel_gate_wait(uid)
             self._queue.remove(uid, now)
             return
 
-        incomplete = self._completeness.why_incomplete(top)
+        incomplete = self._completeness.why_incomplete(topmost)
         has_waiting_members = any(self._waiting_uids_by_leaf(uid))
         if not has_waiting_members:
             self._remove_unless_in_flight(uid, now)
             return
 
-        self._remember_members_dropping_out(top)
+        self._remember_members_dropping_out(topmost)
         if incomplete is None:
             self._queue_complete_tree(uid, now)
         else:
@@ -409,10 +409,10 @@ class GroupEntries:
         if self._queue.state_of(uid) is not EntryState.IN_FLIGHT:
             self._queue.remove(uid, now)
 
-    def _remember_members_dropping_out(self, top: Group) -> None:
-        dropping_out = self._waiting.members_dropping_out(top)
+    def _remember_members_dropping_out(self, topmost: Group) -> None:
+        dropping_out = self._waiting.members_dropping_out(topmost)
         if dropping_out:
-            self._last_members_dropping_out[top.uid] = dropping_out
+            self._last_members_dropping_out[topmost.uid] = dropping_out
 
 
 def relevant_fields_of_member(state: ClusterState, item: Item | None, reserved_on: str | None) -> object:

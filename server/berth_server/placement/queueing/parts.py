@@ -15,10 +15,10 @@ from berth_server.queue.unschedulable import Signature
 
 
 class QueueingParts:
-    """`handlers` and `entries` fill the queue, `work` serves Pop and Done, and `requeuer` puts an entry back."""
+    """`handlers` and `entries` fill the queue, `pop_and_done` hands entries out, and `requeuer` puts one back."""
 
     def __init__(
-        self, context: ContextParts, dispatcher: Dispatcher, reporter: PendingStatusReporter, health: BindBrake
+        self, context: ContextParts, dispatcher: Dispatcher, reporter: PendingStatusReporter, brake: BindBrake
     ) -> None:
         self._reader = context.reader
         reader = context.reader
@@ -34,14 +34,14 @@ class QueueingParts:
         self.entries = GroupEntries(reader, queue, context.timers, report)
         ingest.subscribe(self.entries.cluster_changed)
         self.handlers = EventHandlers(
-            reader, reservations, attempts, queue, health, telemetry.metrics, reporter, self.entries
+            reader, reservations, attempts, queue, brake, telemetry.metrics, reporter, self.entries
         )
         ingest.subscribe(self.handlers.updated)
         ingest.subscribe_etcd_restore(reservations.forget_versions)
 
-        self.requeuer = Requeuer(reader, reservations, queue, dispatcher, health, telemetry, reporter, self.entries)
-        self.work = PopAndDone(
-            reader, reservations, attempts, queue, health, reporter, self.requeuer, self.entries, context.notifier
+        self.requeuer = Requeuer(reader, reservations, queue, dispatcher, brake, telemetry, reporter, self.entries)
+        self.pop_and_done = PopAndDone(
+            reader, reservations, attempts, queue, brake, reporter, self.requeuer, self.entries, context.notifier
         )
 
     def signature(self, uid: str) -> Signature:
@@ -59,7 +59,7 @@ class QueueingParts:
 
     def _signature_of_item(self, item: Item) -> Signature:
         if item.group is not None or item.nominated:
-            return None  # its verdict depends on its own group or nomination
+            return None  # its result depends on its own group or nomination
         if self._reader.kind(item).eligibility.settled(item):
             return None  # it cannot be scheduled until it changes, whatever the filters say
         if why_left_to_caller(self._reader, [item]):

@@ -1,6 +1,6 @@
 """Computes the signature of a tree of groups: the values that determine whether the tree fits.
 
-Trees with equal signatures get the same verdict, so the queue tries one on behalf of all. For example, a hundred equal
+Trees with equal signatures get the same result, so the queue tries one on behalf of all. For example, a hundred equal
 training Jobs wait for GPUs, and a freed GPU causes one attempt instead of a hundred. A tree without a signature is
 tried separately.
 """
@@ -27,28 +27,28 @@ Members with equal specs can still differ, for example in a label that an affini
 """
 
 
-def signature_of_tree(reader: Reader, top: Group, waiting: Sequence[Item]) -> Signature:
-    """Return the signature of the tree below `top`, or None if it must be tried separately. Raises PluginError."""
-    if not _can_share_verdict(reader, top, waiting):
+def signature_of_tree(reader: Reader, topmost: Group, waiting: Sequence[Item]) -> Signature:
+    """Return the signature of the tree below `topmost`, or None if it must be tried separately. Raises PluginError."""
+    if not _can_share_result(reader, topmost, waiting):
         return None
     if _have_different_specs(waiting):
         return None  # the tree's message names one of its members, so other trees cannot share it
 
-    subtree = _subtree_signature(reader, top, MemberLikeness(Trees(reader).context(""), waiting))
+    subtree = _subtree_signature(reader, topmost, MemberLikeness(Trees(reader).context(""), waiting))
     if subtree is _MEMBERS_DIFFER:
         return None
-    return (top.priority, *subtree)
+    return (topmost.priority, *subtree)
 
 
-def _can_share_verdict(reader: Reader, top: Group, waiting: Sequence[Item]) -> bool:
-    """Whether the tree is small, and its verdict depends on nothing but its rules and its waiting members."""
+def _can_share_result(reader: Reader, topmost: Group, waiting: Sequence[Item]) -> bool:
+    """Whether the tree is small, and its result depends on nothing but its rules and its waiting members."""
     if not 0 < len(waiting) <= MOST_MEMBERS:
         return False
     if any(reader.state.kept_places.is_nominee(item.uid) for item in waiting):
         return False  # capacity is kept for this tree, which an equal tree could not use
-    if len(waiting) < _member_count(reader, top):
+    if len(waiting) < _member_count(reader, topmost):
         return False  # some members are placed or have finished
-    return not top.tasks  # equal members may differ in their task
+    return not topmost.tasks  # equal members may differ in their task
 
 
 def _member_count(reader: Reader, group: Group) -> int:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
 
 
-class ReachingMember(NamedTuple):
+class ExampleMember(NamedTuple):
     """Stands for the members that can use the same candidates."""
 
     example: Item
@@ -42,14 +42,14 @@ class ReachingMember(NamedTuple):
     """The topology keys of its groups. A candidate must have each."""
 
 
-def reach_of(reader: Reader, entry: QueueEntry) -> UsableCandidates:
-    """Return the reach of an item or a tree. Raises PluginError."""
+def usable_candidates_of(reader: Reader, entry: QueueEntry) -> UsableCandidates:
+    """Return the candidates that an item or a tree could use. Raises PluginError."""
     tree = tree_of(reader, entry)
     examples = [] if tree is None else list(_examples_with_keys(tree, ()))
     if not 0 < len(examples) <= MAX_CLASSES**2:
         return ALL_CANDIDATES  # with more, each event would cost too much
-    members = [ReachingMember(item, amounts_of(reader.new_cycle(item)), keys) for item, keys in examples]
-    return UsableByMembers(reader, members, minds_neighbours=True)
+    members = [ExampleMember(item, amounts_of(reader.new_cycle(item)), keys) for item, keys in examples]
+    return UsableByMembers(reader, members, minds_other_items=True)
 
 
 def tree_of(reader: Reader, entry: QueueEntry) -> Tree | None:
@@ -73,18 +73,18 @@ def _examples_with_keys(group: Tree, keys: tuple[str, ...]) -> Iterator[tuple[It
 class UsableByMembers(UsableCandidates):
     """The candidates that some members could use. It reads the current state, so new Nodes do not outdate it."""
 
-    def __init__(self, reader: Reader, members: Sequence[ReachingMember], *, minds_neighbours: bool) -> None:
-        """Without `minds_neighbours`, only the members' room matters, and no affinity, spreading or shared claim."""
+    def __init__(self, reader: Reader, members: Sequence[ExampleMember], *, minds_other_items: bool) -> None:
+        """Without `minds_other_items`, only capacity matters, and no affinity, spreading or shared claim."""
         self._reader = reader
         self._state = reader.state
         self.members = members
-        self._minds_neighbours = minds_neighbours
+        self._minds_other_items = minds_other_items
         self._last_rows: tuple[int, Mask] = 0, np.zeros(0, np.bool_)
         self._rows_by_pool: dict[PoolKey, tuple[Hashable, Mask]] = {}
 
     @override
-    def includes(self, place: EventLocation) -> bool:
-        candidate = self._state.candidates.get(place.candidate)
+    def includes(self, location: EventLocation) -> bool:
+        candidate = self._state.candidates.get(location.candidate)
         if candidate is None:
             return True
         pool = self._state.pools[candidate.pool]
@@ -98,10 +98,10 @@ class UsableByMembers(UsableCandidates):
             self._last_rows = pool.columns().epoch, usable
             if usable[row]:
                 return True
-        if not self._minds_neighbours:
+        if not self._minds_other_items:
             return False
-        if place.neighbours is not None:
-            return any(map(self._is_affected_by, place.neighbours))
+        if location.changed_items is not None:
+            return any(map(self._is_affected_by, location.changed_items))
         # The candidate may have joined a topology domain, with the items on it.
         has_spreading = not all(map(self._is_independent, (member.example for member in self.members)))
         return has_spreading or any(map(self._is_affected_by, self._state.items_placed_on(candidate.uid)))
@@ -141,7 +141,7 @@ class UsableByMembers(UsableCandidates):
     def _uses_dra(self) -> bool:
         return any(uses_dra(self._reader.new_cycle(member.example)) for member in self.members)
 
-    def _rows_of(self, member: ReachingMember) -> Mask:
+    def _rows_of(self, member: ExampleMember) -> Mask:
         cycle = self._reader.new_cycle(member.example)
         try:
             rows = usable_rows(cycle, member.amounts)

@@ -63,11 +63,11 @@ class WaitingMembers:
             if leaf is not None:
                 yield leaf
 
-    def members_dropping_out(self, top: Group) -> frozenset[str]:
+    def members_dropping_out(self, topmost: Group) -> frozenset[str]:
         """Return the UIDs of a tree's members that are terminating or cancelled, or whose candidate is gone."""
         state = self._state
         dropping_out: list[str] = []
-        for leaf in leaves_below(state, top):
+        for leaf in leaves_below(state, topmost):
             # Skip the pass over a PodGroup whose members all wait.
             if state.groups.size(leaf) > len(self.uids_in(leaf)):
                 dropping_out += [uid for uid in state.groups.linked(leaf) if is_dropping_out(state, state.items[uid])]

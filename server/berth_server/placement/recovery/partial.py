@@ -16,7 +16,7 @@ from typing import Final
 from berth_server.api.ports import ConflictError, KubeError, NotFoundError
 from berth_server.framework.kind import GROUP_BELOW_MIN_COUNT
 from berth_server.groups.model.assembly import members_below
-from berth_server.groups.model.rank import rank_of
+from berth_server.groups.model.boost import boost_of
 from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.placement.context.parts import Telemetry
@@ -80,10 +80,10 @@ class PartialGroups:
         changed_trees = self._groups.take_changed_trees()
         uids = {*self._partial_since, *changed_trees}
 
-        below_minimum = [uid for uid in uids if self._rank(uid) is not GroupBoost.FRESH]
+        below_minimum = [uid for uid in uids if self._boost(uid) is not GroupBoost.NONE]
         self._partial_since = {uid: self._partial_since.get(uid, now) for uid in below_minimum}
 
-        unstarted = [uid for uid in below_minimum if self._rank(uid) is GroupBoost.PARTLY_BOUND]
+        unstarted = [uid for uid in below_minimum if self._boost(uid) is GroupBoost.PARTLY_BOUND]
         self._unstarted_since = {uid: self._unstarted_since.get(uid, now) for uid in unstarted}
 
     def _choose_group_to_unassign(self, now: float) -> Group | None:
@@ -101,10 +101,10 @@ class PartialGroups:
                 return group
         return None
 
-    def _rank(self, uid: str) -> GroupBoost:
-        """Return a tree's rank in the queue. Any rank but FRESH means that it has members bound, but too few."""
+    def _boost(self, uid: str) -> GroupBoost:
+        """Return a tree's boost in the queue. Any but NONE means that it has members bound, but too few."""
         group = self._reader.state.groups.get(uid)
-        return GroupBoost.FRESH if group is None else rank_of(self._reader.state, self._reader.kinds, group)
+        return GroupBoost.NONE if group is None else boost_of(self._reader.state, self._reader.kinds, group)
 
     async def _unassign_group(self, group: Group) -> None:
         """Unassign a group, and then give the other partly bound groups time to complete."""
@@ -124,7 +124,7 @@ class PartialGroups:
         remaining = sorted(self._unstarted_members(group), key=lambda item: (-item.arrival, item.name))
         message = f"{group.title} was below its minimum for {self._timeout:.0f} s"
         unassigned = 0
-        while remaining and self._rank(group.uid) is GroupBoost.PARTLY_BOUND:
+        while remaining and self._boost(group.uid) is GroupBoost.PARTLY_BOUND:
             batch = remaining[:AT_ONCE]
             remaining = remaining[AT_ONCE:]
             results = await asyncio.gather(*(self._unassign(item, message) for item in batch))

@@ -18,8 +18,8 @@ from typing import Final
 from berth_server.groups.algorithm.context import Pause
 from berth_server.groups.algorithm.likeness import classify_by_spec
 from berth_server.groups.model.assembly import ReadyTree, members_below
+from berth_server.groups.model.boost import boost_of
 from berth_server.groups.model.outcome import Placed
-from berth_server.groups.model.rank import rank_of
 from berth_server.groups.model.relatives import leaf_of_member, topmost_group_of
 from berth_server.groups.model.seats import counted_seat
 from berth_server.groups.model.tree import replacements_in, seats
@@ -92,18 +92,18 @@ class StandingConflicts:
     def is_broken(self, uid: str) -> bool:
         """Whether an entry is a gang that is placed below its minimum, and not because it has grown."""
         entry = self._queue.entry(uid)
-        return entry is not None and entry.rank is not GroupBoost.FRESH and uid not in self._grown
+        return entry is not None and entry.boost is not GroupBoost.NONE and uid not in self._grown
 
     def ranked(self, entry: QueueEntry) -> QueueEntry:
         """Rank a tree's own reservation. By its age, a tree that grows or restarts would take what others gathered."""
         members = self._members_of(entry.uid)
         if self.is_broken(entry.uid):
-            return entry if self._is_half_bound(entry.uid) else replace(entry, rank=GroupBoost.DEGRADED)
+            return entry if self._is_half_bound(entry.uid) else replace(entry, boost=GroupBoost.DEGRADED)
         arrival = min((item.arrival for item in members if is_waiting(item)), default=entry.arrival)
         of_equals = (each for each in self._kept_places.standings_in(entry.pool) if each.priority == entry.priority)
         is_running = any(item.uses_capacity and not item.terminating for item in members)
         if is_running or any(each.created_at <= arrival for each in of_equals):
-            return replace(entry, rank=GroupBoost.FRESH, arrival=max(arrival, entry.arrival))
+            return replace(entry, boost=GroupBoost.NONE, arrival=max(arrival, entry.arrival))
         return entry
 
     # --- replacements -----------------------------------------------------------------------------------------------
@@ -113,7 +113,7 @@ class StandingConflicts:
         self._note_growth()
         entries = filter(None, map(self._queue.entry, self._minimums))
         passing = {uid for standing in self._kept_places.standings for uid in standing.gives_way_to}
-        for uid in sorted(passing.union(entry.uid for entry in entries if entry.rank is not GroupBoost.FRESH)):
+        for uid in sorted(passing.union(entry.uid for entry in entries if entry.boost is not GroupBoost.NONE)):
             root = self._state.groups.get(uid)
             ready = root and await Trees(self._reader).assembled_in_steps(root, pause)
             self._give_way(uid, ready if isinstance(ready, ReadyTree) else None)
@@ -215,7 +215,7 @@ class StandingConflicts:
         self._minimums = minimums
 
     def _is_below_minimum(self, root: Group) -> bool:
-        return rank_of(self._state, self._reader.kinds, root) is not GroupBoost.FRESH
+        return boost_of(self._state, self._reader.kinds, root) is not GroupBoost.NONE
 
     # --- vacated places ---------------------------------------------------------------------------------------------
 
@@ -261,7 +261,7 @@ class StandingConflicts:
     def _nothing_vacated(self, root: Group) -> StandingReservation:
         """It is the last of its priority, so that it keeps no recipient of that priority from starting."""
         uid = root.uid + _VACATED
-        order = QueueEntry(uid, NODES, root.priority, root.arrival).last_of_level().order
+        order = QueueEntry(uid, NODES, root.priority, root.arrival).last_of_its_priority().order
         now = self._reader.clock.wall()
         return StandingReservation(
             uid, root.kind, root.namespace, root.name, root.priority, order, (NODES,), frozenset(), {}, now

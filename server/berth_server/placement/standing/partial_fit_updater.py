@@ -88,7 +88,7 @@ class PartialFitUpdater:
     async def check(self, pause: Pause) -> None:
         """Read the waiting gangs again, and hand out all freed room."""
         waiting = (group.uid for group in self._state.groups if group.uid in self._queue)
-        self._gangs = {uid: self._gangs.get(uid, set()) for uid in waiting if self._queue.competes(uid)}
+        self._gangs = {uid: self._gangs.get(uid, set()) for uid in waiting if self._queue.waits_only_for_fit(uid)}
         self._offered.clear()
         self._roles = None
         if self.is_pending:

@@ -142,7 +142,7 @@ def test_a_reason_that_an_eviction_lifts_is_retried_when_a_pod_leaves():
     reasons = [POD_PROFILE.reasons[code - 1][1] for code in POD_PROFILE.resolvable]
 
     assert set(reasons) == preemption._RESOLVABLE
-    assert all(freeing & {hint.kind for hint in POD_PROFILE.hints[reason]} for reason in reasons)
+    assert all(freeing & {hint.change for hint in POD_PROFILE.hints[reason]} for reason in reasons)
 
 
 # The struct that decodes a type, if it has another name. Similar types share one.

@@ -1,4 +1,4 @@
-"""Ranks a tree of groups in the queue: one that is placed below its minimum gets a boost."""
+"""Gives a tree of groups a boost in the queue while it is placed below its minimum."""
 
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.assembly import members_below
@@ -12,7 +12,7 @@ from berth_server.queue.entry import GroupBoost
 from berth_server.state.cluster import ClusterState
 
 
-def rank_of(state: ClusterState, kinds: Kinds, root: Group) -> GroupBoost:
+def boost_of(state: ClusterState, kinds: Kinds, root: Group) -> GroupBoost:
     """Return the boost in the queue that a tree's headcount earns it.
 
     For example, a crash has left 3 of 4 Pods bound. Their capacity is useless until the fourth has a Node, so the gang
@@ -26,17 +26,17 @@ def rank_of(state: ClusterState, kinds: Kinds, root: Group) -> GroupBoost:
     Every other tree is FRESH, which means no boost.
     """
     if root.parent:
-        return GroupBoost.FRESH  # the topmost group names a parent that does not exist, so the tree cannot be placed
+        return GroupBoost.NONE  # the topmost group names a parent that does not exist, so the tree cannot be placed
     if fault_of(state, root):
-        return GroupBoost.FRESH  # the tree is invalid, and cannot be placed either
+        return GroupBoost.NONE  # the tree is invalid, and cannot be placed either
     members = (state.items[uid] for uid in members_below(state, root))
     # `counted_seat` is the member's candidate. It is None if the member waits, has ended or is being deleted.
     scheduled = [item for item in members if counted_seat(state, item) is not None]
     if not scheduled:
-        return GroupBoost.FRESH
+        return GroupBoost.NONE
     has_minimum_once_reservations_are_bound = headcount(state, root).has_minimum_soon
     if has_minimum_once_reservations_are_bound:
-        return GroupBoost.FRESH
+        return GroupBoost.NONE
     has_unstarted_member = any(
         item.uid in state.reserved or kinds.of(item).eligibility.is_unstarted(item) for item in scheduled
     )

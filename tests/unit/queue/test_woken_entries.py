@@ -13,7 +13,7 @@ from testkit.queueing.waits import failed
 def woken(first, outcome=FULL):
     queue = queue_of(first)
     fail(queue, NOW, outcome)
-    queue.happened(RELEASED, NOW)
+    queue.on_cluster_event(RELEASED, NOW)
     return queue
 
 
@@ -71,7 +71,7 @@ def test_the_work_of_failed_early_attempts_spends_the_budget(share, priority, wa
     early = attempt(queue, NOW)
     queue.count_work(early, int(share * BURST_WORK))
     queue.done(early, FULL, NOW + seconds)
-    queue.happened(RELEASED, NOW + seconds)
+    queue.on_cluster_event(RELEASED, NOW + seconds)
     assert drain(queue, NOW + seconds)[0] == want
 
 
@@ -93,7 +93,7 @@ def test_an_attempt_is_postponed_for_an_entry_that_is_woken_after_its_pop(kind, 
     queue.add(replace(entry("b", arrival=1), pool=pool), NOW)
     number = attempt(queue, NOW, "b")
     assert not queue.must_postpone(number, NOW)
-    queue.happened(type(RELEASED)(RELEASED.kind, pool), NOW)
+    queue.on_cluster_event(type(RELEASED)(RELEASED.change, pool), NOW)
     assert queue.must_postpone(number, NOW) is want
     queue.done(number, Wait(WaitReason.POSTPONED), NOW)
     popped = queue.pop(NOW, 1) + queue.pop(NOW, 1)
@@ -106,7 +106,7 @@ def test_a_batch_passes_none_of_several_woken_entries(is_group, batches):
     queue = queue_of(*(replace(entry(uid, priority=5), is_group=is_group) for uid in "abc"))
     for _ in "abc":
         fail(queue, NOW)
-    queue.happened(RELEASED, NOW)
+    queue.on_cluster_event(RELEASED, NOW)
     queue.add(entry("z"), NOW)
     planned = []
     for _ in range(4):
@@ -127,7 +127,7 @@ def test_a_batch_passes_no_woken_entry_of_its_own_priority_beside_groups(kinds):
     queue = queue_of(*earlier)
     for _ in uids:
         fail(queue, NOW)
-    queue.happened(RELEASED, NOW)
+    queue.on_cluster_event(RELEASED, NOW)
     queue.add(entry("z", arrival=9), NOW)
     planned = []
     while batch := queue.pop(NOW, 32):
@@ -138,7 +138,7 @@ def test_a_batch_passes_no_woken_entry_of_its_own_priority_beside_groups(kinds):
 
 
 def freed(queue):
-    queue.happened(RELEASED, NOW)
+    queue.on_cluster_event(RELEASED, NOW)
 
 
 def changed(queue):

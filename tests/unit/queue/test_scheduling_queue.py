@@ -67,12 +67,12 @@ def test_a_removed_entry_leaves_nothing(state: EntryState) -> None:
     """Whatever its state, nothing brings it back."""
     queue, number = queue_in(state)
     if state is IN_FLIGHT:
-        queue.happened(RELEASED, NOW)
+        queue.on_cluster_event(RELEASED, NOW)
     queue.remove("a", NOW)
     assert "a" not in queue
     assert sum(queue.counts().values()) == len(queue) == queue.inflight_events == 0
     assert not queue.activate("a", NOW)
-    assert queue.happened(RELEASED, NOW + LONG) == 0
+    assert queue.on_cluster_event(RELEASED, NOW + LONG) == 0
     assert not queue.done(number, FULL, NOW)
     assert drain(queue, NOW + LONG) == []
     assert queue.next_due() == inf
@@ -101,7 +101,7 @@ def test_an_entry_in_flight_waits_in_its_new_pool() -> None:
     queue.add(entry("a", pool="ns/js"), NOW)
     queue.done(number, FULL, NOW)
     fail(queue, NOW)
-    assert queue.happened(RELEASED, NOW) == 0
+    assert queue.on_cluster_event(RELEASED, NOW) == 0
     assert queue.state_of("a") is UNSCHEDULABLE
 
 

@@ -371,4 +371,4 @@ async def test_news_that_come_as_a_waiter_lies_down_wake_it() -> None:
     harness.pump()
     taken = await asyncio.wait_for(popping, 5)
     assert [each.item.name for each in taken] == ["a"]
-    assert not harness.service.scheduler.queueing.work.notifier
+    assert not harness.service.scheduler.queueing.pop_and_done.notifier
