@@ -63,7 +63,7 @@ class SetUp(World):
         self.taken = Counter()
         """By job: how many of those others have rightly taken since."""
         self.started = set()
-        """The jobs that have started since, with a hard reservation. They may have had it only for a moment."""
+        """The jobs that have started since, with a blocking reservation. They may have had it only for a moment."""
         self.lasting = set()
         """The Nodes that had a Pod of a service at the last look. Berth may not have seen its end yet."""
 

@@ -1,4 +1,4 @@
-"""Steering, the soft form of a standing reservation: an item uses what a waiting gang wants only as a last resort.
+"""Steering, the steering form of a standing reservation: an item uses what a waiting gang wants only as a last resort.
 
 An autoscaler adds four Nodes for a gang, and they become ready one by one. Each is then the emptiest Node, so the
 scores would send the next small Pod there, and the gang would never start. Blocking that Pod is no answer: the

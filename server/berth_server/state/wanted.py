@@ -6,7 +6,7 @@ should stay off that Node. `framework.steering` ranks the candidates accordingly
 Three sorts of places are wanted:
 
 - the planned ones (`StandingReservation.assignments`), where the members are to run in the end;
-- those in `StandingReservation.gathered`, where the gang's latest attempt has found room for some members;
+- those in `StandingReservation.partial_fit`, where the gang's latest attempt has found capacity for some members;
 - those on Nodes that were added while the gang waited, which follow from a `WaitingGang` and the Node alone, and so
   need no attempt.
 
@@ -80,7 +80,7 @@ class Wanted(Mutable):
     row_set: AbstractSet[int]
     kept: Int64s
     """The sum of what the recipients plan to use."""
-    gathered: Int64s
+    partial_fit: Int64s
     """The most that one recipient could use right now. Two gangs may count the same free Node, so this is no sum."""
     members_for_new: Mapping[Requests, Int64s]
     """How many members with these requests wait for a new Node like that of each row."""
@@ -106,9 +106,9 @@ class Wanted(Mutable):
     def _compute_limits(self, taken: Int64s) -> Limits:
         capacity = self.columns.capacity.take(self.rows, axis=1)
         free = np.maximum(capacity - taken, 0)
-        needed = np.maximum(self.kept, self.gathered)
+        needed = np.maximum(self.kept, self.partial_fit)
         # Once a Pod has taken a member's place, that row only DELAYS. So the next Pod goes there, and avoids the rest.
-        members_still_fit = self.gathered.any(axis=0) & (free >= self.gathered).all(axis=0)
+        members_still_fit = self.partial_fit.any(axis=0) & (free >= self.partial_fit).all(axis=0)
         costs = np.where(members_still_fit, DISPLACES, DELAYS)
 
         for requests, waiting in self.members_for_new.items():
@@ -158,7 +158,7 @@ def compute_wanted(
         rows=rows,
         row_set=row_set,
         kept=sum_kept_capacity(columns, standings)[:, rows],
-        gathered=_most_gathered(standings, columns, items)[:, rows],
+        partial_fit=_most_gathered(standings, columns, items)[:, rows],
         members_for_new=members_for_new,
         priority_for_new=priority_for_new,
         standings=with_all_places,
@@ -197,16 +197,16 @@ def planned_members(
 
 
 def _with_gathered_places(standing: StandingReservation) -> StandingReservation:
-    """Return a copy whose `assignments` also have the gathered places."""
-    distinct_places = dict.fromkeys((*standing.assignments, *standing.gathered))
+    """Return a copy whose `assignments` also have those of its `partial_fit`."""
+    distinct_places = dict.fromkeys((*standing.assignments, *standing.partial_fit))
     return replace(standing, assignments=tuple(distinct_places))
 
 
 def _most_gathered(standings: Sequence[StandingReservation], columns: Columns, items: Mapping[str, Item]) -> Int64s:
-    """Return, for each resource and row, the most that the gathered members of any one reservation request."""
+    """Return, for each resource and row, the most that the `partial_fit` of any one reservation requests."""
     most = zero_amounts(columns)
     for standing in standings:
-        only_gathered = replace(standing, assignments=standing.gathered)
+        only_gathered = replace(standing, assignments=standing.partial_fit)
         members = planned_members([only_gathered], columns, items)
         most = np.maximum(most, sum_requests(columns, members))
     return most

@@ -83,11 +83,11 @@ class Promises:
             self._open.append(promise)
 
     def _check_not_steered_away(self, item: Item) -> None:
-        """The invariant STEER: a Pod that has found no place would find none without the soft reservations either."""
+        """The invariant STEER: a Pod that has found no place would find none without steering either."""
         service = self._replica.service
         if not any(standing.only_steers for standing in service.state.kept_places.all_standings):
             return
-        self._coverage["Pods rejected beside a soft reservation"] += 1
+        self._coverage["Pods rejected beside a steering reservation"] += 1
         view = service.state.view(item)
         hard = tuple(standing for standing in view.standings if not standing.only_steers)
         if not Cycle(service.reader.profile_of(item), item, view.blocked_by(hard)).filter().all():

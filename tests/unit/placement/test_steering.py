@@ -59,7 +59,7 @@ GROWING = {
     "the cluster is too small": (busy("old"), gang(), DEFAULTS),
     "old Nodes could drain": (SAME_SIZE, gang(), DEFAULTS),
     "after reserveAfter": (busy("old", **AUTOSCALED), gang(), SOON),
-    "a hard reservation on fixed Nodes": ([*SAME_SIZE, *busy("old")], gang(), SOON),
+    "a blocking reservation on fixed Nodes": ([*SAME_SIZE, *busy("old")], gang(), SOON),
     "a topology key": (SAME_SIZE, gang(key=RACK), DEFAULTS),
     "affinity between the members": (busy("old"), gang(labels={"job": "g"}, affinity=TOGETHER), DEFAULTS),
     "a small launcher": (busy("old"), [pod_group("g", 4), member_pod("a", cpu="400m"), *gang()[1:]], DEFAULTS),
@@ -440,7 +440,7 @@ async def test_a_gang_that_cannot_start_any_more_leaves_its_new_nodes(kind, name
     [
         pytest.param(QueueConfig(max_reservations=1), added(), id="a new Node"),
         pytest.param(QueueConfig(max_reservations=1), empty("new"), id="a freed Node"),
-        pytest.param(QueueConfig(max_reservations=1, reserve_after=1.0), added(), id="behind a hard reservation"),
+        pytest.param(QueueConfig(max_reservations=1, reserve_after=1.0), added(), id="behind a blocking reservation"),
     ],
 )
 async def test_a_gang_that_queues_elsewhere_does_not_switch_steering_off(config, node):

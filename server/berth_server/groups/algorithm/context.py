@@ -179,7 +179,7 @@ class PlacementContext:
             candidates = (self._state.candidates.get(member.candidate) for member in placed)
             wanted = {candidate.uid for candidate in candidates if candidate and candidate.created > new_after}
         for standing in self._state.kept_places.all_standings:
-            for _member_uid, candidate_uid in (*standing.assignments, *standing.gathered):
+            for _member_uid, candidate_uid in (*standing.assignments, *standing.partial_fit):
                 wanted.add(candidate_uid)
         return wanted
 

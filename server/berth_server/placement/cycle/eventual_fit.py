@@ -44,20 +44,22 @@ class EventualFit:
         return bool(self.is_usable.any())
 
     @property
-    def scarce(self) -> list[str]:
+    def lacking_resources(self) -> list[str]:
         """The resources that a usable Pod has too little of. Slots are left out, because each end frees one."""
         return [name for name, is_short in self.is_short.items() if name != SLOTS and is_short[self.is_usable].any()]
 
     @property
-    def needs_room(self) -> bool:
+    def is_large(self) -> bool:
         """Whether several Runs must end for this one, so that later Runs could take each place before it is enough."""
         if not self.could_fit:
             return False
         requests = dict(self._item.requests)
         if self._item.is_exclusive or requests[SLOTS] > 1 or self._is_repelled[self.is_usable].all():
             return True
-        scarce = self.scarce
-        return len(scarce) > 1 or any(self._has_smaller_user(name, requests[name]) for name in scarce)
+        lacking_resources = self.lacking_resources
+        return len(lacking_resources) > 1 or any(
+            self._has_smaller_user(name, requests[name]) for name in lacking_resources
+        )
 
     def _has_smaller_user(self, resource: str, amount: int) -> bool:
         for row in np.flatnonzero(self.is_short[resource] & self.is_usable):

@@ -1,4 +1,4 @@
-"""Finds the Nodes that the last leader has drained for a recipient, so that a new leader keeps the same ones.
+"""Finds the Nodes that the last leader has reserved for a recipient, so that a new leader keeps the same ones.
 
 No reservation is stored, but its effect shows: the kept Nodes are emptier than the others. So the Nodes are ranked by
 their free capacity, and the recipient is planned on as few of the first ones as it needs.
@@ -20,11 +20,11 @@ from berth_server.placement.standing.planner import StandingPlan, StandingPlanne
 from berth_server.placement.standing.recipients import Recipient
 
 
-async def plan_on_drained_nodes(
-    reader: Reader, planner: StandingPlanner, recipient: Recipient, closed: frozenset[str]
+async def plan_on_emptiest_nodes(
+    reader: Reader, planner: StandingPlanner, recipient: Recipient, excluded: frozenset[str]
 ) -> StandingPlan | None:
-    """Return a plan of the hard form on the emptiest Nodes outside `closed`, or None. Raises OutdatedError."""
-    any_plan = await planner.soonest_plan(recipient, closed, only_steers=False)
+    """Return a plan of the blocking form on the emptiest Nodes outside `excluded`, or None. Raises OutdatedError."""
+    any_plan = await planner.soonest_plan(recipient, excluded, only_steers=False)
     if any_plan is None:
         return None
 
@@ -32,13 +32,13 @@ async def plan_on_drained_nodes(
     workers = max(classify_by_spec([member.item for member in any_plan.members]), key=len)
     region = next(region for region, member in any_plan.placed if member.item is workers[0])
     count = len({member.candidate for other_region, member in any_plan.placed if other_region == region})
-    usable = await planner.candidates_in_the_end(recipient, workers[0]) - closed
+    usable = await planner.candidates_in_the_end(recipient, workers[0]) - excluded
     places = {uid: fitting for uid, fitting in _free_places(reader, workers[0]).items() if uid in usable}
     domains = _emptiest_first(reader, places, [key for key, _value in region], count)
 
     for open_nodes in _ever_more_nodes(domains, count):
         fuller_nodes = places.keys() - open_nodes
-        plan = await planner.soonest_plan(recipient, closed | fuller_nodes, only_steers=False, by_use=True)
+        plan = await planner.soonest_plan(recipient, excluded | fuller_nodes, only_steers=False, by_use=True)
         if plan is not None:
             return plan
     return None

@@ -5,8 +5,8 @@
   But a reservation that was there first stays, so a new leader may derive it: see `nominees_that_pass`.
 - A gang below its minimum may take the places that it lacks, and the reservation keeps the rest: see `_gives_way`.
 
-The waiting gang would pay for each failure if a younger Pod could take the failed member's place. So that *vacated*
-place is kept for the gang until a replacement is bound, and for at most `reserveAfter`.
+The waiting gang would pay for each failure if a younger Pod could take the failed member's place. So that vacated place
+is kept for the gang until a replacement is bound, and for at most `reserveAfter`.
 """
 
 from collections import Counter
@@ -44,7 +44,7 @@ _VACATED: Final = "/vacated"
 
 
 class StandingConflicts:
-    """Follows the gangs that are below their minimum while room is kept for other work."""
+    """Follows the gangs that are below their minimum while capacity is kept for other work."""
 
     def __init__(self, context: ContextParts, progress_of: Callable[[str], StandingProgress | None]) -> None:
         self._progress_of = progress_of
@@ -70,7 +70,7 @@ class StandingConflicts:
         nodes = filter(None, (self._state.candidate_named(item.pool, item.nominated) for item in ours))
         promised = {node.uid for node in nodes}
         for other in self._kept_places.standings_in(NODES):
-            is_for_gang = other.is_vacated or self.is_broken(other.uid)
+            is_for_gang = other.is_vacated or self.lacks_lost_members(other.uid)
             if is_for_gang and other.uid.removesuffix(_VACATED) != uid and other.blocks(recipient.entry.priority):
                 promised.update(other.kept)
         return frozenset(promised)
@@ -89,15 +89,15 @@ class StandingConflicts:
         kept = old.kept if old and not old.only_steers else {}
         return all(plan.kept[uid] == kept.get(uid) for uid in self.promised_to_others(recipient) & plan.kept.keys())
 
-    def is_broken(self, uid: str) -> bool:
-        """Whether an entry is a gang that is placed below its minimum, and not because it has grown."""
+    def lacks_lost_members(self, uid: str) -> bool:
+        """Whether an entry is a gang that is placed below its minimum, and not because it has raised that."""
         entry = self._queue.entry(uid)
         return entry is not None and entry.boost is not GroupBoost.NONE and uid not in self._grown
 
     def ranked(self, entry: QueueEntry) -> QueueEntry:
-        """Rank a tree's own reservation. By its age, a tree that grows or restarts would take what others gathered."""
+        """Rank a tree's own reservation. By its age, a tree that grows or restarts would take what others have kept."""
         members = self._members_of(entry.uid)
-        if self.is_broken(entry.uid):
+        if self.lacks_lost_members(entry.uid):
             return entry if self._is_half_bound(entry.uid) else replace(entry, boost=GroupBoost.DEGRADED)
         arrival = min((item.arrival for item in members if is_waiting(item)), default=entry.arrival)
         of_equals = (each for each in self._kept_places.standings_in(entry.pool) if each.priority == entry.priority)
@@ -123,7 +123,7 @@ class StandingConflicts:
                 self._release_vacated(uid)  # for example, all members terminate for a restart
 
     def make_way_for(self, ready: ReadyTree) -> bool:
-        """Let a gang that has found no place use kept room. Return whether it may now use more than before."""
+        """Let a gang that has found no place use kept capacity. Return whether it may now use more than before."""
         if seats(ready.tree):
             self._note_growth()
         return self._give_way(ready.tree.uid, ready)
@@ -151,7 +151,7 @@ class StandingConflicts:
             return False
         if not standing.blocks(gang.priority) or set(standing.pools).isdisjoint(gang.all_pools):
             return False
-        goes_first = self.is_broken(uid) and (standing.priority == gang.priority or self._is_half_bound(uid))
+        goes_first = self.lacks_lost_members(uid) and (standing.priority == gang.priority or self._is_half_bound(uid))
         if goes_first and not any(self._frees_other_place(member, standing) for member in self._members_of(uid)):
             return True
         return self._waits_for(standing, list(self._placed_members(uid)))
@@ -202,7 +202,7 @@ class StandingConflicts:
         return {(key, each[key]) for each in labels for key in keys & each.keys()}
 
     def _note_growth(self) -> None:
-        """A gang that raises its minimum again and again would otherwise take each Node that was drained."""
+        """A gang that raises its minimum again and again would otherwise take each Node that was freed for another."""
         minimums = {}
         self._grown.clear()
         for group in self._state.groups:
@@ -232,7 +232,7 @@ class StandingConflicts:
                 self._release_vacated(uid)  # the replacements have their places, or the whole gang has ended
 
     def keep_vacated(self, seconds: float, *, has_autoscaler: bool | None) -> None:
-        """Keep the places of lost members for their gangs, where kept room would have to give way otherwise."""
+        """Keep the places of lost members for their gangs, where a reservation would have to give way otherwise."""
         while self._lost:
             uid, members = self._lost.popitem()
             root = self._state.groups.get(uid)
@@ -245,10 +245,10 @@ class StandingConflicts:
 
     def _keep_place_of(self, member: Item, root: Group, seconds: float, *, has_autoscaler: bool) -> None:
         node = self._state.candidate_named(NODES, member.assigned_name)
-        rivals = [each for each in self._kept_places.standings_in(NODES) if not each.is_vacated]
-        if node is None or not any(each.priority == root.priority for each in rivals):
+        others = [each for each in self._kept_places.standings_in(NODES) if not each.is_vacated]
+        if node is None or not any(each.priority == root.priority for each in others):
             return
-        is_taken = self._kept_places.nominees_on(node) or any(node.uid in each.kept for each in rivals)
+        is_taken = self._kept_places.nominees_on(node) or any(node.uid in each.kept for each in others)
         # Devices are kept only for a claim that exists.
         if is_taken or is_autoscaled(node, has_autoscaler=has_autoscaler) or uses_dra(self._reader.new_cycle(member)):
             return

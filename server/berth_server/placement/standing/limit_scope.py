@@ -1,8 +1,7 @@
-"""Finds an entry's *rivals*: the standing reservations within its reach, which count towards its `maxReservations`.
+"""Finds the standing reservations that count toward an entry's `maxReservations`.
 
-For example, a Pod selects one type of GPU. Only the reservations on Nodes of that type are its rivals.
-
-The rivals of `placement.cycle.other_schedulers` are something else: the pending items of other schedulers.
+Those are the reservations on candidates that the entry could use. For example, a Pod selects one type of GPU. Four
+reservations on Nodes of another type must not keep that Pod from getting its own.
 """
 
 from collections.abc import Hashable, Iterable, Sequence
@@ -29,9 +28,9 @@ _MAX_EXAMPLES: Final = 8
 
 
 class LimitScope:
-    """Knows the reach of the waiting entries, and so which reservations are their rivals.
+    """Knows which candidates each waiting entry could use, once the items there have ended.
 
-    Thousands of entries may ask in each check, so a reach is kept until the candidates change. Members, claims and
+    Thousands of entries may ask in each check, so the result is kept until the candidates change. Members, claims and
     devices change too: use a new instance from time to time.
     """
 
@@ -41,18 +40,20 @@ class LimitScope:
         self._known: dict[Hashable, _Known] = {}
         """By the UID of a tree, or the template of an item."""
         self._distinct: dict[Hashable, frozenset[str]] = {}
-        """Entries that reach the same rows share one set."""
+        """Entries that can use the same rows share one set."""
 
     def counts_toward_limit(self, standing: StandingReservation, entry_uid: str) -> bool:
         """Whether a reservation is on a candidate that the entry could use."""
-        reach = self.of_entry(entry_uid)
-        own_reach = self.of_entry(standing.uid)
-        if not reach or not own_reach or reach is own_reach:
+        usable = self.of_entry(entry_uid)
+        own_usable = self.of_entry(standing.uid)
+        if not usable or not own_usable or usable is own_usable:
             return True  # an entry that fits nowhere is not worth a reservation beyond the limit
-        return any(uid in reach and uid in own_reach for _member, uid in (*standing.assignments, *standing.gathered))
+        return any(
+            uid in usable and uid in own_usable for _member, uid in (*standing.assignments, *standing.partial_fit)
+        )
 
     def of_entry(self, uid: str) -> frozenset[str]:
-        """Return the UIDs of the candidates that an item reaches, or the workers of a tree."""
+        """Return the UIDs of the candidates that an item could use, or the workers of a tree."""
         item = self._state.items.get(uid)
         key = uid if item is None else (item.pool, item.namespace, item.template)
         known = self._known.get(key)
@@ -60,12 +61,12 @@ class LimitScope:
             examples = self._workers_of(uid) if item is None else [item]
             known = _Known(examples, self._generations_of(examples), self.of_items(examples))
             self._known[key] = known
-        return known.reach
+        return known.usable
 
     def _workers_of(self, root_uid: str) -> list[Item]:
         """Return examples of the members that need devices, or else of the most numerous.
 
-        A launcher fits anywhere, and would make the gangs of all node pools rivals.
+        A launcher fits anywhere, and would let the gangs of all node pools share one limit.
         """
         root = self._state.groups.get(root_uid)
         members = [self._state.items[uid] for uid in sorted(members_below(self._state, root))] if root else []
@@ -80,15 +81,15 @@ class LimitScope:
         return tuple((pool.columns().epoch, pool.facet_generation) for pool in pools if pool)
 
     def of_items(self, items: Sequence[Item]) -> frozenset[str]:
-        """Return the UIDs of the candidates that any of the items reaches."""
+        """Return the UIDs of the candidates that any of the items could use."""
         cycles = map(self._reader.new_cycle, items)
-        masks = [(cycle.view.columns, self._reached_rows(cycle)) for cycle in cycles]
+        masks = [(cycle.view.columns, self._usable_rows(cycle)) for cycle in cycles]
         key = frozenset((columns.epoch, mask.tobytes()) for columns, mask in masks)
         if key not in self._distinct:
             self._distinct[key] = frozenset(uid for columns, mask in masks for uid in compress(columns.uids, mask))
         return self._distinct[key]
 
-    def _reached_rows(self, cycle: Cycle) -> NDArray[np.bool_]:
+    def _usable_rows(self, cycle: Cycle) -> NDArray[np.bool_]:
         item = cycle.item
         if item.pool.is_of_runs:
             return EventualFit(self._reader, item).is_usable
@@ -102,7 +103,7 @@ class _Known(NamedTuple):
     examples: Sequence[Item]
     """They must stay alive, because a template compares identities."""
     generations: Hashable
-    reach: frozenset[str]
+    usable: frozenset[str]
 
 
 def _needs_devices(item: Item) -> bool:

@@ -1,19 +1,18 @@
 """Manages standing reservations: freed capacity that is kept for an entry that has waited long.
 
-Here a *reservation* always means a standing one. Its recipient is an entry of the queue: an item or a tree of groups. A
-reservation has two forms:
+The recipient of a reservation is an entry of the queue: an item or a tree of groups. A reservation either blocks other
+items, or only steers them to other candidates:
 
-- The hard form blocks other items. A recipient gets it after `reserveAfter`, if it could fit on Nodes that no
-  autoscaler counts, and beside the Pods of services, which never end.
-- The soft form only steers other items away. A gang has it whenever it cannot have the hard form. So has any other
-  recipient that only the Pods of services keep from the hard form.
+- It blocks once the recipient has waited for `reserveAfter`, if waiting can help. So the recipient must be able to fit
+  beside the Pods of Deployments and other services, which never end, and on Nodes that no autoscaler manages.
+- A gang that cannot have a blocking reservation has a steering one. So has any other recipient that only the Pods of
+  services keep from a blocking one.
 
-Runs get the hard form by the rules of `large_runs`.
+Both count towards `maxReservations`, and a steering one yields to a blocking one. Runs have their own rules, which are
+in `large_runs`.
 
-Both count towards `maxReservations`, and a soft one yields to a hard one. A reservation is planned where the
-whole recipient is expected to fit soonest. A gang also has *gathered* places: where some of its members fit right now.
-
-docs/design/queue.md has the whole policy.
+A reservation's plan says where the whole recipient is expected to fit soonest. That of a gang also has a `partial_fit`,
+which says where some of its members fit right now. docs/design/queue.md has the whole policy.
 """
 
 from collections.abc import Hashable, Sequence
@@ -51,9 +50,9 @@ class StandingManager:
 
     For example, a gang needs four whole Nodes, and small Pods keep arriving:
 
-    1. Its attempt fails while one Node is empty. `gang_failed` gathers that Node in a soft reservation, so small Pods
-       go there only if they fit nowhere else.
-    2. After `reserveAfter`, `check` plans the four Nodes that should be empty soonest, and makes the reservation hard.
+    1. Its attempt fails while one Node is empty. `gang_failed` puts that Node in a steering reservation, so small
+       Pods go there only if they fit nowhere else.
+    2. After `reserveAfter`, `check` plans the four Nodes that should be empty soonest, and lets the reservation block.
     3. Each further `check` updates the expected start. Every REVIEW_SECONDS it moves the plan if other Nodes are
        better. If another Node becomes empty, `gang_failed` keeps it at once, in place of one of the four.
     4. The gang is placed, and the state ends the reservation. But if there is no progress for `giveUpAfter`, `check`
@@ -63,7 +62,7 @@ class StandingManager:
     the event loop, so every step checks afterwards that the recipient still waits.
     """
 
-    def __init__(self, context: ContextParts, health: BindBrake) -> None:
+    def __init__(self, context: ContextParts, brake: BindBrake) -> None:
         self._context = context
         self._reader = context.reader
         self._clock = context.reader.clock
@@ -71,15 +70,15 @@ class StandingManager:
         self._queue = context.queue
         self._ingest = context.ingest
         self._log = context.telemetry.log
-        self._recipients = Recipients(context.reader, health)
-        self.contested = StandingConflicts(context, self._progress_of)
-        self._rules = StandingEligibility(context, self.contested)
-        self._records = StandingRecords(context, self._rules)
-        self._waiting_gangs = WaitingGangs(context, self._recipients, self._rules)
-        self._creator = StandingCreator(context.reader, self._recipients, self._rules, self._records)
-        self._maintainer = StandingReviewer(context, self._recipients, self._rules, self._records)
-        self._large_runs = LargeRuns(context, self._recipients, self._rules, self._records, self._creator)
-        self._freed_room = PartialFitUpdater(context, self._rules, self.gang_failed)
+        self._recipients = Recipients(context.reader, brake)
+        self.conflicts = StandingConflicts(context, self._progress_of)
+        self._eligibility = StandingEligibility(context, self.conflicts)
+        self._records = StandingRecords(context, self._eligibility)
+        self._waiting_gangs = WaitingGangs(context, self._recipients, self._eligibility)
+        self._creator = StandingCreator(context.reader, self._recipients, self._eligibility, self._records)
+        self._reviewer = StandingReviewer(context, self._recipients, self._eligibility, self._records)
+        self._large_runs = LargeRuns(context, self._recipients, self._eligibility, self._records, self._creator)
+        self._partial_fit_updater = PartialFitUpdater(context, self._eligibility, self.gang_failed)
 
     def _progress_of(self, uid: str) -> StandingProgress | None:
         return self._records.progress_of(uid)
@@ -88,26 +87,26 @@ class StandingManager:
 
     async def check(self, config: QueueConfig) -> None:
         """Update the existing reservations, then make new ones. `config` applies from now on."""
-        self._rules.config = config
-        if not self._rules.are_reservations_on:
+        self._eligibility.config = config
+        if not self._eligibility.are_reservations_on:
             return
         self._records.forget_ended()
-        self._rules.forget_expired()
-        self.contested.keep_vacated(config.reserve_after, has_autoscaler=self._maintainer.has_autoscaler)
+        self._eligibility.forget_expired()
+        self.conflicts.keep_vacated(config.reserve_after, has_autoscaler=self._reviewer.has_autoscaler)
 
         pause = ShortSteps(self._clock)
         await self._waiting_gangs.check(pause)
-        await self._freed_room.check(pause)
+        await self._partial_fit_updater.check(pause)
         planner = StandingPlanner(self._reader, pause)
         try:
-            given_up_priorities = await self._maintainer.maintain_all(planner)
-            # The items that a given-up reservation has blocked go first, so only a higher priority gets a hard one in
-            # this check. A new one elsewhere could block them again: a gang may need that candidate too.
-            entries_for_hard_form = self._waiting_pods_above(max(given_up_priorities, default=-inf))
-            await self._creator.create(entries_for_hard_form, planner, only_steers=False)
+            given_up_priorities = await self._reviewer.review_all(planner)
+            # The items that a given-up reservation has blocked go first, so only a higher priority gets a blocking one
+            # in this check. A new one elsewhere could block them again: a gang may need that candidate too.
+            entries_that_may_block = self._waiting_pods_above(max(given_up_priorities, default=-inf))
+            await self._creator.create(entries_that_may_block, planner, only_steers=False)
             await self._large_runs.check(pause)
             await self._creator.create(self._waiting_entries(), planner, only_steers=True)
-            await self.contested.check(pause)
+            await self.conflicts.check(pause)
         except OutdatedError:
             pass  # a candidate was added or removed meanwhile, so the next check starts again
         finally:
@@ -118,76 +117,88 @@ class StandingManager:
 
     def _waiting_entries(self) -> list[QueueEntry]:
         """Return the entries that wait for capacity, each once."""
-        # The queue lists only the first entry of each class of equal entries. The recipient of a soft reservation stays
-        # in its class, and must not hide the equal gangs behind it.
-        soft_recipient_uids = {standing.uid for standing in self._kept_places.all_standings if standing.only_steers}
-        entries_with_repeats = self._queue.short_of_capacity(whole_class_if_first=soft_recipient_uids)
+        # The queue lists only the first entry of each class of equal entries. The recipient of a steering reservation
+        # stays in its class, and must not hide the equal gangs behind it.
+        steering_uids = {standing.uid for standing in self._kept_places.all_standings if standing.only_steers}
+        entries_with_repeats = self._queue.short_of_capacity(whole_class_if_first=steering_uids)
         entries_by_uid = {entry.uid: entry for entry in entries_with_repeats}
         return list(entries_by_uid.values())
 
     async def before_attempt(self, attempt_id: str) -> None:
-        """Keep room for the gangs and large Runs that go before an attempt's entry."""
+        """Reserve capacity for the gangs and large Runs that go before an attempt's entry."""
         attempt = self._context.attempts.find(attempt_id)
         entry = None if attempt is None else self._queue.entry(attempt.uid)
-        if entry is None or not self._rules.are_reservations_on:
+        if entry is None or not self._eligibility.are_reservations_on:
             return
-        self.contested.keep_vacated(self._rules.config.reserve_after, has_autoscaler=self._maintainer.has_autoscaler)
-        if self._freed_room.is_pending:
-            await self._freed_room.update_gangs(self._context.attempts.lease_renewing_pause(attempt_id), before=entry)
+        self.conflicts.keep_vacated(
+            self._eligibility.config.reserve_after, has_autoscaler=self._reviewer.has_autoscaler
+        )
+        if self._partial_fit_updater.is_pending:
+            await self._partial_fit_updater.update_gangs(
+                self._context.attempts.lease_renewing_pause(attempt_id), before=entry
+            )
         if entry.pool.is_of_runs:
             await self._large_runs.before_attempt(entry)
 
     def why_given_up(self, entry_uid: str) -> str:
         """Return a sentence if capacity that was reserved for a waiting entry was given up, or ""."""
-        return self._rules.why_given_up(entry_uid) if entry_uid in self._queue else ""
+        return self._eligibility.why_given_up(entry_uid) if entry_uid in self._queue else ""
 
     # --- a failed attempt of a gang ---------------------------------------------------------------------------------
 
     async def gang_failed(self, ready: ReadyTree, pause: Pause) -> None:
         """Record what a gang needs and where its members fit right now, if too few do.
 
-        If the gang has no reservation, it gets a soft one. This cannot wait for the next `check`: a later Pod could
+        If the gang has no reservation, it gets a steering one. This cannot wait for the next `check`: a later Pod could
         take a freed Node before then.
         """
         queued_entry = self._queue.entry(ready.tree.uid)
-        if queued_entry is None or not self._rules.are_reservations_on or self._queue.awaits_victims(queued_entry.uid):
+        if (
+            queued_entry is None
+            or not self._eligibility.are_reservations_on
+            or self._queue.awaits_victims(queued_entry.uid)
+        ):
             return
         recipient = await self._recipients.of_tree(queued_entry, ready.objects[queued_entry.uid], ready.tree, pause)
         if recipient is None:
             self._waiting_gangs.forget(queued_entry.uid)
             return
         await self._waiting_gangs.note(recipient, pause)
-        self._freed_room.watch(queued_entry.uid)
+        self._partial_fit_updater.watch(queued_entry.uid)
         if queued_entry.pool.is_of_runs:
             self._large_runs.note(queued_entry)
 
-        # A gang whose soft reservation was given up counts as if it had arrived only then.
-        entry = self._rules.ranked_entry(queued_entry, only_steers=True)
+        # A gang whose steering reservation was given up counts as if it had arrived only then.
+        entry = self._eligibility.ranked_entry(queued_entry, only_steers=True)
         has_reservation = self._kept_places.standing(entry.uid) is not None
-        if not has_reservation and not self._rules.is_within_limit(entry, only_steers=True, has_gathered=True):
+        if not has_reservation and not self._eligibility.is_within_limit(entry, only_steers=True, has_partial_fit=True):
             return
 
-        gathered = await find_partial_fit(self._reader, recipient, self.contested.promised_to_others(recipient), pause)
+        partial_fit = await find_partial_fit(
+            self._reader, recipient, self.conflicts.promised_to_others(recipient), pause
+        )
         if not self._recipients.still_waits(recipient):
             return
 
         standing = self._kept_places.standing(entry.uid)
         if standing is not None:
-            self._records.update_gathered(standing, gathered)
-            await self._maintainer.keep_free_places(
-                replace(recipient, blocks_only_lower_priorities=standing.blocks_only_lower_priorities), gathered, pause
+            self._records.update_partial_fit(standing, partial_fit)
+            await self._reviewer.keep_free_places(
+                replace(recipient, blocks_only_lower_priorities=standing.blocks_only_lower_priorities),
+                partial_fit,
+                pause,
             )
             self._ingest.flush_events()
             return
-        # Check the limit again, because other gangs may have got a reservation during the gathering.
-        if gathered and self._rules.is_within_limit(entry, only_steers=True, has_gathered=True):
-            self._records.begin_without_plan(replace(recipient, entry=entry), gathered)
+        # Check the limit again, because other gangs may have got a reservation during that search.
+        if partial_fit and self._eligibility.is_within_limit(entry, only_steers=True, has_partial_fit=True):
+            self._records.begin_without_plan(replace(recipient, entry=entry), partial_fit)
 
     # --- a new leader -----------------------------------------------------------------------------------------------
 
     async def take_over(self) -> None:
         """Derive the reservations that the last leader had, before this leader places anything."""
-        if not self._rules.are_reservations_on:
+        if not self._eligibility.are_reservations_on:
             return
         pause = ShortSteps(self._clock)
         entries = await self._find_possible_recipients(pause)
@@ -198,7 +209,7 @@ class StandingManager:
         await self._note_waiting_gangs(entries, pause, deadline - PERIOD_SECONDS / 2)
         planner = StandingPlanner(self._reader, pause)
         pods = [entry for entry in entries if not entry.pool.is_of_runs]
-        runs = await self._large_runs.first_in_line([entry for entry in entries if entry.pool.is_of_runs], pause)
+        runs = await self._large_runs.first_in_queue([entry for entry in entries if entry.pool.is_of_runs], pause)
         await self._inherit_all([*pods, *runs], planner, pause, deadline, only_steers=False)
         await self._inherit_all(entries, planner, pause, deadline, only_steers=True)
         self._ingest.flush_events()
@@ -215,9 +226,9 @@ class StandingManager:
     async def _find_possible_recipients(self, pause: ShortSteps) -> list[QueueEntry]:
         """Return the entries that have waited for `reserveAfter`, and all groups, in queue order.
 
-        A group of any age may have had a soft reservation.
+        A group of any age may have had a steering reservation.
         """
-        arrived_by = self._rules.latest_due_arrival()
+        arrived_by = self._eligibility.latest_due_arrival()
         entries = await pause.filtered(
             self._queue.all_entries(), lambda entry: entry.is_group or entry.arrival <= arrived_by
         )
@@ -236,8 +247,8 @@ class StandingManager:
         """Derive the reservations of one form, entry by entry, within `maxReservations` and until the deadline."""
         # Thousands of replicas may wait behind one that cannot have a reservation. They are not tried.
         hopeless_templates: set[Hashable] = set()
-        worth_a_try = await pause.filtered(entries, partial(self._rules.is_worth_a_try, only_steers=only_steers))
-        async for entry in self._rules.within_limit(worth_a_try, pause, only_steers=only_steers):
+        worth_a_try = await pause.filtered(entries, partial(self._eligibility.is_worth_a_try, only_steers=only_steers))
+        async for entry in self._eligibility.within_limit(worth_a_try, pause, only_steers=only_steers):
             if self._clock.monotonic() > deadline:
                 self._log.warning("not all standing reservations were derived in time")
                 return
@@ -258,18 +269,18 @@ class StandingManager:
 
 
 class PartialFitPostFilter(PostFilter):
-    """A PostFilter that tells the keeper of a gang that has found no place, and then runs the PostFilter `then`."""
+    """A PostFilter that tells the manager of a gang that has found no place, and then runs the PostFilter `then`."""
 
-    def __init__(self, keeper: StandingManager, then: PostFilter) -> None:
-        self._keeper = keeper
+    def __init__(self, manager: StandingManager, then: PostFilter) -> None:
+        self._manager = manager
         self._then = then
 
     @override
     async def run(self, request: PostFilterRequest) -> PostFilterResult:
         if isinstance(request.preemptor, ReadyTree):
-            if self._keeper.contested.make_way_for(request.preemptor):
+            if self._manager.conflicts.make_way_for(request.preemptor):
                 return PostFilterResult(shared=False)  # the gang may fit now, without any eviction
-            await self._keeper.gang_failed(request.preemptor, request.pause)
+            await self._manager.gang_failed(request.preemptor, request.pause)
         return await self._then.run(request)
 
     @override

@@ -14,30 +14,30 @@ from berth_server.groups.algorithm.recheck import place_again
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
-from berth_server.placement.standing.planner import StandingPlan, StandingPlanner, estimate_outlook
+from berth_server.placement.standing.planner import StandingPlan, StandingPlanner, estimate_start
 from berth_server.placement.standing.recipients import Recipient
 
 _Placement = tuple[Region, Placed]
 
 
-def has_unplanned_place(plan: StandingPlan, gathered: Sequence[Placed]) -> bool:
+def has_unplanned_place(plan: StandingPlan, partial_fit: Sequence[Placed]) -> bool:
     """Whether more members fit on any candidate right now than the plan has there."""
     planned = Counter((member.candidate, member.item.requests) for member in plan.members)
-    return bool(Counter((member.candidate, member.item.requests) for member in gathered) - planned)
+    return bool(Counter((member.candidate, member.item.requests) for member in partial_fit) - planned)
 
 
 async def with_free_places(
-    reader: Reader, planner: StandingPlanner, recipient: Recipient, plan: StandingPlan, closed: frozenset[str]
+    reader: Reader, planner: StandingPlanner, recipient: Recipient, plan: StandingPlan, excluded: frozenset[str]
 ) -> StandingPlan:
-    """Return the plan of a hard reservation after the exchange, or `plan` itself. Raises OutdatedError.
+    """Return the plan of a blocking reservation after the exchange, or `plan` itself. Raises OutdatedError.
 
-    Each member stays in its topology domain, and outside `closed`.
+    Each member stays in its topology domain, and outside `excluded`.
     """
     context = Trees(reader).context("", planner.pause)
     try:
         exchange = _Exchange(context, plan)
         waiting = await exchange.place_those_that_fit(plan.placed)
-        moves = await exchange.move(await _latest_first(reader, planner, plan, waiting), closed)
+        moves = await exchange.move(await _latest_first(reader, planner, plan, waiting), excluded)
     except PluginError:
         return plan
     if not moves:
@@ -57,13 +57,13 @@ async def _latest_first(
     by_candidate: dict[str, list[_Placement]] = {}
     for region, member in waiting:
         by_candidate.setdefault(member.candidate, []).append((region, member))
-    outlooks = {
-        uid: await estimate_outlook(reader.state, {uid: plan.kept[uid]}, reader.now(), plan.is_blocker, planner.pause)
+    estimates = {
+        uid: await estimate_start(reader.state, {uid: plan.kept[uid]}, reader.now(), plan.is_blocker, planner.pause)
         for uid in by_candidate
         if uid in reader.state.candidates
     }
-    gone = [uid for uid in by_candidate if uid not in outlooks]
-    latest_first = [*gone, *sorted(outlooks, key=outlooks.__getitem__, reverse=True)]
+    gone = [uid for uid in by_candidate if uid not in estimates]
+    latest_first = [*gone, *sorted(estimates, key=estimates.__getitem__, reverse=True)]
     return [each for uid in latest_first for each in by_candidate[uid]]
 
 
@@ -88,10 +88,10 @@ class _Exchange:
                 waiting.append((region, member))
         return waiting
 
-    async def move(self, waiting: Sequence[_Placement], closed: frozenset[str]) -> dict[str, Placed]:
+    async def move(self, waiting: Sequence[_Placement], excluded: frozenset[str]) -> dict[str, Placed]:
         """Return the new places of the members that fit elsewhere, by their UIDs."""
         # What is free on a candidate where a member still waits is that member's.
-        excluded = closed | {member.candidate for _region, member in waiting}
+        excluded = excluded | {member.candidate for _region, member in waiting}
         moves = {}
         failed: set[Hashable] = set()
         for region, member in waiting:

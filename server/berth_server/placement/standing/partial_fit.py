@@ -20,8 +20,8 @@ async def find_partial_fit(
 ) -> Sequence[Placed]:
     """Return a placement of as many members of a gang as fit right now, off the candidates `promised` to others.
 
-    For example, a gang needs four whole Nodes, and an autoscaler has added the first. The gang gathers that Node, so
-    that other items use it last. To find such places, the gang is evaluated as if a single further member were enough.
+    For example, a gang needs four whole Nodes, and an autoscaler has added the first. Other items should use that Node
+    last. To find such places, the gang is evaluated as if a single further member were enough.
     """
     if not recipient.is_gang:
         return ()
@@ -36,9 +36,9 @@ async def find_partial_fit(
     # The scores prefer a domain with little capacity left, but the gang is closest to its start in the domain that
     # takes most members. If that is another one, raise the minimum so that only such a domain fits.
     count_in_chosen_domain = outcome.found
-    count_in_roomiest_domain = max((domain.placed for domain in outcome.tried), default=0)
-    if isinstance(tree, Leaf) and count_in_roomiest_domain > count_in_chosen_domain:
-        stricter_tree = replace(tree, minimum=_already_counted(tree) + count_in_roomiest_domain)
+    count_in_best_domain = max((domain.placed for domain in outcome.tried), default=0)
+    if isinstance(tree, Leaf) and count_in_best_domain > count_in_chosen_domain:
+        stricter_tree = replace(tree, minimum=_already_counted(tree) + count_in_best_domain)
         outcome = await _place_greedily(context, stricter_tree)
     return outcome.placed
 

@@ -1,8 +1,8 @@
-"""Lets waiting gangs gather freed capacity, although a count has spared them an attempt.
+"""Updates where the members of waiting gangs fit when capacity is freed, although the queue does not try these gangs.
 
-For example, a gang needs four Nodes, and a second one is freed. The queue does not try the gang, but the gang must get
-that Node before a small Pod takes it. Gathering costs an evaluation. So it waits until an entry that could use the Node
-is about to be planned, or else for the next periodic check.
+For example, a gang needs four Nodes, and a second one is freed. The queue sees that two are too few, and spares the
+attempt. But the gang's standing reservation must get that Node before a small Pod takes it. The update costs an
+evaluation. So it waits until an entry that could use the Node is about to be planned, or else for the periodic check.
 """
 
 import asyncio
@@ -36,68 +36,71 @@ class _Role(Mutable):
 
     gang_uid: str
     members: list[Item]
-    reach: frozenset[str]
+    usable: frozenset[str]
     """The UIDs of the candidates that they could use."""
     uses_dra: bool
 
 
 class PartialFitUpdater:
-    """Calls `gather` for the gangs that have a reservation or may get one, and of which a further member fits."""
+    """Calls `update_gang` for the gangs that have a reservation or may get one, and of which a further member fits."""
 
     def __init__(
-        self, context: ContextParts, rules: StandingEligibility, gather: Callable[[ReadyTree, Pause], Awaitable[None]]
+        self,
+        context: ContextParts,
+        eligibility: StandingEligibility,
+        update_gang: Callable[[ReadyTree, Pause], Awaitable[None]],
     ) -> None:
         self._reader = context.reader
         self._state = context.state
         self._queue = context.queue
         self._ingest = context.ingest
         self._trees = Trees(context.reader)
-        self._rules = rules
-        self._gather = gather
+        self._eligibility = eligibility
+        self._update_gang = update_gang
         self._gangs: dict[str, set[str]] = {}
         """For each gang that has found no place: the freed candidates that it has yet to look at."""
         self._events: set[tuple[ChangeKind, str]] = set()
         """What has happened on which candidate, until `_gangs` has it. Some events name no candidate."""
         self._roles: dict[str, list[_Role]] | None = None
-        """Those of the few gangs that may gather, or None if they are outdated."""
+        """Those of the few gangs that may have a reservation, or None if they are outdated."""
         self._recipients: set[str] = set()
         """The entries that had a reservation when `_roles` were read."""
-        self._offered: set[Hashable] = set()
+        self._tried: set[Hashable] = set()
         """The places that were tried since the last periodic check. So one in a wrong rack costs a single try."""
         self._lock = asyncio.Lock()
-        self._handed_out: list[set[str]] = []
-        """The candidates of the calls in progress. Gathering pauses, and no entry may take those meanwhile."""
+        self._being_updated: list[set[str]] = []
+        """The candidates of the calls in progress. An update pauses, and no entry may take those meanwhile."""
         context.ingest.subscribe(self._updated)
 
     def watch(self, gang_uid: str) -> None:
-        """Look out for freed room for this gang from now on, and not only from the next periodic check."""
+        """Look out for freed capacity for this gang from now on, and not only from the next periodic check."""
         if gang_uid not in self._gangs:
             self._gangs[gang_uid] = set()
             self._roles = None
 
     def _updated(self, change: Update) -> None:
-        for event in change.events if self._gangs and self._rules.are_reservations_on else ():
+        for event in change.events if self._gangs and self._eligibility.are_reservations_on else ():
             if event.change in FREEING or event.change is ChangeKind.RELATED_CHANGED:
                 self._events.add((event.change, event.subject if event.subject in self._state.candidates else ""))
 
     @property
     def is_pending(self) -> bool:
         """Whether `update_gangs` has anything to do, or to wait for."""
-        return bool(self._events or self._handed_out) or any(self._gangs.values())
+        return bool(self._events or self._being_updated) or any(self._gangs.values())
 
     async def check(self, pause: Pause) -> None:
-        """Read the waiting gangs again, and hand out all freed room."""
+        """Read the waiting gangs again, and update them for all freed capacity."""
         waiting = (group.uid for group in self._state.groups if group.uid in self._queue)
         self._gangs = {uid: self._gangs.get(uid, set()) for uid in waiting if self._queue.waits_only_for_fit(uid)}
-        self._offered.clear()
+        self._tried.clear()
         self._roles = None
         if self.is_pending:
             await self.update_gangs(pause)
         for uid in self._gangs.keys() - (self._roles or {}).keys():
-            self._gangs[uid].clear()  # it is no longer next in line
+            self._gangs[uid].clear()  # it is no longer next in the queue
 
     async def update_gangs(self, pause: Pause, before: QueueEntry | None = None) -> None:
-        """Let gangs gather the room that the entry could take, or all room."""
+        """Update the gangs for the freed capacity that the entry `before` could take, or else for all of it."""
         roles = await self._current_roles(pause)
         self._pass_events_to(roles)
 
@@ -108,14 +111,14 @@ class PartialFitUpdater:
         for gang in filter(None, map(self._queue.entry, roles)):
             freed = self._gangs[gang.uid]
             if not freed or (before is not None and order_of(gang) >= order_of(before)):
-                continue  # a failed attempt gathers by itself
+                continue  # a failed attempt makes the update itself
             at_risk = freed & could_take()
             freed -= at_risk
             if useful := {place for role in roles[gang.uid] for place in self._new_places(role, at_risk)}:
                 gangs.append(gang)
                 places |= useful
-        if gangs or not all(could_take().isdisjoint(each) for each in self._handed_out):
-            await self._let_gather(sorted(gangs, key=order_of), places, pause)
+        if gangs or not all(could_take().isdisjoint(each) for each in self._being_updated):
+            await self._update_each(sorted(gangs, key=order_of), places, pause)
 
     async def _current_roles(self, pause: Pause) -> dict[str, list[_Role]]:
         recipients = {standing.uid for standing in self._state.kept_places.all_standings}
@@ -124,14 +127,16 @@ class PartialFitUpdater:
             return self._roles
         others = filter(None, map(self._queue.entry, self._gangs.keys() - recipients))
         ranked = sorted(others, key=self._queue.shares.order_of)
-        next_in_line = []
-        async with aclosing(self._rules.within_limit(ranked, pause, only_steers=True, has_gathered=True)) as entries:
+        next_in_queue = []
+        async with aclosing(
+            self._eligibility.within_limit(ranked, pause, only_steers=True, has_partial_fit=True)
+        ) as entries:
             async for entry in entries:
-                next_in_line.append(entry.uid)
-                if len(next_in_line) == TRIES_A_CHECK:
+                next_in_queue.append(entry.uid)
+                if len(next_in_queue) == TRIES_A_CHECK:
                     break
         self._recipients = recipients
-        self._roles = {uid: list(self._roles_of(uid)) for uid in (*recipients, *next_in_line) if uid in self._gangs}
+        self._roles = {uid: list(self._roles_of(uid)) for uid in (*recipients, *next_in_queue) if uid in self._gangs}
         return self._roles
 
     def _roles_of(self, uid: str) -> Iterator[_Role]:
@@ -141,29 +146,29 @@ class PartialFitUpdater:
         for item in filter(is_waiting, members):
             by_role.setdefault((item.pool, item.group, item.owner_uid, item.requests), []).append(item)
         for alike in by_role.values():
-            reach = self._rules.reaches.of_items(alike[:1])
-            yield _Role(uid, alike, reach, uses_dra(self._reader.new_cycle(alike[0])))
+            usable = self._eligibility.limit_scope.of_items(alike[:1])
+            yield _Role(uid, alike, usable, uses_dra(self._reader.new_cycle(alike[0])))
 
     def _pass_events_to(self, roles: dict[str, list[_Role]]) -> None:
         for change, candidate in self._events:
             for role in chain.from_iterable(roles.values()):
                 # A claim ends after its Pod, and a reservation moves. Neither event names a candidate.
                 if change is not ChangeKind.RELATED_CHANGED or role.uses_dra:
-                    self._gangs[role.gang_uid].update(role.reach & {candidate} if candidate else role.reach)
+                    self._gangs[role.gang_uid].update(role.usable & {candidate} if candidate else role.usable)
         self._events.clear()
 
     def _new_places(self, role: _Role, freed: set[str]) -> Iterator[str]:
-        if role.reach.isdisjoint(freed):
+        if role.usable.isdisjoint(freed):
             return
         standing = self._state.kept_places.standing(role.gang_uid)
-        gathered = dict(standing.gathered) if standing else {}
-        lacking = [item for item in role.members if item.uid not in gathered]
+        partial_fit = dict(standing.partial_fit) if standing else {}
+        lacking = [item for item in role.members if item.uid not in partial_fit]
         if not lacking:
             return
         for place, count in self._places_of(lacking[0], counts_devices=True).items():
-            offer = lacking[0].uid, len(gathered), place, min(count, len(role.members))
-            if place in freed and offer not in self._offered:
-                self._offered.add(offer)
+            attempt_key = lacking[0].uid, len(partial_fit), place, min(count, len(role.members))
+            if place in freed and attempt_key not in self._tried:
+                self._tried.add(attempt_key)
                 yield place
 
     def _could_take(self, entry: QueueEntry | None) -> KeysView[str]:
@@ -172,7 +177,7 @@ class PartialFitUpdater:
         return (self._state.candidates if item is None else self._places_of(item, counts_devices=False)).keys()
 
     def _places_of(self, item: Item, *, counts_devices: bool) -> dict[str, int]:
-        """Return how often the item may fit on each candidate that has room for it."""
+        """Return how often the item may fit on each candidate that has capacity for it."""
         supply = Supply(self._trees.context(""))
         cycle = supply.cycle(item)
         try:
@@ -182,17 +187,17 @@ class PartialFitUpdater:
             counts = supply.places(TreeNeed([item], amounts, count=1))
         except PluginError:
             return {}  # its attempt fails too
-        has_room = counts > 0
-        return dict(zip(compress(cycle.view.columns.uids, has_room.tolist()), counts[has_room].tolist(), strict=True))
+        fits = counts > 0
+        return dict(zip(compress(cycle.view.columns.uids, fits.tolist()), counts[fits].tolist(), strict=True))
 
-    async def _let_gather(self, gangs: list[QueueEntry], places: set[str], pause: Pause) -> None:
-        self._handed_out.append(places)
+    async def _update_each(self, gangs: list[QueueEntry], places: set[str], pause: Pause) -> None:
+        self._being_updated.append(places)
         try:
             async with self._lock:
                 for root in filter(None, (self._state.groups.get(gang.uid) for gang in gangs)):
                     ready = await self._trees.assembled_in_steps(root, pause)
                     if isinstance(ready, ReadyTree):
-                        await self._gather(ready, pause)
+                        await self._update_gang(ready, pause)
                 self._ingest.flush_events()
         finally:
-            self._handed_out.remove(places)
+            self._being_updated.remove(places)

@@ -30,7 +30,7 @@ class StandingReviewer:
     """Updates, moves and ends reservations."""
 
     def __init__(
-        self, context: ContextParts, recipients: Recipients, rules: StandingEligibility, records: StandingRecords
+        self, context: ContextParts, recipients: Recipients, eligibility: StandingEligibility, records: StandingRecords
     ) -> None:
         self._reader = context.reader
         self._clock = context.reader.clock
@@ -38,15 +38,15 @@ class StandingReviewer:
         self._queue = context.queue
         self._telemetry = context.telemetry
         self._recipients = recipients
-        self._rules = rules
+        self._eligibility = eligibility
         self._records = records
         self.has_autoscaler: bool | None = None
         """As of the last check."""
 
-    async def maintain_all(self, planner: StandingPlanner) -> list[int]:
-        """Update or end each reservation. Return the priorities of the hard ones that were given up."""
+    async def review_all(self, planner: StandingPlanner) -> list[int]:
+        """Update or end each reservation. Return the priorities of the blocking ones that were given up."""
         standings = self._state.kept_places.all_standings
-        # A reservation whose progress is not tracked comes from a dump or from `contested`, and is left as it is.
+        # A reservation whose progress is not tracked comes from a dump or from `conflicts`, and is left as it is.
         recipient_uids = [standing.uid for standing in standings if self._records.progress_of(standing.uid) is not None]
 
         given_up_priorities = []
@@ -61,7 +61,7 @@ class StandingReviewer:
     def _report_given_up(self, standing: StandingReservation) -> None:
         """Each member gets the Event too, because a gang need not have an object of its own."""
         self._telemetry.log.warning("a standing reservation made no progress", owner=standing.title)
-        note = self._rules.why_given_up(standing.uid)
+        note = self._eligibility.why_given_up(standing.uid)
         for uid in sorted({standing.uid, *standing.members}):
             if subject := self._state.items.get(uid) or self._state.groups.get(uid):
                 self._telemetry.recorder.record(ref_of(subject), "ReservationGivenUp", note)
@@ -89,24 +89,24 @@ class StandingReviewer:
         self, uid: str, progress: StandingProgress, planner: StandingPlanner
     ) -> StandingReservation | None:
         """Store how near the start is, or else give the reservation up and return it."""
-        outlook = await planner.outlook_of(progress.plan)
+        estimate = await planner.estimate_of(progress.plan)
         standing = self._standing_unless_replaced(uid, progress)  # a review may have stored a new version
         if standing is None:
             return None
 
-        # `patience` counts for each candidate how long hard reservations have kept it without progress.
+        # `no_progress` counts for each candidate how long blocking reservations have kept it without progress.
         seconds_without_progress = progress.record_check(
-            standing, outlook, self._rules.patience, self._clock.monotonic()
+            standing, estimate, self._eligibility.no_progress, self._clock.monotonic()
         )
-        if seconds_without_progress < self._rules.config.give_up_after:
-            self._records.store_with_outlook(standing, outlook)
+        if seconds_without_progress < self._eligibility.config.give_up_after:
+            self._records.store_with_estimate(standing, estimate)
             return None
-        self._rules.note_given_up(standing)
+        self._eligibility.note_given_up(standing)
         self._records.end(standing, "given_up")
         return standing
 
     async def _keeps_autoscaled_node(self, standing: StandingReservation, planner: StandingPlanner) -> bool:
-        """Whether a hard reservation must end, because an autoscaler now manages one of its Nodes.
+        """Whether a blocking reservation must end, because an autoscaler now manages one of its Nodes.
 
         The autoscaler would see the kept capacity as free, and add no Node for the Pods that the reservation blocks.
         """
@@ -134,35 +134,36 @@ class StandingReviewer:
         if recipient is None:
             return False
 
-        # A hard reservation may not move to an autoscaler's Nodes, or to candidates that were kept too long in vain.
-        excluded_candidates = await self._rules.excluded_candidates(
+        # A blocking reservation may not move to an autoscaler's Nodes, or to candidates that were kept too long in
+        # vain.
+        excluded_candidates = await self._eligibility.excluded_candidates(
             recipient, planner, only_steers=progress.only_steers
         )
         old_plan = progress.plan
         alternative = await planner.soonest_plan(recipient, excluded_candidates, only_steers=progress.only_steers)
-        promised = self._rules.contested.promised_to_others(recipient)
+        promised = self._eligibility.conflicts.promised_to_others(recipient)
         current_plan = await self._revalidate(recipient, progress, promised, planner)
         is_alternative_better = await self._should_move(recipient, current_plan, alternative, planner)
         plan = alternative if is_alternative_better else current_plan
-        gathered = await find_partial_fit(self._reader, recipient, promised, planner.pause)
-        if plan is not None and not progress.only_steers and has_unplanned_place(plan, gathered):
+        partial_fit = await find_partial_fit(self._reader, recipient, promised, planner.pause)
+        if plan is not None and not progress.only_steers and has_unplanned_place(plan, partial_fit):
             plan = await with_free_places(self._reader, planner, recipient, plan, excluded_candidates)
 
         old = self._standing_unless_replaced(uid, progress)
         if old is None or progress.plan is not old_plan:
             return True  # it has ended during a pause, or has moved to a freed place
-        # A soft reservation can go on without a plan, as long as some members of its gang fit right now.
-        needs_plan = not progress.only_steers or not gathered
+        # A steering reservation can go on without a plan, as long as some members of its gang fit right now.
+        needs_plan = not progress.only_steers or not partial_fit
         if plan is None and needs_plan:
             return False
-        if not self._rules.contested.allows(recipient, plan, only_steers=progress.only_steers):
+        if not self._eligibility.conflicts.allows(recipient, plan, only_steers=progress.only_steers):
             return True
 
-        self._records.reset_backoff_for_new_node(old, gathered)
+        self._records.reset_backoff_for_new_node(old, partial_fit)
         # The record is stored at once, so that the state never differs from the plan.
         progress.plan = plan or StandingPlan()
         new = build_standing(
-            recipient, progress.plan, gathered, created_at=old.created_at, only_steers=progress.only_steers
+            recipient, progress.plan, partial_fit, created_at=old.created_at, only_steers=progress.only_steers
         )
         new = replace(new, gives_way_to=old.gives_way_to)
         if plan is not current_plan:
@@ -177,7 +178,7 @@ class StandingReviewer:
     ) -> StandingPlan | None:
         plan = progress.plan
         if not promised.isdisjoint(plan.kept) and plan.has_all_candidates(self._state):
-            return plan  # whoever goes first there will end too, and the rest must stay gathered
+            return plan  # whoever goes first there will end too, and the rest must stay reserved
         return await planner.revalidate(plan, recipient, only_steers=progress.only_steers)
 
     async def _find_recipient(self, uid: str, planner: StandingPlanner, *, only_steers: bool) -> Recipient | None:
@@ -186,7 +187,7 @@ class StandingReviewer:
         if entry is None:
             return None
         # A recipient whose earlier reservation was given up ranks as if it had arrived at that time.
-        ranked_entry = self._rules.ranked_entry(entry, only_steers=only_steers)
+        ranked_entry = self._eligibility.ranked_entry(entry, only_steers=only_steers)
         recipient = await self._recipients.of_entry(ranked_entry, planner.pause)
         standing = self._state.kept_places.standing(uid)
         return (
@@ -209,28 +210,30 @@ class StandingReviewer:
             return False
         return alternative.has_all_candidates(self._state) and self._recipients.still_waits(recipient)
 
-    async def keep_free_places(self, recipient: Recipient, gathered: Sequence[Placed], pause: Pause) -> None:
-        """Move a gang's hard reservation to the places where its members fit right now. See `exchange`."""
+    async def keep_free_places(self, recipient: Recipient, partial_fit: Sequence[Placed], pause: Pause) -> None:
+        """Move a gang's blocking reservation to the places where its members fit right now."""
         uid = recipient.entry.uid
         progress = self._records.progress_of(uid)
-        if progress is None or progress.only_steers or not has_unplanned_place(progress.plan, gathered):
+        if progress is None or progress.only_steers or not has_unplanned_place(progress.plan, partial_fit):
             return
         old_plan = progress.plan
         planner = StandingPlanner(self._reader, pause, has_autoscaler=self.has_autoscaler)
-        closed = await self._rules.excluded_candidates(recipient, planner, only_steers=False)
+        excluded = await self._eligibility.excluded_candidates(recipient, planner, only_steers=False)
         try:
-            plan = await with_free_places(self._reader, planner, recipient, old_plan, closed)
-            outlook = await planner.outlook_of(plan)
+            plan = await with_free_places(self._reader, planner, recipient, old_plan, excluded)
+            estimate = await planner.estimate_of(plan)
         except OutdatedError:
             return  # the next check reviews the reservation
         old = self._standing_unless_replaced(uid, progress)
         if old is None or plan is old_plan or progress.plan is not old_plan:
             return
-        entry = self._rules.ranked_entry(recipient.entry, only_steers=False)
-        if not self._rules.leaves_pool_open(entry, plan.kept) or not self._rules.contested.allows(recipient, plan):
+        entry = self._eligibility.ranked_entry(recipient.entry, only_steers=False)
+        if not self._eligibility.leaves_pool_open(entry, plan.kept) or not self._eligibility.conflicts.allows(
+            recipient, plan
+        ):
             return
         progress.plan = plan
-        self._records.store_with_outlook(replace(old, kept=plan.kept, assignments=uid_pairs(plan.members)), outlook)
+        self._records.store_with_estimate(replace(old, kept=plan.kept, assignments=uid_pairs(plan.members)), estimate)
         self._note_move(old, progress)
 
     def _note_move(self, standing: StandingReservation, progress: StandingProgress) -> None:

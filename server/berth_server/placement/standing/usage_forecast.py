@@ -53,7 +53,7 @@ class _Ends(Frozen):
     amounts: Int64s
     """What each item frees, indexed by [item, resource]."""
     times: NDArray[np.float64]
-    """When each item ends: in seconds from now or, in a forecast from `by_use`, as a share of capacity."""
+    """When each item ends: in seconds from now or, in a forecast from `by_use`, as a fraction of capacity."""
     ends_by_itself: NDArray[np.bool_]
     """False for the Pod of a service, which goes only if somebody changes that service."""
 
@@ -71,7 +71,7 @@ class _Ends(Frozen):
         )
 
     def shares_freed(self) -> NDArray[np.float64]:
-        """Return for each item the share of its candidate that it frees, together with the items before it there."""
+        """Return for each item the fraction of its candidate that it frees, together with the items before it there."""
         capacity = self.columns.capacity.T[self.rows]
         share_by_resource = self.amounts / np.maximum(capacity, 1)
         # An amount without a capacity is no share, such as the 200Mi that scores assume for a missing request.

@@ -1,11 +1,11 @@
 """Keeps a `WaitingGang` in the state for each gang that has found no place, so that its new Nodes are used last.
 
 The record is stored before the members show that they are unschedulable, and so before an autoscaler adds a Node for
-them. A Node is *new* for a gang if it was created after the gang's first member, or was still starting at the gang's
+them. A Node is new for a gang if it was created after the gang's first member, or was still starting at the gang's
 first attempt. It stays new for `giveUpAfter`, because a Node that has no GPUs by then will not get any.
 
-A `Recipient` is a waiting gang with its pending members. The record has a soft `Standing` without a plan: that is a
-standing reservation which keeps nothing, and only gives the gang its place in the order.
+A `Recipient` is a waiting gang with its pending members. The record has a `StandingReservation` without a plan, which
+keeps nothing, and only gives the gang its place in the order.
 """
 
 from collections.abc import Sequence
@@ -32,12 +32,12 @@ from berth_server.state.kept_places import WaitingGang
 class WaitingGangs:
     """Stores and updates the records. The state ends one by itself when a member is placed or deleted."""
 
-    def __init__(self, context: ContextParts, recipients: Recipients, rules: StandingEligibility) -> None:
+    def __init__(self, context: ContextParts, recipients: Recipients, eligibility: StandingEligibility) -> None:
         self._reader = context.reader
         self._state = context.state
         self._queue = context.queue
         self._recipients = recipients
-        self._rules = rules
+        self._eligibility = eligibility
 
     async def note(self, recipient: Recipient, pause: Pause) -> None:
         """Store what the recipient needs, if it is a gang that new Nodes could start."""
@@ -79,7 +79,7 @@ class WaitingGangs:
             self.forget(gang.standing.uid)
             return
         created = creation_times(self._state.view(example))
-        is_too_old = created <= self._reader.clock.wall() - round(self._rules.config.give_up_after * SECOND)
+        is_too_old = created <= self._reader.clock.wall() - round(self._eligibility.config.give_up_after * SECOND)
         current = replace(gang, new_after=int(created.max(where=is_too_old, initial=gang.new_after)))
         if current != self._state.kept_places.waiting_gangs.get(gang.standing.uid):
             self._state.put_related(current.related)

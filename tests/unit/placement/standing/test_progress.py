@@ -17,24 +17,24 @@ from berth_server.placement.standing.progress import NoProgressTimes
     ],
 )
 def test_the_time_in_vain_adds_up(spent, want):
-    patience = NoProgressTimes()
-    assert [patience.spend(*period) for period in spent][-1] == want
+    times = NoProgressTimes()
+    assert [times.add(*period) for period in spent][-1] == want
 
 
 def test_a_candidate_is_closed_to_its_priority_and_lower_ones_until_there_is_progress():
-    patience = NoProgressTimes()
-    patience.spend("ab", 5, 0, 60)
-    patience.spend("c", 5, 1, 60)
-    assert [patience.closed(priority, 60) for priority in (4, 5, 6)] == [{"a", "b"}, {"a", "b"}, set()]
-    patience.renew("ax", 5)
-    patience.renew("b", 4)
-    assert patience.closed(5, 60) == {"b"}
+    times = NoProgressTimes()
+    times.add("ab", 5, 0, 60)
+    times.add("c", 5, 1, 60)
+    assert [times.excluded(priority, 60) for priority in (4, 5, 6)] == [{"a", "b"}, {"a", "b"}, set()]
+    times.reset("ax", 5)
+    times.reset("b", 4)
+    assert times.excluded(5, 60) == {"b"}
 
 
 def test_a_candidate_opens_again_once_it_has_not_been_kept_for_as_long():
-    patience = NoProgressTimes()
-    patience.spend("a", 0, 0, 60)
-    patience.spend("b", 0, 0, 59)
-    assert (patience.expire(119, 60), patience.closed(0, 60)) == (False, {"a"})
-    assert (patience.expire(120, 60), patience.closed(0, 60)) == (True, set())
-    assert patience.spend("b", 0, 120, 121) == 1
+    times = NoProgressTimes()
+    times.add("a", 0, 0, 60)
+    times.add("b", 0, 0, 59)
+    assert (times.expire(119, 60), times.excluded(0, 60)) == (False, {"a"})
+    assert (times.expire(120, 60), times.excluded(0, 60)) == (True, set())
+    assert times.add("b", 0, 120, 121) == 1

@@ -5,7 +5,7 @@ from math import inf
 import pytest
 
 from berth_server.groups.algorithm.context import never
-from berth_server.placement.standing.planner import estimate_outlook
+from berth_server.placement.standing.planner import estimate_start
 from berth_server.placement.standing.usage_forecast import OutdatedError, UsageForecast
 from testkit.builders import NOW, ago
 from testkit.groups.group_objects import stage
@@ -77,7 +77,7 @@ async def test_a_forecast_notices_that_the_nodes_have_changed():
     with pytest.raises(OutdatedError):
         await used_cpu(state, forecast, 0)
     with pytest.raises(OutdatedError):
-        await estimate_outlook(state, {"node/n2": ()}, NOW, None, never)
+        await estimate_start(state, {"node/n2": ()}, NOW, None, never)
 
 
 THREE = [running("a", limit=10), running("b", limit=20), running("c")]
@@ -102,13 +102,13 @@ THREE = [running("a", limit=10), running("b", limit=20), running("c")]
 async def test_the_wait_for_kept_capacity_and_the_share_of_it_that_is_in_use(pods, kept, want):
     _, state, _ = await cluster(*pods)
     requests = {f"node/{name}": (("cpu", cpu * 1000), ("memory", 1)) for name, cpu in kept.items()}
-    assert await estimate_outlook(state, requests, NOW, None, never) == want
+    assert await estimate_start(state, requests, NOW, None, never) == want
 
 
 async def test_each_pod_in_the_way_counts_more_than_all_capacity():
     _, state, _ = await cluster(*THREE, running("d", on="n2"))
     kept = {"node/n1": (("cpu", 3000),), "node/n2": (("cpu", 1000),)}
-    assert await estimate_outlook(state, kept, NOW, lambda item: item.name != "a", never) == (inf, 0.5 + 1 + 3)
+    assert await estimate_start(state, kept, NOW, lambda item: item.name != "a", never) == (inf, 0.5 + 1 + 3)
 
 
 @pytest.mark.parametrize(("node", "want_wait"), [("gpus", 20), ("n1", inf)], ids=["a Node with GPUs", "one without"])
@@ -119,7 +119,7 @@ async def test_a_pod_frees_only_the_resources_that_it_has(node, want_wait):
     trainer["spec"]["containers"][0]["resources"]["requests"]["gpu.example.com/gpu"] = "1"
     _, state, forecast = await cluster(gpus, trainer, running("web", on=node, limit=10))
     assert forecast.by_use().times()[-1] >= 1, "the only GPU is all of that Node"
-    assert await estimate_outlook(state, {f"node/{node}": (("gpu.example.com/gpu", 1),)}, NOW, None, never) == (
+    assert await estimate_start(state, {f"node/{node}": (("gpu.example.com/gpu", 1),)}, NOW, None, never) == (
         want_wait,
         1,
     )

@@ -51,7 +51,7 @@ async def test_a_reservation_describes_its_owner_and_its_plan_also_after_a_revie
     assert (first.order, first.pools) == (harness.service.queue.entry("ns/big").order, (item.pool,))
     assert (first.kept, first.assignments) == ({"node/a": tuple(sorted(item.requests))}, (("ns/big", "node/a"),))
     assert (first.created_at, first.expected_start, first.window) == (NOW, NOW + 90 * SECOND, 90 - PERIOD_SECONDS)
-    assert (first.only_steers, first.gathered) == (False, ())
+    assert (first.only_steers, first.partial_fit) == (False, ())
     assert standing(await checked(harness, REVIEW_SECONDS)) == replace(first, window=first.window - REVIEW_SECONDS)
     assert standing(await checked(harness, 58)) == replace(first, window=0)
     assert changes(harness) == {"created": 1}
@@ -339,11 +339,11 @@ async def test_an_owner_waits_for_a_pod_in_its_way_even_if_the_capacity_is_free(
         assert (places(harness), standing(harness).expected_start) == ({"shy": ["b"]}, None)
 
 
-# --- the soft form ----------------------------------------------------------------------------------------------------
+# --- the steering form ------------------------------------------------------------------------------------------------
 
 
-def gathered(harness):
-    return sorted((uid.removeprefix("ns/"), node.removeprefix("node/")) for uid, node in standing(harness).gathered)
+def partial_fit(harness):
+    return sorted((uid.removeprefix("ns/"), node.removeprefix("node/")) for uid, node in standing(harness).partial_fit)
 
 
 async def test_a_gang_that_no_nodes_could_hold_keeps_only_what_it_has_gathered():
@@ -351,7 +351,7 @@ async def test_a_gang_that_no_nodes_could_hold_keeps_only_what_it_has_gathered()
     for seconds in (0, REVIEW_SECONDS):
         await checked(harness, seconds, SOFT)
         assert (standing(harness).only_steers, places(harness)) == (True, {"g": []})
-        assert gathered(harness) == [("g0", "a"), ("g1", "a")]
+        assert partial_fit(harness) == [("g0", "a"), ("g1", "a")]
     await cordon(harness)
     assert (places(await checked(harness, REVIEW_SECONDS, SOFT)), changes(harness)) == ({}, {})
 
@@ -360,7 +360,7 @@ async def test_a_failed_attempt_gathers_at_once_and_the_next_check_adds_the_plan
     harness = await started(*nodes("a"), on("a", cpu="2"), config=SOFT)
     harness.api.load(gang(3))
     await harness.drive()
-    assert (standing(harness).only_steers, places(harness), len(gathered(harness))) == (True, {"g": []}, 2)
+    assert (standing(harness).only_steers, places(harness), len(partial_fit(harness))) == (True, {"g": []}, 2)
     assert (places(await checked(harness, 0, SOFT)), standing(harness).only_steers) == ({"g": ["a"]}, True)
 
 
@@ -368,7 +368,7 @@ async def test_a_gang_gathers_in_the_domain_in_which_most_members_fit():
     """The scores prefer a1, which four members fill."""
     large = node_json("b1", cpu="100", pods="5", labels={RACK: "b"})
     harness = await started(*nodes("a1"), large, *gang(6, key=RACK), config=SOFT)
-    assert [node for _, node in gathered(harness)] == ["b1"] * 5
+    assert [node for _, node in partial_fit(harness)] == ["b1"] * 5
 
 
 async def test_one_check_gives_each_waiting_gang_its_soft_reservation():
@@ -382,7 +382,7 @@ async def test_the_largest_members_gather_first(is_composite):
     if is_composite:
         things = [composite(), *gang(1, "a", parent="c"), *gang(2, "x", cpu="4", parent="c")]
     harness = await started(*nodes("n"), *things, config=SOFT)
-    assert [name[0] for name, _ in gathered(harness)] == ["x"]
+    assert [name[0] for name, _ in partial_fit(harness)] == ["x"]
 
 
 @pytest.mark.parametrize("has_progress", [False, True])
@@ -430,7 +430,7 @@ async def test_a_new_leader_keeps_the_emptiest_node_although_it_has_more_pods(re
         pod["spec"]["containers"][0]["resources"]["requests"] |= requests
     harness = await stage(*nodes("a", "b"), *running, BIG)
     await harness.drive()
-    harness.service.scheduler.standing._rules.config = ON
+    harness.service.scheduler.standing._eligibility.config = ON
     await harness.service.scheduler.standing.take_over()
     assert places(harness) == {"big": ["a"]}
 
@@ -442,7 +442,7 @@ async def test_a_new_leader_does_not_take_idle_nodes_that_the_gang_cannot_use_fo
     running = [on("a2", cpu="4", age=9000), on("b1", cpu="4", age=1), on("b2", cpu="4", age=1)]
     harness = await stage(*usable, *cordoned, *running, *gang(2, cpu="4", key=RACK))
     await harness.drive()
-    harness.service.scheduler.standing._rules.config = ON
+    harness.service.scheduler.standing._eligibility.config = ON
     await harness.service.scheduler.standing.take_over()
     assert places(harness) == {"g": ["a1", "a2"]}
 
@@ -457,7 +457,7 @@ async def test_a_new_leader_that_runs_out_of_time_says_so_and_begins_to_work(mon
         return plan(*arguments, **options)
 
     monkeypatch.setattr(StandingPlanner, "soonest_plan", slowly)
-    harness.service.scheduler.standing._rules.config = ON
+    harness.service.scheduler.standing._eligibility.config = ON
     await harness.service.scheduler.standing.take_over()
     assert list(places(harness)) == ["big"]
     assert ("not all standing reservations were derived in time", {}) in harness.log.lines
@@ -503,7 +503,7 @@ async def test_a_change_in_any_pause_leaves_no_reservation_for_what_is_gone(occa
         if occasion == "a review":
             await checked(harness)
             await harness.advance(REVIEW_SECONDS)
-        keeper._rules.config = ON
+        keeper._eligibility.config = ON
         countdown = pauses
         await (keeper.take_over() if occasion == "a new leader" else keeper.check(ON))
         if countdown > 0:
