@@ -1,6 +1,12 @@
 """Several blocks, tasks and event loops use one client."""
 
 import asyncio
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
+from types import SimpleNamespace
 
 import pytest
 
@@ -123,3 +129,94 @@ def test_the_blocks_of_a_blocking_client_share_it_too(target):
         held.check()
     with pytest.raises(RuntimeError, match="not open"):
         client.score(RUN)
+
+
+async def test_an_opened_client_outlasts_blocks_until_it_is_closed(client):
+    await asyncio.gather(client.open(), client.open())
+    await ask(client)
+    await asyncio.create_task(hold(client))
+    await client.close()
+    await assert_closed(client)
+    await ask(client)
+    await assert_closed(client)
+
+
+async def test_a_client_that_is_opened_again_outlasts_the_block_from_before(client):
+    async with client:
+        await client.close()
+        await client.open()
+    await hold(client)
+    await client.close()
+
+
+def client_threads():
+    return sum(thread.name == "berth client" for thread in threading.enumerate())
+
+
+def test_many_threads_open_a_blocking_client_once(target):
+    def request(_):
+        client.open()
+        return client.score(RUN).chosen.name
+
+    client = berth.SyncClient(target)
+    before = client_threads()
+    with ThreadPoolExecutor(8) as pool:
+        assert all(pool.map(request, range(16)))
+    with client:
+        assert client_threads() == before + 1
+    client.server_info()
+    client.close()
+    assert client_threads() == before
+    with client:
+        pass
+    with pytest.raises(RuntimeError, match="call `open`"):
+        client.server_info()
+
+
+def test_opening_needs_no_server(tmp_path):
+    client = berth.SyncClient(f"unix://{tmp_path}/none")
+    client.open()
+    client.close()
+
+
+FORKING_SERVER = """
+import os, sys, berth
+client = berth.SyncClient(sys.argv[1])
+if child := os.fork():
+    sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+client.open()
+print(client.score(sys.argv[2]).chosen.name)
+"""
+
+
+@pytest.mark.costly
+def test_a_worker_opens_the_client_after_the_fork_and_ends_without_close(target):
+    command = [sys.executable, "-c", FORKING_SERVER, target, RUN]
+    done = subprocess.run(command, capture_output=True, text=True, check=True)  # noqa: S603 - our own program
+    assert (done.stdout[:4], done.stderr) == ("gpu-", "")
+
+
+def enter_async_client(target):
+    asyncio.run(ask(berth.Client(target)))
+
+
+def enter_sync_client(target):
+    with berth.SyncClient(target) as client:
+        client.server_info()
+
+
+@pytest.mark.parametrize(
+    ("use", "patched", "want_refused"),
+    [
+        pytest.param(enter_sync_client, {"threading"}, True, id="blocking, threads"),
+        pytest.param(enter_sync_client, {"select", "socket"}, True, id="blocking, selectors"),
+        pytest.param(enter_sync_client, {"socket"}, False, id="blocking, only sockets"),
+        pytest.param(enter_async_client, {"threading"}, True, id="async, threads"),
+        pytest.param(enter_async_client, {"select", "socket"}, False, id="async, real threads"),
+        pytest.param(lambda _: Cluster().__enter__(), {"threading"}, True, id="a test's cluster"),
+    ],
+)
+def test_what_would_hang_under_gevent_is_refused(target, use, patched, want_refused, monkeypatch):
+    monkeypatch.setitem(sys.modules, "gevent.monkey", SimpleNamespace(is_module_patched=patched.__contains__))
+    with pytest.raises(RuntimeError, match="gevent") if want_refused else nullcontext():
+        use(target)

@@ -6,6 +6,7 @@ import inspect
 import pickle
 import threading
 from collections.abc import AsyncIterator, Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,8 @@ import pytest
 
 import berth
 from berth import listing
+from berth.client import connections
+from testkit.fakes.scripted_server import ScriptedServer
 from testkit.rpc.rig import Rig, serving, socket_in
 
 
@@ -101,3 +104,18 @@ async def test_closing_ends_calls_of_other_threads(rig: Rig) -> None:
     with pytest.raises(berth.BerthError, match="the client was closed") as caught:
         await call
     assert caught.value.code is grpc.StatusCode.CANCELLED
+
+
+def test_a_deadline_reaches_the_calls_of_its_own_thread_only(monkeypatch) -> None:
+    def ask_in_another_thread():
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(client.server_info).result()
+
+    server = ScriptedServer()
+    monkeypatch.setattr(connections, "open_channel", server.open_channel)
+    with berth.SyncClient("berth:1", deadline=6000) as client:
+        with berth.deadline(2000):
+            client.server_info()
+            ask_in_another_thread()
+        client.server_info()
+    assert [round(call.timeout, -3) for call in server.calls] == [2000, 6000, 6000]
