@@ -12,7 +12,7 @@ _LOG: Final = logging.getLogger("berth.notices")
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """Why a hold waits, or which trouble the client is trying to outlast.
+    """Why a hold waits, or why the client is repeating its calls. The callback `on_notice` gets these.
 
     Attributes:
         subject: The item or group that waits, as NAMESPACE/NAME. Empty if the notice is about the whole client.

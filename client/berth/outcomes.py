@@ -45,7 +45,7 @@ class Fits:
 
 @dataclass(frozen=True, slots=True)
 class Unschedulable:
-    """Nothing fits at present; the response's `diagnosis` has the reasons. See Fits for the attributes."""
+    """Nothing fits at present; the response's `diagnosis` has the reasons. The attributes are those of `Fits`."""
 
     reservation: pb.Reservation | None = None
     group: str = ""
@@ -53,10 +53,10 @@ class Unschedulable:
 
 @dataclass(frozen=True, slots=True)
 class Ineligible:
-    """The item is not being scheduled.
+    """The item cannot be scheduled as it is, for example because it has ended.
 
     Attributes:
-        why: The IneligibleReason without its prefix, such as RETRY_DELAY.
+        why: The reason as one word, such as TERMINAL or RETRY_DELAY.
         detail: Details, such as the path and value of an unsupported field.
         until: When a retry delay ends, in UTC.
     """
@@ -88,10 +88,11 @@ class Unrecognized:
 Outcome: TypeAlias = (
     Reserved | AlreadyReserved | Fits | Unschedulable | Ineligible | AlreadyAssigned | Invalid | Unrecognized
 )
+"""The type that `outcome` returns."""
 
 
 def outcome(answer: placement_pb.PlanResponse) -> Outcome:
-    """Return the result of a Plan as an Outcome."""
+    """Convert the response of `plan` to one of the classes below, on which you can `match`."""
     match answer.WhichOneof("result"):
         case "reserved":
             return Reserved(answer.reserved)

@@ -26,18 +26,25 @@ from berth.client.queue import QueueCalls
 
 
 class Client(HoldingCalls, InspectionCalls, QueueCalls):
-    """A connection to one server. Open it with `async with`; concurrent calls on one event loop are safe.
+    """A connection to Berth, for asyncio programs. Open it with `async with` or `open`.
 
-    Nested and concurrent `async with` blocks share the connection, and the last one to end closes it.
+    Tasks on one event loop may share a client. Nested and concurrent `async with` blocks share the connection, and the
+    last one to end closes it. A failed call always raises BerthError. The client finds the leader among Berth's
+    replicas by itself.
 
-    An item is a Run or a Pod. A candidate is where an item can go: a Runtime Pod for a Run, a Node for a Pod.
+    An *item* is a Run or a Pod. A *candidate* is where an item can go: a Runtime Pod for a Run, a Node for a Pod. A
+    *tree* is a PodGroup, or a CompositePodGroup with all groups below it. A *driver* is a scheduling loop, which takes
+    its items from Berth's queue with `pop`.
 
-    A failed call always raises BerthError. If a replica that is not the leader redirects a call, the client follows the
-    redirect. If it cannot reach the leader's address, it connects to its target again.
+    These arguments mean the same in every method that has them:
 
-    Reads take these options:
-
-    - `profile`: a profile from the server's configuration; empty for the default.
-    - `max_view_age`: fail if the server's view of the cluster is older than this many seconds.
-    - `any_replica`: allow a replica that is not the leader to answer.
+    - `profile` names a set of plugins from the server's configuration. Leave it empty for the default.
+    - `max_view_age` makes the call fail if the server's view of the cluster is older than this many seconds.
+    - `any_replica` allows a replica that is not the leader to answer.
+    - `hold` is the number of seconds after which a reservation expires, unless it is renewed. The default is 30.
+    - `owner_token` is any text that tells apart the workers of one account. Every call about a reservation must pass
+      the token with which it was made.
+    - `attempt_id` is only for a driver, which gets it from `pop`.
+    - `page_size` and `page_token` select a page of a list. Pass the `next_page_token` of one response to get the next
+      page, or let `berth.listing` do that.
     """

@@ -60,10 +60,10 @@ class GroupCalls(Transport):
         profile: str = "",
         brief: bool = False,
     ) -> group_pb.ReserveGroupResponse:
-        """Reserve capacity for a whole tree for `hold` seconds (default 30). Repeating the call restarts that time.
+        """Reserve capacity for the members of a tree of groups. Repeating the call restarts the time of `hold`.
 
-        `group` must include its uid. If the tree does not fit, the response's `held` is 0 and its `plan` has the
-        reason. `brief` omits the tree and the reservations from the response.
+        `group` must include its uid. If the tree does not fit, nothing is reserved: the response's `held` is 0, and its
+        `plan` has the reason. `brief` omits the tree and the reservations from the response.
         """
         request = group_pb.ReserveGroupRequest(
             **named_group(group), attempt_id=attempt_id, owner_token=owner_token, brief=brief

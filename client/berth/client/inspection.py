@@ -240,7 +240,7 @@ class InspectionCalls(Transport):
         page_token: str = "",
         include_pods: bool = False,
     ) -> inspection_pb.ListRuntimesResponse:
-        """List one page of the pools of Runtime Pods, with their use and backlog. An empty filter selects all."""
+        """List one page of the Runtimes, with their capacity, use and waiting Runs. An empty filter selects all."""
         request = inspection_pb.ListRuntimesRequest(
             namespace=namespace, names=names, page_size=page_size, page_token=page_token, include_pods=include_pods
         )
@@ -249,7 +249,7 @@ class InspectionCalls(Transport):
     async def list_reservations(
         self, *, namespace: str = "", label_selector: str = "", page_size: int = 0, page_token: str = ""
     ) -> inspection_pb.ListReservationsResponse:
-        """List one page of the reservations whose assignment the server has not seen yet, oldest first."""
+        """List one page of the reservations, oldest first. A reservation is listed until Berth has seen its bind."""
         request = inspection_pb.ListReservationsRequest(
             namespace=namespace, label_selector=label_selector, page_size=page_size, page_token=page_token
         )

@@ -17,9 +17,10 @@ class QueueCalls(Transport):
     async def pop(
         self, *, max_items: int = 1, wait: DurationLike = 0.0, lease: DurationLike = 0.0
     ) -> Sequence[queue_pb.PoppedItem]:
-        """Take the next items from the queue, waiting up to `wait` seconds for the first. The result may be empty.
+        """Take the next items from Berth's queue, waiting up to `wait` seconds for the first. The result may be empty.
 
-        Plan and bind each item with its `attempt_id`, then call `done`, all within `lease` seconds (default 60).
+        Each item begins an *attempt*. Plan and bind the item with its `attempt_id`, and then call `done`. If that takes
+        longer than `lease` seconds (default 60), the item returns to the queue.
         """
         request = queue_pb.PopRequest(max_items=max_items)
         set_duration(request, "wait", wait)
@@ -29,7 +30,10 @@ class QueueCalls(Transport):
         return response.items
 
     async def done(self, attempt_id: str) -> None:
-        """End an attempt. Raises BerthError with the reason ATTEMPT_OVER if its lease has expired."""
+        """End the attempt that `pop` has begun. If its item was not bound, the item returns to the queue.
+
+        Raises BerthError with the reason ATTEMPT_OVER if the attempt's lease has expired.
+        """
         await self._call(lambda stubs: stubs.queue.Done, queue_pb.DoneRequest(attempt_id=attempt_id))
 
     def watch_queue_stats(

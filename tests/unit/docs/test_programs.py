@@ -1,5 +1,7 @@
 """Run the Python programs of the README, a tutorial and a concept page, as printed except for the address."""
 
+import textwrap
+
 import pytest
 import yaml
 
@@ -62,3 +64,8 @@ def test_the_go_program_of_the_manual_is_the_one_that_the_node_test_runs():
     assert examples("tasks/ask-from-a-pod", "go") == [
         (ROOT / "go" / "example" / "ask" / "main.go").read_text(encoding="utf-8")
     ]
+
+
+def test_the_handler_of_the_manual_is_that_of_the_gateway():
+    handler = textwrap.indent(examples("tasks/web-service", "py")[0], "    ")
+    assert handler in (ROOT / "examples" / "gateway.py").read_text(encoding="utf-8")

@@ -35,7 +35,7 @@ class Builder:
     __slots__ = ("_options", "_root", "_workload")
 
     def __init__(self, root: WorkloadItem | None, options: BuildOptions, *, existing: Workload | None = None) -> None:
-        """Store the arguments without validating them. Pass `root`, or use `from_existing_workload`."""
+        """Create a builder for the tree of items below `root`. Nothing is checked until `validate`."""
         self._root = root
         self._options = options
         self._workload = existing

@@ -33,12 +33,12 @@ class SchedulingConfig:
     """The scheduling settings of one item, for both leaves and composites.
 
     Attributes:
-        policy: None means basic. A composite also keeps its count in `gang.min_count`.
-        constraints: None means no constraint.
-        disruption_mode: None leaves the API server's default, which is single.
-        resource_claims: for leaves only.
-        priority_class_name: must be the same in all items, or the API server rejects the Workload.
-        preemption_policy: None means the policy of the class, if the builder knows the classes.
+        policy: the scheduling policy. None means basic. A composite also keeps its count in `gang.min_count`.
+        constraints: the topology constraints. None means that there are none.
+        disruption_mode: whether members may be evicted one by one. None leaves the API server's default, `single`.
+        resource_claims: the ResourceClaims that the group's Pods share. Only a leaf can have any.
+        priority_class_name: the PriorityClass. It must be the same in all items, or the API server rejects them.
+        preemption_policy: whether the group may preempt. None means the policy of its PriorityClass, if that is known.
     """
 
     policy: PodGroupSchedulingPolicy | None = None
@@ -66,6 +66,7 @@ class SchedulingConfig:
 
 
 Callback: TypeAlias = Callable[[SchedulingConfig], SchedulingConfig]
+"""A function that fills in what only the controller knows, such as the number of Pods, and returns a new config."""
 
 
 def default_min_count(count: int) -> Callback:
@@ -79,7 +80,7 @@ class Block(Generic[DataT_co]):
 
     Attributes:
         data: the block, or None if the user omitted it.
-        path: such as "schedulingPolicy". If empty, errors are reported at the item's path.
+        path: the block's field, such as "schedulingPolicy". If empty, errors are reported at the item's path.
     """
 
     data: DataT_co | None = None
@@ -113,7 +114,7 @@ class WorkloadInput:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WorkloadItem:
-    """One node of the controller's workload. A leaf has Pods and no children; a composite has children.
+    """One part of a workload, such as its workers. A *leaf* has Pods, and a *composite* has other items as children.
 
     Attributes:
         name: the name of the template. It must be a DNS label that is unique in the tree.

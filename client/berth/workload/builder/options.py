@@ -12,29 +12,37 @@ class PolicyOption(StrEnum):
     """A scheduling policy that a controller can allow."""
 
     BASIC = "basic"
+    """Each Pod is scheduled on its own."""
     GANG = "gang"
+    """A minimum number of Pods starts together, or none does."""
 
 
 class ModeOption(StrEnum):
     """A disruption mode that a controller can allow."""
 
     SINGLE = "single"
+    """Members may be evicted one by one."""
     ALL = "all"
+    """The group may only be evicted as a whole."""
 
 
 class Frozen(StrEnum):
     """A setting that may not change after creation. Setting it, unsetting it or reordering it counts as a change."""
 
     POLICY_VARIANT = "policyVariant"
+    """Whether the policy is `basic` or `gang`."""
     CONSTRAINTS = "constraints"
+    """The topology constraints."""
     DISRUPTION_MODE = "disruptionMode"
+    """The disruption mode."""
     RESOURCE_CLAIMS = "resourceClaims"
-    # For controllers that create CompositePodGroups in v1.37, where the count is immutable.
+    """The ResourceClaims that the group's Pods share."""
     MIN_GROUP_COUNT = "minGroupCount"
+    """The count of a CompositePodGroup. Add this for Kubernetes 1.37, where that count is immutable."""
 
 
-# The parts that the API server makes immutable in the compiled templates. `gang.minCount` may change.
 FROZEN: frozenset[Frozen] = frozenset(Frozen) - {Frozen.MIN_GROUP_COUNT}
+"""The settings that the API server makes immutable in a Workload's templates. `gang.minCount` may change."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,7 +59,8 @@ class BuildOptions:
         declarative_validation: whether `validate` checks the structure of the blocks. Set it to False if the
             controller's own API already does; the other checks still run.
         frozen: the parts that `validate` does not allow to change on update.
-        priority_classes: the cluster's classes, if known. Templates then get the preemption policy of their class.
+        priority_classes: the cluster's PriorityClasses, if known. Templates then get the preemption policy of their
+            class.
     """
 
     name: str = ""

@@ -24,7 +24,7 @@ from berth.workload.models import (
 
 
 def resolve(item: WorkloadItem) -> SchedulingConfig:
-    """Return the final config of an item, ignoring its children.
+    """Return an item's final settings: its defaults, replaced by the user's blocks, and then passed to its callbacks.
 
     Raises:
         BuilderError: a callback did not return a config.

@@ -27,7 +27,12 @@ TemplateT = TypeVar("TemplateT", PodGroupTemplate, CompositePodGroupTemplate)
 
 
 class TemplatePlace(NamedTuple):
-    """A template and the name of its parent template, which is None at the top level."""
+    """A template's position in a Workload.
+
+    Attributes:
+        template: the template of a PodGroup or of a CompositePodGroup.
+        parent: the name of the template above it, or None at the top level.
+    """
 
     template: AnyTemplate
     parent: str | None
