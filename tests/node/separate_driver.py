@@ -112,8 +112,8 @@ async def test_each_error_of_the_page_has_a_mistake() -> None:
 
 
 async def test_going_back_to_the_built_in_driver_pauses_only_for_the_handovers(release: Release) -> None:
-    upgrades = markdown.examples("tasks/choose-a-setup", "sh")
-    (script,) = (block for block in upgrades if "--driver=in-process" in block)
+    blocks = markdown.examples("tasks/choose-a-setup", "sh")
+    (script,) = (block for block in blocks if "--driver=in-process" in block)
     waits = []
 
     async def time_runs() -> None:
@@ -124,9 +124,8 @@ async def test_going_back_to_the_built_in_driver_pauses_only_for_the_handovers(r
 
     async with asyncio.TaskGroup() as tasks:
         timing = tasks.create_task(time_runs())
-        await sh(script.replace("--set image.repository=registry.example.com/berth-server", ""))
+        await sh(script.replace("registry.example.com/", ""))
         await until_prints(f"kubectl -n {NAMESPACE} get pods -l app.kubernetes.io/name=berth-driver", "No resources")
-        await release.replicas()
         placed_before = len(waits)
 
         async def has_placed_more() -> None:
