@@ -1,7 +1,4 @@
-"""Runs a server and its separate driver as the chart does, with TLS and a token, and counts the driver's round trips.
-
-As a program, this module is `berth-server` with a counter. On SIGUSR1 it adds the count to its log.
-"""
+"""Runs a server and its separate driver as the chart does, with TLS and a token."""
 
 import asyncio
 import os
@@ -11,17 +8,14 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Final
-from unittest import mock
 
 from benchmarks.peers import schedulers
+from benchmarks.real_cluster import counting_driver
 from benchmarks.support.credentials import new_credentials
-from berth_server.__main__ import main
 from testkit.cluster.processes import Cluster
 from testkit.programs.ports import free_port
-from testkit.rpc.round_trips import CountingPlacing
 
 _LOG: Final = "driver.log"
-_COUNT: Final = "round trips: "
 
 
 @contextmanager
@@ -31,7 +25,7 @@ def running(cluster: Cluster, *flags: str) -> Iterator[Sequence[int]]:
     files = new_credentials(cluster)
     config: dict[str, Any] = {"kinds": {}, "groups": {}}
     connection = (f"--target={address}", f"--tls-ca-file={files.ca_file}", f"--token-file={files.token_file}")
-    command = [sys.executable, "-m", __name__, "drive", *connection, *flags]
+    command = [sys.executable, "-m", counting_driver.__name__, "drive", *connection, *flags]
     with (
         schedulers.berth(cluster, config, "--driver=off", *files.server_flags, listen=address) as server,
         schedulers.running(command, cluster.folder / _LOG) as driver,
@@ -44,21 +38,6 @@ async def round_trips(cluster: Cluster, driver: int) -> int:
     os.kill(driver, signal.SIGUSR1)
     async with asyncio.timeout(10):
         while True:
-            if found := re.search(rf"{_COUNT}(\d+)\n", (cluster.folder / _LOG).read_text()):
+            if found := re.search(rf"{counting_driver.LABEL}(\d+)\n", (cluster.folder / _LOG).read_text()):
                 return int(found[1])
             await asyncio.sleep(0.05)
-
-
-def _new_placing(*arguments: Any, **options: Any) -> CountingPlacing:
-    placing = CountingPlacing(*arguments, **options)
-
-    def report() -> None:
-        print(f"{_COUNT}{placing.round_trips}", flush=True)
-
-    asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, report)
-    return placing
-
-
-if __name__ == "__main__":
-    with mock.patch("berth_server.app.drive.RemotePlacing", _new_placing):
-        main()
