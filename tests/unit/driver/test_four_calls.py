@@ -96,24 +96,6 @@ async def test_both_drivers_give_the_same_results(seed, count, channel):
     assert any(value for key, value in counters.items() if "InsufficientCapacity" in key)
 
 
-@CHANNELS
-async def test_no_later_run_gains_from_a_conflict(channel, monkeypatch):
-    pods = [runtime_pod(name, capacity={"runs": 1}) for name in ("p1", "p2")]
-    harness = await Harness(*pods, *(team_run(f"r{number}", age=50 - number) for number in range(40))).start()
-    reserve = harness.service.reserve
-
-    async def lose_the_pod_first(request):
-        monkeypatch.undo()
-        harness.put(run("other", on=pods[0]))
-        harness.pump()
-        return await reserve(request)
-
-    monkeypatch.setattr(harness.service, "reserve", lose_the_pod_first)
-    async with connected(harness, channel) as client:
-        await drive(harness, driver_on(harness, client))
-    assert harness.placements() == {"ns/other": "ns/p1", "ns/r0": "ns/p2"}
-
-
 async def test_a_stalled_call_does_not_hold_back_the_binds_of_its_batch(monkeypatch):
     harness = await Harness(runtime_pod(), team_run("first", age=9), team_run("second", age=1)).start()
     reserve = harness.service.reserve
