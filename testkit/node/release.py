@@ -58,12 +58,16 @@ class Release:
 
         async def check() -> JSON:
             pods = await self.replicas()
-            holder = await sh(f"kubectl -n {NAMESPACE} get lease berth -o jsonpath={{.spec.holderIdentity}}")
-            name = holder.rpartition("_")[0]
-            assert name in pods, f"the Lease is held by {holder!r}"
+            name = await self.lease_holder()
+            assert name in pods, f"the Lease is held by {name!r}"
             return pods[name]
 
         return await eventually(check)
+
+    async def lease_holder(self) -> str:
+        """Return the name of the Pod that holds the Lease, or "" while it is released."""
+        holder = await sh(f"kubectl -n {NAMESPACE} get lease berth -o jsonpath={{.spec.holderIdentity}}")
+        return holder.rpartition("_")[0]
 
     async def until_assigned(self, runs: Iterable[JSON]) -> None:
         """Wait until each of these Runs is assigned."""

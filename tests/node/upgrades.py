@@ -87,8 +87,11 @@ async def test_no_caller_notices_an_orderly_change(release: Release, callers: St
 async def test_a_leader_is_deleted_as_soon_as_it_leads(release: Release, callers: SteadyCallers) -> None:
     """It leaves the Service before a caller that cannot follow a redirect has found it, so that caller waits."""
     began = time.time()
-    await delete_leader(release)
-    await delete_leader(release)
+    first = (await release.leader())["metadata"]["name"]
+    await sh(f"kubectl -n berth delete pod {first} --wait=false")
+    while (second := await release.lease_holder()) in {first, ""}:
+        await asyncio.sleep(0.02)
+    await sh(f"kubectl -n berth delete pod {second}")
     await release.leader()
     await callers.until_all_are_answered()
 
