@@ -89,8 +89,9 @@ async def test_a_leader_is_deleted_as_soon_as_it_leads(release: Release, callers
     began = time.time()
     first = (await release.leader())["metadata"]["name"]
     await sh(f"kubectl -n berth delete pod {first} --wait=false")
-    while (second := await release.lease_holder()) in {first, ""}:
-        await asyncio.sleep(0.02)
+    second = first
+    while second in {first, ""}:  # without a pause, which would give the callers time to find the new leader
+        second = await release.lease_holder()
     await sh(f"kubectl -n berth delete pod {second}")
     await release.leader()
     await callers.until_all_are_answered()
