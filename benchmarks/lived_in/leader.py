@@ -68,7 +68,7 @@ async def _measure(cluster: Cluster) -> list[Figure]:
             bound = await _count(api, "spec.nodeName!=")
 
     longest = _longest_step(steps, since=datetime.fromisoformat(serving["ts"]).timestamp())
-    pods, answered, requests = len(_pods(arriving)), len(callers.answers), len(callers.requests)
+    pods, answered, requests = len(_pods(arriving)), len(callers.outcomes), len(callers.requests)
     return [
         Figure("busy leader, share of Pods bound", bound / pods, f"{bound} of {pods}"),
         Figure("busy leader, share of reads answered", answered / requests, f"{answered} of {requests}"),

@@ -126,7 +126,7 @@ class World:
         await self.until_waiting()
 
     async def until_waiting(self):
-        await until(lambda: self.h.service.reader.waiters.present, "the holder waits")
+        await until(lambda: self.h.service.reader.waiters.with_open_call, "the holder waits")
         await self.h.drive()
 
     async def cordon(self, *, is_cordoned):

@@ -161,5 +161,5 @@ class CallersMachine(RuleBasedStateMachine):
             world.settle(3)
         assert not world.callers, f"RELY: {world.callers[0].workload.name} is neither bound nor told a cause"
         waiters = world.replica.service.reader.waiters
-        left = [*world.replica.reservations, *waiters.present, *waiters.expected, *waiters.named_by]
+        left = [*world.replica.reservations, *waiters.with_open_call, *waiters.between_calls, *waiters.named_by]
         assert not left, f"LEAK: {left[0]} outlasts its caller"

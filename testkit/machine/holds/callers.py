@@ -140,7 +140,7 @@ class Caller:
         else:
             await self._service.release(ReleaseRequest("", _OWNER, item=self._first))
         waiters = self._service.reader.waiters
-        turns = (*waiters.present.values(), *waiters.expected.values())
+        turns = (*waiters.with_open_call.values(), *waiters.between_calls.values())
         assert not any(item.name in self.names for turn in turns for item in turn.items), (
             "LEAK: a turn outlasts Release"
         )

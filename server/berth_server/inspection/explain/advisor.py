@@ -90,8 +90,8 @@ class Advisor:
             return replace(answer, cause=wait.cause)
         if wait.unschedulable and wait.verdict.code is VerdictCode.UNSCHEDULABLE:
             remedies = await self._remedies.runs.find(Goal(item, ref, domain=wait.domain))
-            has_rivals = any(remedy.steps for remedy in remedies.proven)
-            if has_rivals and item.share is None and not self._knows_settings:
+            has_competitors = any(remedy.steps for remedy in remedies.proven)
+            if has_competitors and item.share is None and not self._knows_settings:
                 answer = replace(answer, notes=[ASSUMED_ORDER, *answer.notes])
             return _with_remedies(answer, replace(wait, cause=None), remedies)
         return answer

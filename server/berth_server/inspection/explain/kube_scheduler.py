@@ -70,14 +70,14 @@ async def differences_of_group(reader: Reader, member: Item, profile: str, outco
 
     cause = _cause_of_members(root, members) or _cause_of_minimum(state, root)
     if outcome is GroupOutcome.FITS and cause is None:
-        if _has_rival_group(reader, member, members):
+        if _has_competing_group(reader, member, members):
             caveats.append("it orders groups of equal priority in its own way, and another may take the place first")
         if await _needs_search(reader, root, profile):
             caveats.append("it tries the members in one order only, and this group fits only in another")
     return GroupDifferences(cause, caveats)
 
 
-def _has_rival_group(reader: Reader, member: Item, own_members: Sequence[Item]) -> bool:
+def _has_competing_group(reader: Reader, member: Item, own_members: Sequence[Item]) -> bool:
     """Whether another tree with the member's priority waits for kube-scheduler."""
     groups = reader.state.groups
     priority = groups.priority_of(member)

@@ -128,7 +128,11 @@ class PendingSetFinder:
         members = [item]
         for replica in self._replicas.get((item.namespace, revision), ()):
             # A settled replica cannot be scheduled as it is, for example because it is invalid.
-            is_held_back = eligibility.settled(replica) or replica.gates or replica.uid in self._reader.state.reserved
+            is_held_back = (
+                eligibility.lasting_ineligibility(replica)
+                or replica.gates
+                or replica.uid in self._reader.state.reserved
+            )
             if replica.uid != item.uid and not is_held_back:
                 members.append(replica)
         return as_gang(members)

@@ -85,10 +85,15 @@ class PodEligibility(KindEligibility):
     @override
     def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> Ineligibility | None:
         """Return the first reason why the Pod may not be scheduled on its own now, or None if it may."""
-        return self.settled(item) or _why_not_ours(item, self._ownership) or _check_gates(item) or _check_group(item)
+        return (
+            self.lasting_ineligibility(item)
+            or _why_not_ours(item, self._ownership)
+            or _check_gates(item)
+            or _check_group(item)
+        )
 
     @override
-    def settled(self, item: Item) -> LastingIneligibility | None:
+    def lasting_ineligibility(self, item: Item) -> LastingIneligibility | None:
         """Return what in the Pod's own state rules out placing it, or None if nothing does.
 
         The Pod's scheduler is ignored, so that a dry run works for any Pod.
@@ -241,11 +246,11 @@ def _check_group(item: Item) -> Member | None:
 # --- whose Pod it is ----------------------------------------------------------------------------------------------
 
 
-def is_rival(item: Item, kind: Kind) -> bool:
+def is_foreign_and_pending(item: Item, kind: Kind) -> bool:
     """Whether the item is a pending Pod that another scheduler would place as soon as it fits."""
     if item.kind != POD or item.scheduler in kind.schedulers:
         return False
-    if item.gates or kind.eligibility.settled(item):
+    if item.gates or kind.eligibility.lasting_ineligibility(item):
         return False  # no scheduler places it now: it is gated, bound, ended, being deleted or invalid
     # A scheduler with another name may not exist. It shows that it does by reporting why the Pod waits.
     return item.scheduler == "default-scheduler" or bool(item.message)

@@ -18,11 +18,7 @@ After a failed bind:
 
 - `retries`: keeps the item's place for a few retries.
 - `refused_candidates`: ranks a candidate last if binds to it keep failing.
-- `brake`: the brake, which pauses a workload whose binds keep failing or hanging.
+- `brake`: pauses a workload whose binds keep failing or hanging.
 - `failure_records`: counts such binds by item, by workload, by namespace and by kind.
 - `failures`: says why a bind has failed, for a status. `bind_errors` builds the client's errors.
-
-A bind has *stalled* if it takes long, or if its outcome is unknown. A bind is *refused* if the API server answers with
-an error that is likely to repeat, such as a 403. The *brake* pauses a workload whose binds keep failing. A
-*probe* is a single bind that the brake lets through, to see whether the others would succeed.
 """

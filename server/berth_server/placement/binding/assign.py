@@ -114,10 +114,10 @@ Sleep = Callable[[float], Awaitable[None]]
 
 
 class UnconfirmedBindResolver:
-    """Settles the reservations passed to `take` while `run` is running. Calls `on_applied` for each success.
+    """Finds out whether the binds passed to `take` were applied, while `run` is running. Then calls `on_applied`.
 
-    A read is not enough, because it can show the item as unassigned while the bind is still in flight. So the settler
-    *invalidates* the bind: it changes one byte of the item's status, conditional on the resourceVersion that was sent
+    A read is not enough, because it can show the item as unassigned while the bind is still in flight. So this class
+    invalidates the bind: it changes one byte of the item's status, conditional on the resourceVersion that was sent
     with the bind. Only one of the two writes can succeed.
 
     - If the invalidation succeeds, the bind can never be applied. A caller's reservation is held again, and any other
@@ -156,13 +156,13 @@ class UnconfirmedBindResolver:
         self._taken.put_nowait((reservation, reservation.version))
 
     async def run(self) -> None:
-        """Settle reservations until cancelled. Cancellation abandons those that are still unsettled."""
+        """Resolve binds until cancelled. Cancellation abandons those whose outcome is still unknown."""
         async with asyncio.TaskGroup() as tasks:
             while True:
                 reservation, sent_version = await self._taken.get()
-                tasks.create_task(self._settle(reservation, sent_version), name=f"settle {reservation.item.uid}")
+                tasks.create_task(self._resolve(reservation, sent_version), name=f"settle {reservation.item.uid}")
 
-    async def _settle(self, reservation: Reservation, sent_version: int) -> None:
+    async def _resolve(self, reservation: Reservation, sent_version: int) -> None:
         """Try with backoff until the outcome is known."""
         failure_count = 0
         while self._is_unsettled(reservation, sent_version):
@@ -186,10 +186,10 @@ class UnconfirmedBindResolver:
             await self._sleep(max(backoff(failure_count, self._jitter), least_pause))
 
     async def _try_to_settle(self, reservation: Reservation, sent_version: int) -> None:
-        """Try once to settle the reservation. Raises KubeError if the outcome is still unknown."""
+        """Try once to learn the outcome. Raises KubeError if the outcome is still unknown."""
         assigned_version = await self._invalidate_or_read(reservation, sent_version)
         if not self._is_unsettled(reservation, sent_version):
-            return  # a watch event has settled it meanwhile
+            return  # a watch event has shown the outcome meanwhile
 
         if assigned_version:
             self._on_applied(reservation)

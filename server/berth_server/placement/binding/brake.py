@@ -1,16 +1,15 @@
-"""The brake, which pauses the workloads whose binds keep failing.
-
-A bind has *stalled* if it is slow or its outcome is unknown. It is *refused* if the error is likely to repeat, as a 403
-is. A *tenant* is all items of one kind in one namespace.
+"""The brake, a circuit breaker that pauses the workloads whose binds keep failing.
 
 For example, a webhook denies every bind of a Deployment with 1,000 Pods. Trying them all again and again would only add
-load. But the API server does not say what else it would refuse, so only what has failed is held back.
+load. But the API server does not say what else it would refuse, so only what has failed is held back: a workload, a
+tenant (all items of one kind in one namespace), or a whole kind. `failure_records` counts the failures of each.
 
 Two things pause a workload:
 
-- Too many binds have stalled. Then no entry of the workload is tried, because each stalled bind holds capacity, and
-  maybe a connection.
-- Binds keep being refused. Then one entry is tried every few seconds, as a probe. A probe that is bound ends the pause.
+- Too many binds have *stalled*: they are slow, or their outcome is unknown. Then no entry of the workload is tried,
+  because each such bind holds capacity, and maybe a connection.
+- Binds keep being refused with an error that is likely to repeat, such as a 403. Then one entry is tried every few
+  seconds, as a probe. A probe that is bound ends the pause.
 
 Otherwise all entries are tried, because a partial limit would let lower priorities take the capacity.
 """

@@ -1,12 +1,10 @@
-"""Adds up the binds that were refused or have stalled, so that `health` can tell how far a problem reaches.
+"""Adds up the binds that were refused, are slow or have an unknown outcome, so that `brake` can tell what to pause.
 
-Each bind is recorded for its item, and in three *scopes*:
+Each such bind is counted for its item, and in three scopes:
 
 - the item's workload, such as the Pods of one ReplicaSet;
 - its tenant, which is all items of its kind in its namespace. This catches many Jobs of one Pod each;
 - its kind, such as "Pod". This catches a right that Berth has lost.
-
-A bind has *stalled* if it is slow or its outcome is unknown. The *brake* pauses workloads whose binds keep failing.
 """
 
 from collections.abc import Callable

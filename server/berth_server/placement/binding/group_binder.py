@@ -1,4 +1,4 @@
-"""Implements BindGroup, which binds the *hold* of a tree: the reservations of its members.
+"""Implements BindGroup, which binds the hold of a tree: the reservations of its members.
 
 `HoldBinder` does the binding in a task of its own, so that a caller that disconnects does not leave a gang half bound.
 A caller may then repeat the call. So a call finds one of three situations:

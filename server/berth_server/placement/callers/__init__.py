@@ -1,8 +1,7 @@
-"""Serves *callers*: controllers that reserve through the API, prepare something, and only then bind.
+"""Serves callers: controllers that reserve through the API, prepare something, and only then bind.
 
 A driver binds at once, and the queue retries for it. A caller relies on its reservation for seconds or hours. So the
-reservation must be renewable, must survive a change of leader, and must report truthfully why it has ended. Here a
-*hold* is the reservation of one item, or the reservations of one tree.
+reservation must be renewable, must survive a change of leader, and must report truthfully why it has ended.
 
 Getting a reservation:
 
@@ -29,7 +28,4 @@ Through a change of leader:
 - `restore`: restores the stored holds.
 
 `parts` builds all of these.
-
-A *stand-in* is a Pod that a caller reserves for and never binds. The *subject* of a call is what the call waits for: an
-item, or the root group of a tree.
 """

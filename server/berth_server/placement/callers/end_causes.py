@@ -31,7 +31,7 @@ _REMEMBERED: Final = 16_384
 class EndCause(NamedTuple):
     """The value of the metadata `cause`, and a clause that explains it in a message.
 
-    `End` has the server's own, finer causes. LOSSES maps each to a `EndCause`, whose `cause` callers' code may compare.
+    `End` has the server's own, finer causes. END_CAUSES maps each to one of these, whose `cause` callers may compare.
     For example, the ends TAKEN, RESIZED and CROWDED all have the cause `Taken`, and differ only in their clause.
 
     The clauses are a stored format, because a leader of another release may read them from an item's status.
@@ -76,15 +76,15 @@ END_CAUSES: Final[Mapping[End, EndCause]] = {
 class _Ending(NamedTuple):
     """How one reservation, or the hold of one tree, has ended."""
 
-    loss: EndCause
+    end_cause: EndCause
     root_uid: str = ""
     """The UID of the root of the reservation's tree, or "" if the item was reserved alone."""
-    heir_id: str = ""
+    successor_id: str = ""
     """After a transfer: the ID of the reservation that has taken the place."""
 
 
 class EndCauses:
-    """The causes of recent losses. Only the owner of a reservation learns how it ended.
+    """Why recent reservations have ended. Only the owner of a reservation learns how it ended.
 
     A `hold_id` is the ID of a reservation, or the UID of the root of its tree.
 
@@ -121,11 +121,11 @@ class EndCauses:
         while len(self._endings) > _REMEMBERED:
             self._endings.popitem(last=False)
 
-    def record_transfer(self, old: Reservation, heir: Reservation) -> None:
+    def record_transfer(self, old: Reservation, successor: Reservation) -> None:
         """Remember which reservation has taken the place of one that has just ended."""
-        self._endings[old.id, old.owner] = _Ending(END_CAUSES[End.TRANSFERRED], heir_id=heir.id)
+        self._endings[old.id, old.owner] = _Ending(END_CAUSES[End.TRANSFERRED], successor_id=successor.id)
 
-    def forget_loss_of_tree(self, new_reservation: Reservation) -> None:
+    def forget_end_of_tree(self, new_reservation: Reservation) -> None:
         """Forget how the previous hold of a tree has ended, because the tree has a new one."""
         self._endings.pop((new_reservation.group, new_reservation.owner), None)
 
@@ -134,17 +134,17 @@ class EndCauses:
     def transferred_to(self, reservation_id: str, owner: str) -> str:
         """Return the ID of the new reservation if this leader has transferred the given one, or else ""."""
         ending = self._endings.get((reservation_id, owner))
-        return "" if ending is None else ending.heir_id
+        return "" if ending is None else ending.successor_id
 
     def was_lost(self, hold_id: str, owner: str) -> bool:
         """Whether the reservation is known to have ended for another cause than a bind or a failed bind."""
         ending = self._endings.get((hold_id, owner))
-        return ending is not None and ending.loss not in (BOUND, BIND_FAILED)
+        return ending is not None and ending.end_cause not in (BOUND, BIND_FAILED)
 
     def root_of_bound_member(self, reservation_id: str, owner: str) -> str:
         """Return the UID of the root if the ID is that of a member which was bound, or else ""."""
         ending = self._find_ending(reservation_id, owner)
-        if ending is None or ending.loss is not BOUND:
+        if ending is None or ending.end_cause is not BOUND:
             return ""
         return ending.root_uid
 
@@ -156,7 +156,7 @@ class EndCauses:
         root_uid = self.root_of_bound_member(reservation_id, owner)
         ending_of_tree = self._ending_of_tree(root_uid, owner)
         if ending_of_tree is not None:
-            return _with_cause(error, ending_of_tree.loss)
+            return _with_cause(error, ending_of_tree.end_cause)
         if self._is_partly_bound(root_uid):
             return _with_cause(error, NEW_LEADER)  # the previous leader did not get to the rest
 
@@ -167,7 +167,7 @@ class EndCauses:
         if self._reservations.of_hold(hold_id):
             return error  # it has not ended
         ending = self._find_ending(hold_id, owner)
-        return error if ending is None else _with_cause(error, ending.loss)
+        return error if ending is None else _with_cause(error, ending.end_cause)
 
     def _ending_of_tree(self, root_uid: str, owner: str) -> _Ending | None:
         """Return what is remembered under a tree's root. A reservation outside a tree has the root "", and nothing."""
@@ -206,9 +206,9 @@ class EndCauses:
             return _Ending(BOUND, root.uid if root else "")
 
         # The earlier leader may have written the cause for this very reservation to the item's status.
-        for loss in END_CAUSES.values():
-            if item.message == loss.status_message(reservation_id):
-                return _Ending(loss)
+        for end_cause in END_CAUSES.values():
+            if item.message == end_cause.status_message(reservation_id):
+                return _Ending(end_cause)
         if not item.assigned and not is_waiting(item):
             return _Ending(END_CAUSES[End.ITEM_CHANGED])  # it is terminating, or has ended
         return _Ending(NEW_LEADER)
@@ -227,7 +227,7 @@ def _follows_from_earlier_loss(end: End, earlier_of_tree: _Ending) -> bool:
 
     When a loss leaves a group below its minimum, the remaining members end as ITEM_CHANGED.
     """
-    has_lost_a_member = earlier_of_tree.loss is not BOUND
+    has_lost_a_member = earlier_of_tree.end_cause is not BOUND
     return has_lost_a_member and end is End.ITEM_CHANGED
 
 
@@ -239,9 +239,9 @@ def _becomes_cause_of_tree(end: End, earlier_of_tree: _Ending | None) -> bool:
     return True
 
 
-def _with_cause(error: PlacementError, loss: EndCause) -> PlacementError:
+def _with_cause(error: PlacementError, end_cause: EndCause) -> PlacementError:
     if error.reason is Reason.UNKNOWN_RESERVATION:
-        message = f"there is no reservation any more: {loss.clause}."
+        message = f"there is no reservation any more: {end_cause.clause}."
         error = PlacementError(error.reason, message, metadata=error.metadata)
-    error.metadata["cause"] = loss.cause
+    error.metadata["cause"] = end_cause.cause
     return error

@@ -18,8 +18,8 @@ from berth_server.placement.context.updates import Update
 from berth_server.placement.groups.holds import GroupHolds
 from berth_server.placement.groups.trees import Trees
 
-PATIENCE_SECONDS: Final = 2.0
-"""The longest wait. `Reader.patience` shortens it to half of the time that the call has left."""
+MAX_WAIT_SECONDS: Final = 2.0
+"""The longest wait. `Reader.wait_limit` shortens it to half of the time that the call has left."""
 
 
 class ClaimCreationWaiter:
@@ -67,7 +67,7 @@ class ClaimCreationWaiter:
         if not uids_lacking_claims:
             return
         with suppress(TimeoutError):
-            async with asyncio.timeout(self._reader.patience(read, PATIENCE_SECONDS)):
+            async with asyncio.timeout(self._reader.wait_limit(read, MAX_WAIT_SECONDS)):
                 for uid in uids_lacking_claims:
                     await self._wait_until_claims_exist(uid)
 

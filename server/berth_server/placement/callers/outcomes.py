@@ -31,13 +31,18 @@ class CallerOutcomes:
     """Reports the outcome of a caller's own call. For a driver's attempt, the queue does that at Done."""
 
     def __init__(
-        self, context: ContextParts, reporter: PendingStatusReporter, holds: GroupHolds, losses: EndCauses, turns: Turns
+        self,
+        context: ContextParts,
+        reporter: PendingStatusReporter,
+        holds: GroupHolds,
+        end_causes: EndCauses,
+        turns: Turns,
     ) -> None:
         self._turns = turns
         self._reader = context.reader
         self._reporter = reporter
         self._holds = holds
-        self._losses = losses
+        self._end_causes = end_causes
         self._trees = Trees(context.reader)
 
     def raise_if_hold_was_lost(self, request: BindGroupRequest, result: BindGroupResult) -> None:
@@ -47,9 +52,9 @@ class CallerOutcomes:
         only members that are already bound, which looks like a success.
         """
         if request.attempt_id:
-            return  # losses are recorded only for callers
+            return  # the causes are recorded only for callers
         root_uid = self._root_uid_of(request.what)
-        if not self._losses.was_lost(root_uid, request.owner):
+        if not self._end_causes.was_lost(root_uid, request.owner):
             return
         if _all_were_already_bound(result) and self._has_unreserved_waiting_member(root_uid):
             raise nothing_held(request)
@@ -83,7 +88,7 @@ class CallerOutcomes:
 
     def add_cause(self, error: PlacementError, request: BindGroupRequest) -> PlacementError:
         """Return the error of a BindGroup, with the cause if the hold has ended."""
-        return self._losses.add_cause(error, self._root_uid_of(request.what), request.owner)
+        return self._end_causes.add_cause(error, self._root_uid_of(request.what), request.owner)
 
     def report_plan(self, request: PlanRequest, plan: results.PlanResult) -> None:
         """If a caller's Plan has found no place, write that to the item's status, where autoscalers see it."""

@@ -31,33 +31,35 @@ class CallerParts:
     def __init__(
         self,
         context: ContextParts,
-        quota: CallerLimits,
+        caller_limits: CallerLimits,
         holds: GroupHolds,
         reporter: PendingStatusReporter,
         binding: BindingParts,
-        work: PopAndDone,
+        pop_and_done: PopAndDone,
         preemption: PreemptionParts,
     ) -> None:
         self._context = context
-        self._health = binding.health
+        self._brake = binding.brake
         self._preemption = preemption
         self._has_taken_over = False
 
-        self.losses = EndCauses(context.reader, context.reservations)
+        self.end_causes = EndCauses(context.reader, context.reservations)
         self.records = ReservationRecords(context, reporter)
-        self.turns = Turns(context, holds, work.groups, reporter, preemption)
-        self.answers = CallerOutcomes(context, reporter, holds, self.losses, self.turns)
-        self.renewer = Renewer(context, holds, self.losses)
+        self.turns = Turns(context, holds, pop_and_done.groups, reporter, preemption)
+        self.outcomes = CallerOutcomes(context, reporter, holds, self.end_causes, self.turns)
+        self.renewer = Renewer(context, holds, self.end_causes)
         subjects = WaitSubjects(context, holds)
-        self.line = WaitForReservationHandler(context, quota, subjects, work, self.turns)
-        self.giving_up = CallerRelease(context, holds, subjects, self.turns)
+        self.wait_for_reservation = WaitForReservationHandler(
+            context, caller_limits, subjects, pop_and_done, self.turns
+        )
+        self.release = CallerRelease(context, holds, subjects, self.turns)
         self.new_claims = ClaimCreationWaiter(context.reader, holds)
-        self.transfers = Transfers(context, quota, self.losses, self.records, self.new_claims)
+        self.transfers = Transfers(context, caller_limits, self.end_causes, self.records, self.new_claims)
         self._suspects = RecheckMarks(context, on_new_fingerprint=self.records.store_soon)
         """Marks the reservations that the next renewal must check."""
 
         context.ingest.subscribe(self._suspects.updated)
-        context.ingest.subscribe(self.line.updated)
+        context.ingest.subscribe(self.wait_for_reservation.updated)
         context.ingest.subscribe(self.turns.updated)
         context.ingest.subscribe(self.new_claims.updated)
         context.reservations.began = self._reservation_began
@@ -74,7 +76,7 @@ class CallerParts:
         if self._has_taken_over or not is_ready:
             return
         self._has_taken_over = True
-        ReservationRestorer(self._context, self.records, self.losses).restore()
+        ReservationRestorer(self._context, self.records, self.end_causes).restore()
         self.turns.expect_callers()
 
     def _reservation_began(self, reservation: Reservation) -> None:
@@ -87,7 +89,7 @@ class CallerParts:
         if not reservation.is_inherited:  # an inherited reservation has these facts from its record
             self._note_initial_facts(reservation)
             self.records.store_soon(reservation)
-        self.losses.forget_loss_of_tree(reservation)
+        self.end_causes.forget_end_of_tree(reservation)
         self._suspects.start_watching(reservation)
 
     def _note_initial_facts(self, reservation: Reservation) -> None:
@@ -105,7 +107,7 @@ class CallerParts:
     def _reservation_held_again(self, reservation: Reservation) -> None:
         """Start a new TTL for a reservation that stays after its bind has failed for a temporary reason."""
         self._context.reservations.renew(reservation, self._context.reader.clock.monotonic() + reservation.ttl)
-        self._health.end_stall(reservation.item)
+        self._brake.end_stall(reservation.item)
         self.records.store_soon(reservation)
 
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
@@ -113,6 +115,6 @@ class CallerParts:
         # Do this for every reservation. If a driver's attempt has taken over a caller's, `is_callers` has become False.
         self._suspects.stop_watching(reservation)
         if reservation.is_callers:
-            self.losses.ended(reservation.id, reservation.group, reservation.owner, end)
+            self.end_causes.ended(reservation.id, reservation.group, reservation.owner, end)
             self.records.reservation_ended(reservation, end)
             self.turns.reservation_ended(reservation)

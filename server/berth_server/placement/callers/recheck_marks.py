@@ -1,8 +1,8 @@
 """Marks the callers' reservations that a change of the cluster may have made invalid. `renewal` checks them.
 
 Running the filters for thousands of reservations each second would take a core. So a batch of renewals checks only the
-marked ones, and one other in turn. That turn finds what no rule here foresees, such as the verdict of a custom plugin.
-A missing mark only delays the news: every bind runs all filters.
+marked ones, and one other in turn. That turn finds what no rule here foresees, such as the result of a custom plugin.
+A missing mark only delays the error: every bind runs all filters.
 
 The mark is `checked_generation = UNCHECKED`. A reservation gets it when one of these changes:
 
@@ -26,7 +26,7 @@ from berth_server.objects.group import Group
 from berth_server.objects.item import Item
 from berth_server.placement.context.parts import ContextParts
 from berth_server.placement.context.updates import Update
-from berth_server.placement.cycle.validity import fingerprint_of, has_changed, may_repel, misfit
+from berth_server.placement.cycle.validity import fingerprint_of, has_changed, may_repel, why_invalid
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservation_records import UNCHECKED, End, Reservation
 
@@ -46,10 +46,10 @@ class RecheckMarks:
 
     If the check fails, the caller must be told the real cause. So this class also keeps two facts for that check:
 
-    - The *newcomers* of a reservation are the other items that have caused its mark. The check blames them if the
-      reservation would fit without them. They are kept in `Reader.newcomers`, where the check reads them.
-    - The *fingerprint* is a checksum of the reserved item as it last fitted. If the item differs from it, the item's
-      own change is blamed. So after a change with which the item still fits, the fingerprint is updated at once.
+    - It notes the other items that have caused a mark. The check blames them if the
+      reservation would fit without them. They are kept in `Reader.conflicting_items`, where the check reads them.
+    - It updates the fingerprint, a checksum of the reserved item as it last fitted. If the item differs from it, the
+      item's own change is blamed. So after a change with which the item still fits, the fingerprint is updated at once.
     """
 
     def __init__(self, context: ContextParts, on_new_fingerprint: Callable[[Reservation], None]) -> None:
@@ -68,7 +68,7 @@ class RecheckMarks:
     def stop_watching(self, reservation: Reservation) -> None:
         """Stop watching a reservation, if it is watched."""
         self._watched.discard(reservation)
-        self._reader.newcomers.pop(reservation.id, None)
+        self._reader.conflicting_items.pop(reservation.id, None)
 
     def updated(self, change: Update) -> None:
         """Mark the reservations that a change may affect. Subscribe this to `Ingest`."""
@@ -106,7 +106,7 @@ class RecheckMarks:
         A changed item loses any conflict. Checking at once keeps a later conflict from being blamed on this change.
         """
         with suppress(PluginError):  # the next renewal reports that
-            if misfit(self._reader, reservation) is None:
+            if why_invalid(self._reader, reservation) is None:
                 reservation.fingerprint = fingerprint_of(item)
                 self._on_new_fingerprint(reservation)
 
@@ -178,10 +178,10 @@ class RecheckMarks:
 
     def _note_newcomer(self, reservation: Reservation, item: Item, end_if_blamed: End) -> None:
         """Add an item to those that have arrived since the reservation's last check. They explain a later loss."""
-        newcomers = self._reader.newcomers
+        conflicting_items = self._reader.conflicting_items
         if reservation.checked_generation != UNCHECKED:
-            newcomers.pop(reservation.id, None)  # a check has found the earlier ones harmless
-        ends_by_item_uid = newcomers.setdefault(reservation.id, {})
+            conflicting_items.pop(reservation.id, None)  # a check has found the earlier ones harmless
+        ends_by_item_uid = conflicting_items.setdefault(reservation.id, {})
         ends_by_item_uid.setdefault(item.uid, end_if_blamed)
 
 
@@ -202,7 +202,7 @@ class WatchedReservations:
     """The callers' reservations, indexed by what can affect them, so that a change need not visit them all.
 
     For example, a Pod is reserved with a GPU for its claim `ml/gpu-0`. Its filters read that claim, and the
-    ResourceSlices, DeviceClasses and DeviceTaintRules. These are its *inputs*, and a change of any of them finds the
+    ResourceSlices, DeviceClasses and DeviceTaintRules. These are its inputs, and a change of any of them finds the
     reservation here.
 
     Each index has only reservations of `inputs_of`.

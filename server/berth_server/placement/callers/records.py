@@ -1,7 +1,7 @@
 """Records a caller's reservation in the status of its Pod, from which the next leader takes it over.
 
 `nominatedNodeName` has the Node, as for any slow bind (KEP-5278). The message of the condition PodScheduled has the
-rest, as the JSON of a `StoredReservation`. The bind overwrites both. `inheritance` reads them.
+rest, as the JSON of a `StoredReservation`. The bind overwrites both. `restore` reads them.
 
 This module sends nothing itself. It tells the reporter which status a Pod should have. The reporter then owes the Pod a
 write until the status is so. Its `confirm` sends an owed write at once.
@@ -113,9 +113,9 @@ class ReservationRecords:
         if not self._reader.state.kept_places.is_preempting(reservation.item.uid):
             self.withdraw(reservation.item, END_CAUSES[end], reservation.id)
 
-    def withdraw(self, item: Item, loss: EndCause, reservation_id: str = "") -> None:
+    def withdraw(self, item: Item, end_cause: EndCause, reservation_id: str = "") -> None:
         """Replace an item's record by the cause of its end."""
-        self._reporter.withdraw(item.uid, loss.status_message(reservation_id), "ReservationEnded")
+        self._reporter.withdraw(item.uid, end_cause.status_message(reservation_id), "ReservationEnded")
 
     async def hand_over(self) -> None:
         """Write all pending records and removals, because this process ends. Give up after a few seconds."""

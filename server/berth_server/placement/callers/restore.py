@@ -29,7 +29,7 @@ from berth_server.objects.stored_texts import reservation_in
 from berth_server.placement.callers.end_causes import END_CAUSES, NEW_LEADER, EndCauses
 from berth_server.placement.callers.records import ReservationRecords, StoredReservation, placed_members
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.cycle.validity import cycle_of, device_loss, fingerprint_of, revalidate, strength
+from berth_server.placement.cycle.validity import cycle_of, device_loss, fingerprint_of, keep_order, revalidate
 from berth_server.placement.groups.trees import Trees
 from berth_server.state.reservation_records import EXTENDER, End, Reservation
 
@@ -58,13 +58,13 @@ class StoredHold(Frozen):
 class ReservationRestorer:
     """Takes over from the last leader. Afterwards each record has a reservation, or is being removed from its Pod."""
 
-    def __init__(self, context: ContextParts, records: ReservationRecords, losses: EndCauses) -> None:
+    def __init__(self, context: ContextParts, records: ReservationRecords, end_causes: EndCauses) -> None:
         self._reader = context.reader
         self._ingest = context.ingest
         self._reservations = context.reservations
         self._stored_holds = StoredHoldReader(context, records)
         self._records = records
-        self._losses = losses
+        self._end_causes = end_causes
 
     def restore(self) -> None:
         """Reserve all holds before any is checked, because one may be the affinity target of another."""
@@ -75,7 +75,7 @@ class ReservationRestorer:
                 restored_holds.append(reservations)
 
         # The hold that would win a conflict, as by its priority, goes first, because it also chooses its devices first.
-        restored_holds.sort(key=partial(strength, self._reader, self._reservations), reverse=True)
+        restored_holds.sort(key=partial(keep_order, self._reader, self._reservations), reverse=True)
         for reservations in restored_holds:
             for reservation in reservations:
                 if self._reservations.get(reservation.id) is not None:  # an earlier check may have ended it
@@ -158,7 +158,7 @@ class ReservationRestorer:
     def _report_node_gone(self, hold: StoredHold) -> None:
         """Remember the cause for the caller's next call, and replace each record by it."""
         for pod in hold.pods:
-            self._losses.ended(pod.record.id, hold.root_uid, pod.record.owner, End.CANDIDATE_GONE)
+            self._end_causes.ended(pod.record.id, hold.root_uid, pod.record.owner, End.CANDIDATE_GONE)
             self._records.withdraw(pod.item, END_CAUSES[End.CANDIDATE_GONE], pod.record.id)
 
     # --- checking -------------------------------------------------------------------------------------------------

@@ -1,18 +1,18 @@
-"""Keeps a caller's *turn* in the queue, from its first WaitForReservation until it is served or has gone.
+"""Keeps a caller's turn in the queue, from its first WaitForReservation until it is served or has gone.
 
-While a caller has a turn, the driver's attempts reserve for it. The caller is *present* while its call is open:
+While a caller has a turn, the driver's attempts reserve for it. The turn outlasts a single call:
 
-    present ──the call ends unserved──▶ expected ──RETURN_SECONDS pass──▶ gone
-       ▲                                    │
-       └────────the call is repeated────────┘
+    open call ──the call ends unserved──▶ between calls ──RETURN_SECONDS pass──▶ gone
+        ▲                                      │
+        └─────────the call is repeated─────────┘
 
-While a caller is *expected*, its entry keeps its position and all capacity that was freed or kept for it, but evicts
+Between two calls, the caller's entry keeps its position and all capacity that was freed or kept for it, but evicts
 nobody. That bridges a broken connection, a change of leader, and the gap between two short waits. A caller that gives
 up is gone at once.
 
 Only an entry with the label `berth.dev/placed-by` waits for its caller to come back, except after `expect_repeat`.
 While such an entry has no turn, the status of its items ends with the words NO_CALLER, from which a new leader knows
-whom to expect. `line` handles the calls themselves.
+whom to expect. `wait_for_reservation` handles the calls themselves.
 """
 
 from collections.abc import Sequence
@@ -72,8 +72,8 @@ class Turns:
     def begin(self, uid: str, waiter: Waiter) -> None:
         """Start a turn, or continue the one that the entry has."""
         is_new_turn = uid not in self._waiters
-        self._waiters.present[uid] = waiter
-        self._waiters.expected.pop(uid, None)
+        self._waiters.with_open_call[uid] = waiter
+        self._waiters.between_calls.pop(uid, None)
         self._return_deadlines.cancel(uid)
 
         self.remember_member(uid, waiter.member)
@@ -89,7 +89,7 @@ class Turns:
         if not self._has_placed_by_label(uid):
             self.end(uid)
             return
-        waiter = self._waiters.present.pop(uid)
+        waiter = self._waiters.with_open_call.pop(uid)
         self._expect_back(uid, waiter)
 
         undelivered = self._undelivered_reservations(waiter)
@@ -110,21 +110,21 @@ class Turns:
         preemption = self._preemption.ongoing(uid)
         if preemption is not None and preemption.is_writing:
             return False
-        self._expect_back(uid, self._waiters.present.pop(uid))
+        self._expect_back(uid, self._waiters.with_open_call.pop(uid))
         return True
 
     def end_served(self, uid: str) -> None:
         """End a turn whose caller has got its reservations."""
-        del self._waiters.present[uid]
+        del self._waiters.with_open_call[uid]
         self._preemption.end(uid, why="it is reserved for its caller", result="scheduled")
         self._free_kept_capacity(uid)
         self._update_statuses(uid)  # a gang may have more members than were reserved
 
     def end(self, uid: str) -> None:
         """End a turn unserved. Unless the driver may place the entry, nothing more is evicted or kept for it."""
-        waiter = self._waiters.present.pop(uid, None)
+        waiter = self._waiters.with_open_call.pop(uid, None)
         if waiter is None:
-            waiter = self._waiters.expected.pop(uid)
+            waiter = self._waiters.between_calls.pop(uid)
         self._return_deadlines.cancel(uid)
 
         self._reservations.drop_all(self._undelivered_reservations(waiter), End.RELEASED)
@@ -138,7 +138,7 @@ class Turns:
 
     def _expect_back(self, uid: str, waiter: Waiter) -> None:
         waiter.back_by = self._reader.clock.monotonic() + RETURN_SECONDS
-        self._waiters.expected[uid] = waiter
+        self._waiters.between_calls[uid] = waiter
         self._return_deadlines.set(uid, waiter.back_by)
 
     def _undelivered_reservations(self, waiter: Waiter) -> list[Reservation]:

@@ -7,7 +7,7 @@ the driver's attempts treat that entry like any other, and reserve for the calle
 This module checks a call, and sleeps until an attempt has reserved or the time is up. `turns` keeps the turn between
 two calls.
 
-The *subject* of a call is the item or tree that it waits for.
+The item or tree that a call waits for is its subject.
 """
 
 from collections.abc import Sequence
@@ -47,7 +47,7 @@ QUEUED: Final = "Queued"
 
 
 class WaitForReservationHandler:
-    """Implements WaitForReservation. A subject has at most one open call, whose `Waiter` is in `waiters.present`.
+    """Implements WaitForReservation. A subject has at most one open call, in `waiters.with_open_call`.
 
     Each call has a `Waiter`, through which other tasks wake it. How the call ends decides what becomes of the turn:
 
@@ -61,13 +61,13 @@ class WaitForReservationHandler:
     """
 
     def __init__(
-        self, context: ContextParts, quota: CallerLimits, subjects: WaitSubjects, work: PopAndDone, turns: Turns
+        self, context: ContextParts, caller_limits: CallerLimits, subjects: WaitSubjects, work: PopAndDone, turns: Turns
     ) -> None:
         self._clock = context.reader.clock
         self._reservations = context.reservations
         self._waiters = context.reader.waiters
         self._trees = Trees(context.reader)
-        self._quota = quota
+        self._caller_limits = caller_limits
         self._subjects = subjects
         self._reasons = WaitReasons(context, subjects)
         self._work = work
@@ -121,7 +121,7 @@ class WaitForReservationHandler:
         # A caller with a turn may find a new leader before any driver does, and must not lose its turn for that.
         if subject.uid not in self._waiters:
             self._require_driver()
-        open_call = self._waiters.present.get(subject.uid)
+        open_call = self._waiters.with_open_call.get(subject.uid)
         if open_call is not None:
             self._require_same_caller(subject, open_call, waiter)
 
@@ -130,7 +130,7 @@ class WaitForReservationHandler:
         # The quota limits how much of a pool one caller may hold or wait for. It reads these two fields of each turn.
         waiter.items = self._subjects.waiting_items(subject, waiter.member)
         waiter.is_counted = self._counts_against_share(subject, waiter)
-        self._quota.check_wait(waiter, subject.uid, continues_turn=continues_turn)
+        self._caller_limits.check_wait(waiter, subject.uid, continues_turn=continues_turn)
 
         if earlier_turn is not None and self._subjects.is_for_other_run(earlier_turn, waiter.member):
             self._turns.end(subject.uid)  # what is kept for that gang run is of no use to this one
@@ -141,7 +141,7 @@ class WaitForReservationHandler:
 
     def _counts_against_share(self, subject: WaitSubject, waiter: Waiter) -> bool:
         """A gang that could fit must count, or the caller's own small holds could keep it waiting for ever."""
-        if not self._quota.counts_against_share(waiter):
+        if not self._caller_limits.counts_against_share(waiter):
             return False
         return not self._subjects.is_too_large_tree(subject, waiter.member)
 
@@ -178,12 +178,12 @@ class WaitForReservationHandler:
                     return ()
 
     async def _wait_for_news(self, waiter: Waiter, until: float) -> None:
-        timer = self._clock.call_at(until, waiter.news.set)
+        timer = self._clock.call_at(until, waiter.changed.set)
         try:
-            await waiter.news.wait()
+            await waiter.changed.wait()
         finally:
             timer.cancel()
-        waiter.news.clear()
+        waiter.changed.clear()
 
     def _admit_new_members(self, subject: WaitSubject, waiter: Waiter) -> None:
         """Raise PlacementError if the gang has grown beyond the caller's quota.
@@ -194,11 +194,11 @@ class WaitForReservationHandler:
         waiter.items = self._subjects.waiting_items(subject, waiter.member)
         if len(waiter.items) > admitted_count:
             waiter.is_counted = self._counts_against_share(subject, waiter)
-            self._quota.check_wait(waiter, subject.uid)
+            self._caller_limits.check_wait(waiter, subject.uid)
 
     def _leave_line(self, uid: str, waiter: Waiter, *, is_served: bool) -> None:
         """Update the turn when its call ends. Without reservations or an error, the caller is expected back."""
-        if self._waiters.present.get(uid) is not waiter:
+        if self._waiters.with_open_call.get(uid) is not waiter:
             return  # another call has replaced this one, or the caller has given up or is expected back
         if is_served:
             self._turns.end_served(uid)
@@ -218,11 +218,11 @@ class WaitForReservationHandler:
 
     def updated(self, change: Update) -> None:
         """Wake the call whose item or tree has changed: it may be gone, or have grown. Subscribe this to `Ingest`."""
-        if not self._waiters.present:
+        if not self._waiters.with_open_call:
             return
-        waiter = self._waiters.present.get(self._uid_of_changed_subject(change))
+        waiter = self._waiters.with_open_call.get(self._uid_of_changed_subject(change))
         if waiter is not None:
-            waiter.news.set()
+            waiter.changed.set()
 
     def _uid_of_changed_subject(self, change: Update) -> str:
         item = change.after or change.before

@@ -166,7 +166,7 @@ class WaitSubjects:
 
         An attempt reserves a large tree in steps, and `of_group` lists the reservations only after the last step.
         """
-        has_open_call = root.uid in self._reader.waiters.present
+        has_open_call = root.uid in self._reader.waiters.with_open_call
         return has_open_call and not self._reservations.of_group(root.uid)
 
     def _is_placed(self, root: Group, named_member: Item | None) -> bool:

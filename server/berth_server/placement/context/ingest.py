@@ -202,14 +202,14 @@ class Ingest(Timed):
                     await self._version_advanced.wait()
         return True
 
-    async def catch_up(self, kind: str, version: int, patience: float) -> None:
-        """Wait until the view of `kind` reaches `version`. Relist if that takes more than `patience` seconds.
+    async def catch_up(self, kind: str, version: int, wait_limit: float) -> None:
+        """Wait until the view of `kind` reaches `version`. Relist if that takes more than `wait_limit` seconds.
 
         Waiting alone might never end, because a healthy watch with no events looks the same as a watch that lags.
         """
         view = self.views[kind]
         absent_lists_before = view.absent_lists
-        while not await self.wait_for(kind, version, self._clock.monotonic() + patience):
+        while not await self.wait_for(kind, version, self._clock.monotonic() + wait_limit):
             was_found_absent = view.absent_lists > absent_lists_before
             if was_found_absent:
                 return  # the API is missing or forbidden, so the view will never reach that version

@@ -97,7 +97,7 @@ class ManifestItemBuilder:
 
     def _pin_if_candidate_is_named(self, kind: Kind, draft: _ItemDraft) -> _ItemDraft:
         """Turn a manifest with a `nodeName`, which does not run yet, into a waiting item that may only go there."""
-        names_candidate = isinstance(kind.eligibility.settled(draft.item), AlreadyAssigned)
+        names_candidate = isinstance(kind.eligibility.lasting_ineligibility(draft.item), AlreadyAssigned)
         if not names_candidate:
             return draft
 

@@ -66,7 +66,7 @@ class Reader:
         self._loaded_at = 0
 
         # Other modules set the rest. It is kept here because the code that needs it has only the reader.
-        self.newcomers: dict[str, dict[str, End]] = {}
+        self.conflicting_items: dict[str, dict[str, End]] = {}
         """The ID of a caller's reservation -> each item that may have got in its way since its last check, by UID.
 
         The value is the cause to report if that item has taken the caller's place, such as End.RESIZED for a Pod
@@ -337,7 +337,7 @@ class Reader:
         except PlacementError as error:
             if error.reason is not Reason.VIEW_TOO_OLD or not read.max_view_age:
                 raise
-            await self._ingest.freshness.refresh(read.max_view_age, self.patience(read))
+            await self._ingest.freshness.refresh(read.max_view_age, self.wait_limit(read))
             self.check_view(read)
 
     async def wait_for_members(self, namespace: str, read: ReadOptions) -> None:
@@ -348,11 +348,11 @@ class Reader:
             for kind, followed in self.kinds.followed.items()
             if kind in self.kinds or followed.role is Role.GROUP or kind in FOREIGN_KINDS
         ]
-        if not await self._ingest.freshness.shows_namespace(kinds, namespace, self.patience(read)):
+        if not await self._ingest.freshness.shows_namespace(kinds, namespace, self.wait_limit(read)):
             message = f"the view may lack the newest groups or members in namespace {namespace}: try again."
             raise PlacementError(Reason.VIEW_BEHIND, message)
 
-    def patience(self, read: ReadOptions, most: float = CONFIRM_SECONDS) -> float:
+    def wait_limit(self, read: ReadOptions, most: float = CONFIRM_SECONDS) -> float:
         """Return the seconds for one wait within a call: `most`, but no more than half of the time to the deadline."""
         left = DEFAULT_WAIT_SECONDS if read.deadline is None else read.deadline - self.clock.monotonic()
         return min(most, left / 2)

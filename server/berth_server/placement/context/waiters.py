@@ -37,31 +37,31 @@ class Waiter(Mutable, eq=False):
     """The reservations that an attempt has made for this turn."""
     error: PlacementError | None = None
     is_timed_out: bool = False
-    news: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
+    changed: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
     """Set to wake the call: it has been served, has failed or has timed out, or its item or tree has changed."""
 
     def serve(self, reserved: Sequence[Reservation]) -> None:
         """Note what an attempt has reserved for the caller."""
         self.reserved = reserved
-        self.news.set()
+        self.changed.set()
 
     def time_out(self) -> None:
         """End the call without an error."""
         self.is_timed_out = True
-        self.news.set()
+        self.changed.set()
 
     def fail(self, error: PlacementError) -> None:
         """End the call with an error."""
         self.error = error
-        self.news.set()
+        self.changed.set()
 
 
 class Waiters(Mutable):
     """All turns. Each table is by the UID of the queue entry. An entry is never both present and expected."""
 
-    present: dict[str, Waiter] = msgspec.field(default_factory=dict)
+    with_open_call: dict[str, Waiter] = msgspec.field(default_factory=dict)
     """The entries whose caller has a call open."""
-    expected: dict[str, Waiter] = msgspec.field(default_factory=dict)
+    between_calls: dict[str, Waiter] = msgspec.field(default_factory=dict)
     """The entries that keep their turn between two calls, for example while the caller replaces a broken connection."""
     named_by: dict[str, Item] = msgspec.field(default_factory=dict)
     """The member by which a caller has named a tree, for as long as the caller's turn or hold lasts.
@@ -71,10 +71,10 @@ class Waiters(Mutable):
 
     def get(self, uid: str) -> Waiter | None:
         """Return the turn of an entry, whether its caller is present or expected."""
-        return self.present.get(uid) or self.expected.get(uid)
+        return self.with_open_call.get(uid) or self.between_calls.get(uid)
 
     def __contains__(self, uid: str) -> bool:
-        return uid in self.present or uid in self.expected
+        return uid in self.with_open_call or uid in self.between_calls
 
     def __bool__(self) -> bool:
-        return bool(self.present or self.expected)
+        return bool(self.with_open_call or self.between_calls)

@@ -1,14 +1,14 @@
 """Limits the capacity that one caller may reserve without binding it, so that the caller cannot starve others.
 
 The hold of an item or a tree counts only until its bind begins. There are two limits: on the number of holds, and on
-their share of each resource of a pool. For example, with a share of 50 % and 8 GPUs, a caller that holds 4 GPUs must
+their fraction of each resource of a pool. For example, with a limit of 50 % and 8 GPUs, a caller that holds 4 GPUs must
 bind or release some before it gets more. This has nothing to do with a ResourceQuota.
 
-The quota applies to the caller's identity, across all its owner tokens. A driver's attempts have no quota: the queue
+The limits apply to the caller's identity, across all its owner tokens. A driver's attempts have no limits: the queue
 chose them, and their holds end with their lease. Neither has an unauthenticated listener (a Unix socket or a port),
 because all its callers share one identity.
 
-A wait in line (WaitForReservation) counts like a hold. The quota is checked at two moments: see `_Moment`.
+A wait in line (WaitForReservation) counts like a hold. The limits are checked at two moments: see `_Moment`.
 """
 
 from collections import Counter
@@ -126,7 +126,7 @@ class CallerLimits(Frozen):
 
         A turn between two calls is left out. The caller's wait may have run out, and it may turn to something else.
         """
-        with_open_call = self._reader.waiters.present
+        with_open_call = self._reader.waiters.with_open_call
         waits = {}
         for uid, waiter in with_open_call.items():
             if identity_of(waiter.owner) == identity:
@@ -146,8 +146,8 @@ class CallerLimits(Frozen):
         The other waits are left out. Otherwise two waits that exceed the limit together would block each other for
         ever.
         """
-        with_open_call = self._reader.waiters.present
-        between_two_calls = self._reader.waiters.expected
+        with_open_call = self._reader.waiters.with_open_call
+        between_two_calls = self._reader.waiters.between_calls
         all_turns = with_open_call | between_two_calls
         waits = {}
         for uid, waiter in all_turns.items():

@@ -56,8 +56,8 @@ def dry_run(
 def _ineligibility(reader: Reader, evaluation: Evaluation) -> LastingIneligibility | None:
     """Return why the item needs no candidate, cannot get one, or is in its retry delay. Its group is no obstacle."""
     eligibility = evaluation.kind.eligibility
-    if settled := eligibility.settled(evaluation.item):
-        return settled
+    if ineligibility := eligibility.lasting_ineligibility(evaluation.item):
+        return ineligibility
     return eligibility.delayed(evaluation.item, wall=reader.clock.wall(), monotonic=reader.clock.monotonic())
 
 

@@ -96,9 +96,9 @@ class Evaluation:
         """Return the verdict if it does not depend on the candidates, or else None."""
         item = self.item
         reader = self.reader
-        settled = self.kind.eligibility.settled(item)
-        if settled is not None:
-            return verdict_of_settled(item, settled)
+        ineligibility = self.kind.eligibility.lasting_ineligibility(item)
+        if ineligibility is not None:
+            return verdict_of_ineligible(item, ineligibility)
         if item.admitted is not None:  # the item comes from a manifest, which the API server might refuse
             admission = self._admission or ResourceQuotaCheck(reader)
             return admission.refusal([item])
@@ -130,7 +130,7 @@ class Evaluation:
     def if_unjudged(self) -> Verdict | None:
         """Return NOT_JUDGED if the item has a constraint that keeps Berth from placing it."""
         why = not_judged_reason(self.kind, self.item, self.cycle.view, self.cycle.profile)
-        return None if why is None else verdict_of_settled(self.item, why)
+        return None if why is None else verdict_of_ineligible(self.item, why)
 
     def caveats(self) -> tuple[str, ...]:
         """Describe the item's constraints that Berth cannot evaluate."""
@@ -194,7 +194,7 @@ def unschedulable(kind: Kind, diagnosis: Diagnosis) -> Verdict:
     return Verdict(VerdictCode.UNSCHEDULABLE, reason, diagnosis.message)
 
 
-def verdict_of_settled(item: Item, why: LastingIneligibility) -> Verdict:
+def verdict_of_ineligible(item: Item, why: LastingIneligibility) -> Verdict:
     """Return the verdict on an item that no candidate could change: it is assigned, ineligible or invalid."""
     message = not_eligible(item, why).message
     match why:

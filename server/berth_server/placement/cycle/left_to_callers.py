@@ -38,13 +38,15 @@ def placers_of(subjects: Sequence[Item | Group]) -> list[str]:
     return [subject.labels[PLACED_BY] for subject in subjects if PLACED_BY in subject.labels]
 
 
-def why_left_to_caller(reader: Reader, subjects: Sequence[Item | Group], *, only_present: bool = False) -> Wait | None:
+def why_left_to_caller(
+    reader: Reader, subjects: Sequence[Item | Group], *, only_open_calls: bool = False
+) -> Wait | None:
     """Return the wait of an entry that the driver must leave to a caller, or None if the driver may try the entry.
 
     `subjects` is one item, or the groups and waiting members of a tree. The driver may try an entry that has no label,
-    or whose caller waits in line. Unless `only_present`, a caller that is between two calls counts as waiting.
+    or whose caller waits in line. Unless `only_open_calls`, a caller that is between two calls counts as waiting.
     """
-    waiters = reader.waiters.present if only_present else reader.waiters
+    waiters = reader.waiters.with_open_call if only_open_calls else reader.waiters
     placers = placers_of(subjects)
     if not placers:
         return None
@@ -120,16 +122,16 @@ def over_quota(context: ContextParts, error: PlacementError, subject: Item | Gro
 
 
 def keep_for_expected_caller(
-    context: ContextParts, quota: CallerLimits, subject: Item | Group, placed: Sequence[Placed]
+    context: ContextParts, caller_limits: CallerLimits, subject: Item | Group, placed: Sequence[Placed]
 ) -> CycleResult[Any] | None:
     """If the entry's caller is between two calls, keep the places until it is back, and return the attempt's result.
 
     Return None if no caller is expected.
     """
-    waiter = context.reader.waiters.expected.get(subject.uid)
+    waiter = context.reader.waiters.between_calls.get(subject.uid)
     if waiter is None:
         return None
-    if error := quota.refusal_in_line(subject.uid, [member.item for member in placed]):
+    if error := caller_limits.refusal_in_line(subject.uid, [member.item for member in placed]):
         return over_quota(context, error, subject)
     keep_places(context, placed, waiter.back_by)
     return put_back(WaitReason.RESERVED_FOR_OTHER, "its place is kept until its caller is back", waiter.back_by)

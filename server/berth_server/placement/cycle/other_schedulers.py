@@ -1,14 +1,13 @@
-"""Keeps Berth from racing with the pending items of other schedulers for capacity that was just freed.
-
-Such an item is a *rival*. A *guard*, such as Berth's extender for kube-scheduler, keeps rivals out of a place.
+"""Keeps Berth from racing for freed capacity with foreign items: the pending items that another scheduler will place.
 
 For example, a Pod ends and frees 4 cpu on a Node. One Pod of Berth and one of kube-scheduler each wait for 4 cpu. The
 same event wakes both schedulers, and the API server accepts both binds, so the Node is overcommitted.
 
-Another scheduler ignores Berth's kept places unless a guard keeps it away. So without a guard, Berth lets the rival go
-first: it puts its own entry back for a few seconds, and then sees whether the capacity is still free.
+Another scheduler ignores Berth's kept places, unless Berth is its extender or has tainted the Node. Without such a
+guard, Berth lets the foreign item go first: it puts its own entry back for a few seconds, and then sees whether the
+capacity is still free.
 
-Preemption runs similar trials, with `place_rival` and `place_beside_rivals`.
+Preemption runs similar trials, with `place_foreign_item` and `place_beside_foreign_items`.
 """
 
 from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
@@ -22,7 +21,7 @@ import numpy as np
 from berth_server.framework.extension_points import FEASIBLE, PluginError
 from berth_server.framework.recheck import refilter
 from berth_server.groups.model.outcome import Placed
-from berth_server.kinds.pod.eligibility import is_rival
+from berth_server.kinds.pod.eligibility import is_foreign_and_pending
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.changes import FREEING, ChangeKind
 from berth_server.objects.item import Item, Requests
@@ -37,18 +36,18 @@ from berth_server.state.kept_places import above_kept_places
 from berth_server.state.trial import Trial
 
 HEAD_START_SECONDS: Final = 3.0
-"""How long after capacity is freed a rival goes first. One that takes longer has seen Berth's bind by then."""
+"""How long after capacity is freed a foreign item goes first. One that takes longer has seen Berth's bind by then."""
 LOOK_AGAIN_SECONDS: Final = 0.5
 """How often an entry that gives way is tried again."""
 MAX_YIELD_SECONDS: Final = 10.0
-"""How long one entry gives way in all. On a busy candidate, the entry gives way to one rival after another."""
+"""How long one entry gives way in all. On a busy candidate, the entry gives way to one foreign item after another."""
 MAX_CYCLES: Final = 64
-"""The most cycles that one attempt runs for rivals, one for each, without a pause. Beyond that, it assumes a race."""
+"""For how many foreign items one attempt runs a cycle, without a pause. With more, it assumes a race."""
 _SCORE_MARGIN: Final = 10
 """Another scheduler breaks ties at random and sees a slightly different cluster, so this close a score may win."""
 
 
-class OtherSchedulersItems:
+class ForeignItems:
     """Postpones a placement while another scheduler may be binding to the same freed capacity.
 
     An entry is put back only if all of this holds:
@@ -56,20 +55,20 @@ class OtherSchedulersItems:
     1. No guard protects its place.
     2. Capacity was freed there within the last HEAD_START_SECONDS.
     3. The entry has given way for less than MAX_YIELD_SECONDS.
-    4. In a trial, the rivals that fit there leave too little for the entry's items, or are too many to try
+    4. In a trial, the foreign items that fit there leave too little for the entry's items, or are too many to try
        (MAX_CYCLES).
     """
 
     def __init__(self, reader: Reader, ingest: Ingest) -> None:
         ingest.subscribe(self._on_update)
         self._reader = reader
-        self._table = RivalTable()
+        self._table = ForeignItemTable()
         self._freed_at: dict[str, float] = {}
-        """When capacity was last freed while a rival was pending, by the candidate's UID."""
+        """When capacity was last freed while a foreign item was pending, by the candidate's UID."""
         self._yield_times = _YieldTimes()
 
     def _on_update(self, change: Update) -> None:
-        """Follow the rivals, and the candidates on which they may fit now."""
+        """Follow the foreign items, and the candidates on which they may fit now."""
         self.follow(change.before, change.after)
         if not self._table:
             self._freed_at.clear()
@@ -81,25 +80,25 @@ class OtherSchedulersItems:
                 self._freed_at.pop(event.subject, None)
 
     def follow(self, before: Item | None, after: Item | None) -> None:
-        """Add, update or remove one item in the table of rivals."""
+        """Add, update or remove one item in the table of foreign items."""
         if before is not None:
             self._table.discard(before.uid)
-        if after is not None and not after.assigned and is_rival(after, self._reader.kind(after)):
+        if after is not None and not after.assigned and is_foreign_and_pending(after, self._reader.kind(after)):
             self._table.add(after)
 
     def pending(self, pool: PoolKey) -> list[Collection[Item]]:
-        """Return the rivals in a pool, by template, the highest priority first. Valid until the next await."""
+        """Return the foreign items in a pool, by template, the highest priority first. Valid until the next await."""
         return self._table.in_pool(pool)
 
     def postponed(self, uid: str, placed: Sequence[Placed], profile: str) -> CycleResult[Any] | None:
-        """Return the result that puts an entry back because a rival may be taking its place right now, or else None."""
+        """Return a result that puts the entry back if a foreign item may be taking its place right now."""
         if not self._freed_at:
             return None
         now = self._reader.clock.monotonic()
         at_risk = [member for member in placed if self._is_unguarded(member.item) and self._is_just_freed(member, now)]
 
         may_yield = at_risk and not self._yield_times.has_yielded_enough(uid, now)
-        if may_yield and self._would_rivals_displace(at_risk, profile):
+        if may_yield and self._would_be_displaced(at_risk, profile):
             self._yield_times.note_yield(uid, now)
             retry_at = self._next_look(at_risk, now)
             return put_back(WaitReason.HEAD_START, "another scheduler may be binding to the same capacity", retry_at)
@@ -108,7 +107,7 @@ class OtherSchedulersItems:
         return None
 
     def _is_unguarded(self, item: Item) -> bool:
-        """Whether a rival can take the item's place unnoticed.
+        """Whether a foreign item can take the item's place unnoticed.
 
         The extender decides every race for a candidate's capacity. But the other scheduler allocates devices before the
         extender sees the bind.
@@ -132,10 +131,11 @@ class OtherSchedulersItems:
         intervals_passed = floor((now - freed_at) / LOOK_AGAIN_SECONDS)
         return freed_at + (intervals_passed + 1) * LOOK_AGAIN_SECONDS
 
-    def _would_rivals_displace(self, placed: Sequence[Placed], profile: str) -> bool:
-        """Whether the rivals that fit on the candidates of `placed` would leave too little for Berth's items.
+    def _would_be_displaced(self, placed: Sequence[Placed], profile: str) -> bool:
+        """Whether the foreign items that fit on the candidates of `placed` would leave too little for Berth's items.
 
-        The rivals are placed in a trial first, the highest priority first. Then Berth's items are checked beside them.
+        The foreign items are placed in a trial first, the highest priority first. Then Berth's items are checked beside
+        them.
         """
         trial = Trial(self._reader.state)
         candidates = {member.candidate for member in placed}
@@ -145,28 +145,32 @@ class OtherSchedulersItems:
 
         taken_candidates: set[str] = set()
         cycles = 0
-        for rivals in templates:
-            for rival in _likely_competitors(rivals):
+        for foreign_items in templates:
+            for foreign in _likely_competitors(foreign_items):
                 cycles += 1
                 if cycles > MAX_CYCLES:
                     return True
-                candidate = place_rival(self._reader, trial, rival, candidates)
+                candidate = place_foreign_item(self._reader, trial, foreign, candidates)
                 if candidate is None:
-                    break  # the other rivals of this template do not fit either
+                    break  # the other foreign items of this template do not fit either
                 taken_candidates.add(candidate)
 
-        beside_rivals = [member for member in placed if member.candidate in taken_candidates]
-        is_each_displaced = place_beside_rivals(self._reader, trial, beside_rivals, profile)
+        beside_foreign_items = [member for member in placed if member.candidate in taken_candidates]
+        is_each_displaced = place_beside_foreign_items(self._reader, trial, beside_foreign_items, profile)
         return any(is_each_displaced)
 
     def _templates_that_may_fit(self, pool: PoolKey, candidates: Collection[str]) -> list[Collection[Item]]:
-        """Leave out the rivals that are too large for all `candidates`. In a full cluster, nearly all rivals are."""
+        """Leave out the foreign items that are too large for all `candidates`. In a full cluster, nearly all are."""
 
         @cache
         def has_capacity_anywhere(requests: Requests) -> bool:
             return any(self._has_capacity(candidate, requests) for candidate in candidates)
 
-        return [rivals for rivals in self.pending(pool) if has_capacity_anywhere(first_of(rivals).requests)]
+        return [
+            foreign_items
+            for foreign_items in self.pending(pool)
+            if has_capacity_anywhere(first_of(foreign_items).requests)
+        ]
 
     def _has_capacity(self, uid: str, requests: Requests) -> bool:
         """Whether the candidate with this UID has enough free resources for `requests`. It runs no filter."""
@@ -176,26 +180,26 @@ class OtherSchedulersItems:
         return all(use.get(name, 0) + amount <= capacity.get(name, inf) for name, amount in requests)
 
 
-def _likely_competitors(rivals: Collection[Item]) -> Collection[Item]:
-    """Return those rivals of one template that are expected to go for freed capacity."""
-    first = first_of(rivals)
+def _likely_competitors(foreign_items: Collection[Item]) -> Collection[Item]:
+    """Return those foreign items of one template that are expected to go for freed capacity."""
+    first = first_of(foreign_items)
     was_rejected = bool(first.message)
     if was_rejected:
-        return rivals
+        return foreign_items
     # Items that their scheduler has not rejected yet may be a burst, which it will spread over all candidates.
     return [first]
 
 
-def place_rival(
-    reader: Reader, trial: Trial, rival: Item, contested: AbstractSet[str], *, only_contested: bool = True
+def place_foreign_item(
+    reader: Reader, trial: Trial, foreign: Item, contested: AbstractSet[str], *, only_contested: bool = True
 ) -> str | None:
-    """Place a rival in the trial on a `contested` candidate. Return the candidate's UID, or None if none fits.
+    """Place a foreign item in the trial on a `contested` candidate. Return the candidate's UID, or None if none fits.
 
-    `contested` has the UIDs of the candidates that Berth wants for its own items. Without `only_contested`, the rival
-    may go to any candidate, but prefers a contested one unless another scores clearly better.
+    `contested` has the UIDs of the candidates that Berth wants for its own items. Without `only_contested`, the foreign
+    item may go to any candidate, but prefers a contested one unless another scores clearly better.
     """
-    # The other scheduler does not see Berth's kept places, so use a copy of the rival against which none counts.
-    cycle = reader.new_cycle(above_kept_places(rival), trial=trial)
+    # The other scheduler does not see Berth's kept places, so use a copy of the foreign item against which none counts.
+    cycle = reader.new_cycle(above_kept_places(foreign), trial=trial)
     columns = cycle.view.columns
     rows_of_contested = [columns.row_of_uid[uid] for uid in contested if uid in columns.row_of_uid]
     contested_rows = np.array(sorted(rows_of_contested), np.intp)
@@ -209,14 +213,14 @@ def place_rival(
         is_contested = np.isin(ranked.rows, contested_rows)
         scores = ranked.total + np.where(is_contested, _SCORE_MARGIN, 0)
         row = int(ranked.rows[np.argmax(scores)])
-        trial.place(rival, columns.uids[row], cycle.reserve(row))
+        trial.place(foreign, columns.uids[row], cycle.reserve(row))
     except PluginError:
-        return None  # nothing is known about this rival, and it must not fail the attempt of another item
+        return None  # nothing is known about this foreign item, and it must not fail the attempt of another item
     return columns.uids[row]
 
 
-def place_beside_rivals(reader: Reader, trial: Trial, placed: Iterable[Placed], profile: str) -> Iterator[bool]:
-    """Place members in a trial that has rivals, and yield for each whether other items now keep it away."""
+def place_beside_foreign_items(reader: Reader, trial: Trial, placed: Iterable[Placed], profile: str) -> Iterator[bool]:
+    """Place members in a trial that has foreign items, and yield for each whether other items now keep it away."""
     for member in placed:
         cycle = reader.new_cycle(member.item, profile, trial)
         try:
@@ -240,61 +244,61 @@ def has_extender(state: ClusterState, kind: str) -> bool:
     return extender_marker(kind).key in state.related
 
 
-class RivalTable:
-    """Stores the rivals by their template.
+class ForeignItemTable:
+    """Stores the foreign items by their template.
 
-    A Deployment may have 1,000 pending Pods. They all fit alike, so if one does not fit, `OtherSchedulersItems` can
+    A Deployment may have 1,000 pending Pods. They all fit alike, so if one does not fit, `ForeignItems` can
     skip the rest.
 
-    Each rival is stored under exactly one template, and each template has at least one rival.
+    Each foreign item is stored under exactly one template, and each template has at least one foreign item.
     """
 
     def __init__(self) -> None:
-        self._rivals_by_template: dict[Hashable, dict[str, Item]] = {}
-        """The rivals of each template, by their UIDs."""
+        self._items_by_template: dict[Hashable, dict[str, Item]] = {}
+        """The foreign items of each template, by their UIDs."""
         self._template_by_uid: dict[str, Hashable] = {}
 
     def __bool__(self) -> bool:
-        return bool(self._rivals_by_template)
+        return bool(self._items_by_template)
 
-    def add(self, rival: Item) -> None:
-        """Add a rival that is not in the table."""
-        template = _template_of(rival)
-        self._template_by_uid[rival.uid] = template
-        self._rivals_by_template.setdefault(template, {})[rival.uid] = rival
+    def add(self, foreign: Item) -> None:
+        """Add a foreign item that is not in the table."""
+        template = _template_of(foreign)
+        self._template_by_uid[foreign.uid] = template
+        self._items_by_template.setdefault(template, {})[foreign.uid] = foreign
 
     def discard(self, uid: str) -> None:
-        """Remove the rival with this UID, if there is one."""
+        """Remove the foreign item with this UID, if there is one."""
         if uid not in self._template_by_uid:
             return
         template = self._template_by_uid.pop(uid)
-        rivals = self._rivals_by_template[template]
-        del rivals[uid]
-        if not rivals:
-            del self._rivals_by_template[template]
+        foreign_items = self._items_by_template[template]
+        del foreign_items[uid]
+        if not foreign_items:
+            del self._items_by_template[template]
 
     def in_pool(self, pool: PoolKey) -> list[Collection[Item]]:
-        """Return the rivals of each template in a pool, the highest priority first."""
-        templates = [rivals.values() for rivals in self._rivals_by_template.values()]
-        in_pool = [rivals for rivals in templates if first_of(rivals).pool == pool]
-        return sorted(in_pool, key=lambda rivals: -first_of(rivals).priority)
+        """Return the foreign items of each template in a pool, the highest priority first."""
+        templates = [foreign_items.values() for foreign_items in self._items_by_template.values()]
+        in_pool = [foreign_items for foreign_items in templates if first_of(foreign_items).pool == pool]
+        return sorted(in_pool, key=lambda foreign_items: -first_of(foreign_items).priority)
 
 
-def first_of(rivals: Collection[Item]) -> Item:
-    """Return the first of the rivals of one template, which stands for them all."""
-    return next(iter(rivals))
+def first_of(foreign_items: Collection[Item]) -> Item:
+    """Return the first of the foreign items of one template, which stands for them all."""
+    return next(iter(foreign_items))
 
 
-def _template_of(rival: Item) -> Hashable:
-    if not rival.owners:
-        return rival.namespace, rival.template
+def _template_of(foreign: Item) -> Hashable:
+    if not foreign.owners:
+        return foreign.namespace, foreign.template
     # The labels are left out. The Pods of a StatefulSet or an indexed Job differ in a label, which nearly never decides
     # where they fit. Replicas usually share one spec object, so its `id` saves a slow comparison.
-    return rival.namespace, (rival.owners, id(rival.spec), rival.requests, rival.priority)
+    return foreign.namespace, (foreign.owners, id(foreign.spec), foreign.requests, foreign.priority)
 
 
 class _YieldTimes:
-    """Since when each queue entry has given way, so that a stream of rivals cannot starve an entry."""
+    """Since when each queue entry has given way, so that a stream of foreign items cannot starve an entry."""
 
     def __init__(self) -> None:
         self._began_at: dict[str, float] = {}

@@ -1,6 +1,6 @@
 """Finds the candidates on which both Berth and another scheduler have placed items.
 
-On such a Node, the two schedulers can bind to the same free capacity at the same moment. See `rivals`.
+On such a Node, the two schedulers can bind to the same free capacity at the same moment. See `other_schedulers`.
 """
 
 from berth_server.objects.item import Item

@@ -1,11 +1,11 @@
 """Decides whether a reservation is still valid, and which one ends when two no longer fit together.
 
-Binds, renewals and a new leader call `revalidate`. Usually that only runs the filters again, which `misfit` does.
+Binds, renewals and a new leader call `revalidate`. Usually that only runs the filters again, which `why_invalid` does.
 
 But suppose that two callers hold 2 cpu each on a Node of 4 cpu, and a running Pod there grows by 1 cpu. Each
 reservation now fails its filters because of the other. Ending the one that happens to be checked first could end the
-higher priority. So, as in the search for victims, all such *contenders* are taken out of a trial, and put back one by
-one, the strongest first. Whichever then fails its filters ends. So checking one reservation can end others.
+higher priority. So, as in the search for victims, all conflicting holds are taken out of a trial, and put back one by
+one, in the order of `KeepOrder`. Whichever then fails its filters ends. So checking one reservation can end others.
 
 When a reservation ends, `_cause_of_rejection` finds the cause for its owner's error. "Insufficient cpu" alone does not
 say who is responsible: another scheduler, the resize of a neighbour, or a Node that offers less. An item is blamed only
@@ -65,7 +65,7 @@ class KeepOrder(NamedTuple):
 class _ConflictingHold(NamedTuple):
     """What stays or ends as a whole in a contest: a single reservation, or those of a tree."""
 
-    misfits: list[Reservation]
+    invalid_reservations: list[Reservation]
     """The reservations that are invalid in the live state. Only these are checked again."""
     item_uids: set[str]
     """The items that leave the trial and come back together, including the members of the tree that still fit."""
@@ -73,7 +73,7 @@ class _ConflictingHold(NamedTuple):
 
 def revalidate(reader: Reader, reservations: Reservations, reservation: Reservation) -> Invalidity | None:
     """Return why a reservation must end, or None if it stays. This may end weaker reservations in its place."""
-    invalid = misfit(reader, reservation)
+    invalid = why_invalid(reader, reservation)
     if invalid is None:
         return None
     if not invalid.is_crowded:
@@ -84,34 +84,36 @@ def revalidate(reader: Reader, reservations: Reservations, reservation: Reservat
 
 
 def _settle_contest(reader: Reader, reservations: Reservations, own: Reservation) -> Invalidity | None:
-    """End the contenders that do not fit beside the stronger ones. If `own` is one of them, return why instead."""
-    contenders = _find_contenders(reader, reservations, own)
+    """End the holds that do not fit beside those that go first. If `own` is one of them, return why instead."""
+    conflicting_holds = _find_conflicting_holds(reader, reservations, own)
 
     # Nominees are left out too. A preemptor's victims are still there, so its capacity would count twice.
     left_out = set(reader.state.kept_places.nominees())
-    for contender in contenders:
-        left_out.update(contender.item_uids)
+    for conflicting in conflicting_holds:
+        left_out.update(conflicting.item_uids)
     trial = Trial(reader.state, without=left_out)
 
-    strongest_first = sorted(contenders, key=lambda each: strength(reader, reservations, each.misfits), reverse=True)
-    for contender in strongest_first:
+    in_keep_order = sorted(
+        conflicting_holds, key=lambda each: keep_order(reader, reservations, each.invalid_reservations), reverse=True
+    )
+    for conflicting in in_keep_order:
         checkpoint = trial.mark()
-        for uid in contender.item_uids:
+        for uid in conflicting.item_uids:
             trial.restore(uid)
 
-        invalid = _first_misfit(reader, contender.misfits, trial)
+        invalid = _first_invalidity(reader, conflicting.invalid_reservations, trial)
         if invalid is None:
             continue
-        if own in contender.misfits:
+        if own in conflicting.invalid_reservations:
             return invalid
         trial.undo(checkpoint)
-        reservations.drop_all(contender.misfits, invalid.end)
-    return misfit(reader, own)  # the final word is that of the live state, which now lacks the losers
+        reservations.drop_all(conflicting.invalid_reservations, invalid.end)
+    return why_invalid(reader, own)  # the final word is that of the live state, which now lacks the losers
 
 
-def _find_contenders(reader: Reader, reservations: Reservations, own: Reservation) -> list[_ConflictingHold]:
-    """Return the contender of `own`, and those that may be in its way and are invalid too."""
-    misfits_by_hold = {own.hold_id: [own]}  # the reservations of a tree share their hold ID
+def _find_conflicting_holds(reader: Reader, reservations: Reservations, own: Reservation) -> list[_ConflictingHold]:
+    """Return the hold of `own`, and those that may be in its way and are invalid too."""
+    invalid_by_hold = {own.hold_id: [own]}  # the reservations of a tree share their hold ID
     for other in reservations:
         is_bound_later = other.is_callers or other.state is State.PRE_BINDING  # any other is bound at once
         if other.hold_id == own.hold_id or not is_bound_later:
@@ -119,13 +121,13 @@ def _find_contenders(reader: Reader, reservations: Reservations, own: Reservatio
         if not reservations.is_revocable(other):
             continue  # a bind has been sent for it or its tree
         if _may_be_in_the_way(reader, other, own) and _is_known_to_misfit(reader, other):
-            misfits_by_hold.setdefault(other.hold_id, []).append(other)
+            invalid_by_hold.setdefault(other.hold_id, []).append(other)
 
-    contenders = []
-    for hold_id, misfits in misfits_by_hold.items():
-        item_uids = {held.item.uid for held in (*misfits, *reservations.of_hold(hold_id))}
-        contenders.append(_ConflictingHold(misfits, item_uids))
-    return contenders
+    conflicting_holds = []
+    for hold_id, invalid_reservations in invalid_by_hold.items():
+        item_uids = {held.item.uid for held in (*invalid_reservations, *reservations.of_hold(hold_id))}
+        conflicting_holds.append(_ConflictingHold(invalid_reservations, item_uids))
+    return conflicting_holds
 
 
 def _may_be_in_the_way(reader: Reader, other: Reservation, own: Reservation) -> bool:
@@ -137,14 +139,14 @@ def _may_be_in_the_way(reader: Reader, other: Reservation, own: Reservation) -> 
 
 def _is_known_to_misfit(reader: Reader, reservation: Reservation) -> bool:
     try:
-        return misfit(reader, reservation) is not None
+        return why_invalid(reader, reservation) is not None
     except (PluginError, PlacementError):
         return False  # the reservation's own check reports the error
 
 
-def _first_misfit(reader: Reader, members: Sequence[Reservation], trial: Trial) -> Invalidity | None:
+def _first_invalidity(reader: Reader, members: Sequence[Reservation], trial: Trial) -> Invalidity | None:
     for member in members:
-        invalid = misfit(reader, member, trial)
+        invalid = why_invalid(reader, member, trial)
         if invalid is not None:
             return invalid
     return None
@@ -162,8 +164,8 @@ def may_repel(item: Item, other: Item) -> bool:
     return shares_claim or bool(blocking_keys(item, other))
 
 
-def strength(reader: Reader, reservations: Reservations, members: Sequence[Reservation]) -> KeepOrder:
-    """Return the strength of the hold that these reservations belong to."""
+def keep_order(reader: Reader, reservations: Reservations, members: Sequence[Reservation]) -> KeepOrder:
+    """Return the sort key of the hold that these reservations belong to. In a conflict, the higher key stays."""
     first = members[0]
     return KeepOrder(
         is_unchanged=not any(has_changed(held, reader.state.items[held.item.uid]) for held in members),
@@ -193,7 +195,7 @@ def has_changed(reservation: Reservation, item: Item) -> bool:
     return reservation.is_callers and reservation.fingerprint != fingerprint_of(item)
 
 
-def misfit(reader: Reader, reservation: Reservation, trial: Trial | None = None) -> Invalidity | None:
+def why_invalid(reader: Reader, reservation: Reservation, trial: Trial | None = None) -> Invalidity | None:
     """Return why a reservation is not valid beside all the others, or None. Changes nothing.
 
     With a `trial`, the filters see that trial in place of the live state.
@@ -272,9 +274,9 @@ def _cause_of_crowding(reader: Reader, reservation: Reservation, item: Item, los
     """
     if has_changed(reservation, item):
         return End.ITEM_CHANGED
-    newcomers = reader.newcomers.get(reservation.id, {})
-    lost_to_newcomers = newcomer_loss(newcomers, partial(_fits_without, reader, reservation, item))
-    return lost_to_newcomers or lost_supply or End.CROWDED
+    conflicting_items = reader.conflicting_items.get(reservation.id, {})
+    lost_to_items = end_caused_by_items(conflicting_items, partial(_fits_without, reader, reservation, item))
+    return lost_to_items or lost_supply or End.CROWDED
 
 
 def _fits_without(reader: Reader, reservation: Reservation, item: Item, uids: Collection[str]) -> bool:
@@ -310,16 +312,19 @@ def _waived_codes(cycle: Cycle, reservation: Reservation) -> tuple[int, ...]:
     return *caused_by_own_tree, *only_when_placed
 
 
-def newcomer_loss(newcomers: Mapping[str, End], fits_without: Callable[[Collection[str]], bool]) -> End | None:
+def end_caused_by_items(
+    conflicting_items: Mapping[str, End], fits_without: Callable[[Collection[str]], bool]
+) -> End | None:
     """Return the end for a place that other items have taken, or None if it would not fit without them either.
 
-    `newcomers` maps the UID of each item that may have got in the way to the end that it stands for. They are left out
-    in steps: first the Pods of other schedulers, then also the resized Pods, then all. The step after which the
-    reservation fits again names the cause. `fits_without` runs the filters without the items that have the given UIDs.
+    `conflicting_items` maps the UID of each item that may have got in the way to the end that it stands for. They are
+    left out in steps: first the Pods of other schedulers, then also the resized Pods, then all. The step after which
+    the reservation fits again names the cause. `fits_without` runs the filters without the items that have the given
+    UIDs.
     """
     blamed: list[str] = []
     for end in (End.TAKEN, End.RESIZED, End.CROWDED):
-        uids = [uid for uid, end_if_blamed in newcomers.items() if end_if_blamed is end]
+        uids = [uid for uid, end_if_blamed in conflicting_items.items() if end_if_blamed is end]
         blamed += uids
         if uids and fits_without(blamed):
             return end

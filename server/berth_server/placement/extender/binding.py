@@ -133,9 +133,9 @@ class ExtenderBinder:
         for filters in (self._filters.capacity, self._filters.conflicts):
             # What other items cannot have caused, such as a missing neighbour, is left to the other scheduler.
             cycle = Cycle(filters, checked, view)
-            misfit = refilter(cycle, candidate.uid, waived=filters.unresolvable)
-            if isinstance(misfit, Rejected):
-                return _rejection_text(cycle, misfit)
+            why_invalid = refilter(cycle, candidate.uid, waived=filters.unresolvable)
+            if isinstance(why_invalid, Rejected):
+                return _rejection_text(cycle, why_invalid)
         return None
 
 

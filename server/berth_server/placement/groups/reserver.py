@@ -129,7 +129,9 @@ class GroupReserver:
         request = decision.request
         if attempt:
             # Another scheduler may be binding to the same capacity.
-            if postponed := self._cycle.rivals.postponed(attempt.uid, decision.outcome.placed, request.read.profile):
+            if postponed := self._cycle.foreign_items.postponed(
+                attempt.uid, decision.outcome.placed, request.read.profile
+            ):
                 return postponed
             # A caller can come or go at every pause, so the check from before the evaluation is repeated.
             if refusal := self._ownership.refuse_driver(decision.ready):
@@ -150,11 +152,11 @@ class GroupReserver:
         """Give the placement that a driver has found to the tree's caller. Return None if the tree has no caller."""
         ready = decision.ready
         root = ready.objects[ready.tree.uid]
-        callers_in_a_call = self._context.reader.waiters.present
+        callers_in_a_call = self._context.reader.waiters.with_open_call
         waiter = callers_in_a_call.get(root.uid)
         if waiter is None:
             # If a caller is between two calls, the places are kept until it is back.
-            return keep_for_expected_caller(self._context, self._cycle.quota, root, decision.outcome.placed)
+            return keep_for_expected_caller(self._context, self._cycle.caller_limits, root, decision.outcome.placed)
 
         callers_request = replace(decision.request, owner=waiter.owner, hold=waiter.hold, attempt_id="")
         try:
@@ -214,7 +216,7 @@ class GroupCommitter:
     _attempts: Attempts
     _decisions: DecisionRing
     _trees: Trees
-    _quota: CallerLimits
+    _caller_limits: CallerLimits
     _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def record(self, decision: GroupDecision) -> str:
@@ -268,7 +270,7 @@ class GroupCommitter:
         if request.attempt_id:
             return  # a driver is exempt, because the lease of its attempt bounds its hold
         members = [member.item for member in decision.outcome.placed]
-        self._quota.check(members, request.owner, replaced=decision.ready.tree.uid)
+        self._caller_limits.check(members, request.owner, replaced=decision.ready.tree.uid)
 
     async def _release_in_chunks(self, reserved_so_far: Sequence[Reservation]) -> None:
         pause = ShortSteps(self._reader.clock)

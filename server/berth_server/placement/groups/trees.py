@@ -281,7 +281,7 @@ class Trees:
         """Whether an unassigned member can be placed now. A Run in its retry delay cannot, for example."""
         kind = self._reader.kind(item)
         clock = self._reader.clock
-        if kind.eligibility.settled(item) is not None:
+        if kind.eligibility.lasting_ineligibility(item) is not None:
             return False  # it cannot be scheduled until it changes
         return not kind.eligibility.delayed(item, wall=clock.wall(), monotonic=clock.monotonic())
 

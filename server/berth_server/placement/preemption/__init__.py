@@ -39,6 +39,6 @@ Also:
 - `evicted_priority`: the highest priority that was evicted for an item, which limits a transfer of its place.
 - `parts`: builds these objects.
 
-A single item counts as a group of one member. An *intruder* is a rival (an item of another scheduler)
-that takes, or would take, a part of the preemptor's place.
+A single item counts as a group of one member. An *intruder* is another scheduler's Pod that takes, or would take, a
+part of the preemptor's place.
 """

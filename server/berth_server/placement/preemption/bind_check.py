@@ -38,7 +38,7 @@ class BindCheck:
 
     _reader: Reader
     _dispatcher: Dispatcher
-    _health: BindBrake
+    _brake: BindBrake
     _queue: SchedulingQueue
     _why_failed: dict[str, str] = field(default_factory=dict)
     """Why the last dry run of a waiting item failed, by its UID."""
@@ -60,7 +60,7 @@ class BindCheck:
         """
         member = self._choose_member_to_try(plan)
         item = member.item
-        failures = self._health.failures(item.uid)
+        failures = self._brake.failures(item.uid)
         # A dry run says nothing about failures of claims, which happen in PreBind, and some members have no dry run.
         # In those cases the history of real binds decides.
         if failures.has_used_up_retries and (failures.in_pre_bind or not self._needs_dry_run(member)):
@@ -104,7 +104,7 @@ class BindCheck:
         uid = member.item.uid
         if not self._needs_dry_run(member):
             return True
-        return self._failed_binds_at_success.get(uid) == self._health.failures(uid).count
+        return self._failed_binds_at_success.get(uid) == self._brake.failures(uid).count
 
     def _start_dry_run(self, entry_uid: str, member: Placed) -> asyncio.Event:
         """Start a member's dry run, unless one is in flight. Return the event to wait for."""
@@ -138,7 +138,7 @@ class BindCheck:
         if why:
             self._why_failed[item.uid] = why
             return
-        self._failed_binds_at_success[item.uid] = self._health.failures(item.uid).count
+        self._failed_binds_at_success[item.uid] = self._brake.failures(item.uid).count
         if has_delayed_preemptor:
             self._queue.activate(entry_uid, clock.monotonic(), reset=True)  # `reset` ends the entry's backoff
 
@@ -155,7 +155,7 @@ class BindCheck:
         """Return the member whose bind is likeliest to fail: one whose dry run has failed, or else by failed binds."""
 
         def likelihood_of_failure(member: Placed) -> tuple[bool, int]:
-            return member.item.uid in self._why_failed, self._health.failures(member.item.uid).count
+            return member.item.uid in self._why_failed, self._brake.failures(member.item.uid).count
 
         return max(plan.placed, key=likelihood_of_failure)
 

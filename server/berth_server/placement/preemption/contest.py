@@ -1,7 +1,7 @@
 """Steers a preemption away from the capacity that another scheduler would take once it is freed.
 
-A *rival* is a pending Pod of another scheduler, and an *intruder* is a rival that would take the freed place. A *guard*
-keeps rivals away: Berth's extender, or a taint on the Node.
+A foreign Pod, which another scheduler places, may take the capacity that an eviction frees. It is then an intruder.
+Only Berth's extender, or a taint on the Node, keeps foreign Pods away.
 
 kube-scheduler ignores Berth's nominations. For example, Berth evicts a Pod of a Deployment, and kube-scheduler binds
 its replacement to the freed place before the preemptor gets there. That eviction was in vain.
@@ -9,10 +9,10 @@ its replacement to the freed place before the preemptor gets there. That evictio
 The planner repeats these steps:
 
 1. It searches for a plan among the victims that `Contest.allows`.
-2. `Contest.rule_out_if_lost` plays the plan on a trial. It removes the victims, and places the rivals that are being
-   bound, the victims' replacements, and the pending rivals. Then it checks that the preemptor still fits.
-3. If it does not, the place would be lost to the rivals, and `allows` rules out those victims or candidates from then
-   on.
+2. `Contest.rule_out_if_lost` plays the plan on a trial. It removes the victims, and places the foreign Pods that are
+   being bound, the victims' replacements, and the pending foreign Pods. Then it checks that the preemptor still fits.
+3. If it does not, the place would be lost to the foreign Pods, and `allows` rules out those victims or candidates from
+   then on.
 
 A plan is also lost if a replacement would land on a candidate to which another item of Berth is nominated, or if it
 evicts where a place was really taken lately (`lost_place`). This module only reads the state.
@@ -28,7 +28,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.extension_points import PluginError
 from berth_server.groups.algorithm.context import Pause, chunks
 from berth_server.groups.model.outcome import Placed
-from berth_server.kinds.pod.eligibility import is_rival
+from berth_server.kinds.pod.eligibility import is_foreign_and_pending
 from berth_server.kinds.pod.preemption import is_replaced_at_once
 from berth_server.kinds.pod.preemption_taint import tolerates_taint
 from berth_server.objects.candidate import Candidate
@@ -36,10 +36,10 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import Related
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.other_schedulers import (
-    OtherSchedulersItems,
+    ForeignItems,
     has_extender,
-    place_beside_rivals,
-    place_rival,
+    place_beside_foreign_items,
+    place_foreign_item,
 )
 from berth_server.placement.preemption.search.filter_summaries import possible_rows
 from berth_server.placement.preemption.search.result import Preemption
@@ -60,7 +60,7 @@ class Contest:
     """What one preemptor has learnt about other schedulers."""
 
     _reader: Reader
-    _rivals: OtherSchedulersItems
+    _foreign_items: ForeignItems
     _priority: int
     _profile: str
     _pause: Pause
@@ -71,7 +71,7 @@ class Contest:
     lost_place_paused_until: int | None = None
     """If a plan needed a place that was lost lately: when its pause ends, in wall microseconds."""
     _avoided_candidate_names: set[str] = field(default_factory=set)
-    """The candidates on which nobody is evicted, because a rival that exists already would intrude there."""
+    """The candidates on which nobody is evicted, because a foreign Pod that exists already would intrude there."""
     _spared_victim_uids: set[str] = field(default_factory=set)
     """The UIDs of the victims whose replacements have intruded."""
     _cached_fits_somewhere: dict[Hashable, bool] = field(default_factory=dict)
@@ -115,8 +115,8 @@ class Contest:
     async def _predict_intruders(self, plan: Preemption) -> list[Placed]:
         """Play the plan on a trial. Return the intruders with their candidates. A victim stands for its replacement."""
         replaced_victims = [victim for victim in plan.items if self._is_replaced(victim)]
-        pending_by_template = self._find_pending_rivals(plan)
-        being_bound = self._find_rivals_being_bound(plan)
+        pending_by_template = self._find_pending_foreign_pods(plan)
+        being_bound = self._find_foreign_pods_being_bound(plan)
         if not (replaced_victims or pending_by_template or being_bound):
             return []
 
@@ -125,39 +125,39 @@ class Contest:
         candidates_of_others = self._find_nominated_candidates() - own_candidates
         await self._remove_leaving_items(trial, plan)
 
-        for rival in being_bound:
-            trial.place(rival.item, rival.candidate)
+        for pod in being_bound:
+            trial.place(pod.item, pod.candidate)
         landed = list(being_bound)
         landed += await self._place_replacements(trial, plan, replaced_victims, own_candidates | candidates_of_others)
-        for rivals in pending_by_template:
-            landed += await self._place_pending(trial, rivals, own_candidates)
+        for pods in pending_by_template:
+            landed += await self._place_pending(trial, pods, own_candidates)
 
         # A replacement that lands in the place of another preemptor wastes the evictions of that preemptor.
-        in_places_of_others = [rival for rival in landed if rival.candidate in candidates_of_others]
+        in_places_of_others = [pod for pod in landed if pod.candidate in candidates_of_others]
         if in_places_of_others:
             return in_places_of_others
-        return await self._find_rivals_that_displace_a_member(trial, plan, landed)
+        return await self._find_pods_that_displace_a_member(trial, plan, landed)
 
-    # --- who the rivals are ---------------------------------------------------------------------------------------
+    # --- who the foreign Pods are --------------------------------------------------------------------------------
 
-    def _find_pending_rivals(self, plan: Preemption) -> list[list[Item]]:
-        """Return the pending rivals that no guard would keep away, as one list for each template, in queue order."""
+    def _find_pending_foreign_pods(self, plan: Preemption) -> list[list[Item]]:
+        """Return the pending foreign Pods that no guard would keep away, by template, in queue order."""
         pools = dict.fromkeys(member.item.pool for member in plan.placed)
         by_template = []
         for pool in pools:
-            for rivals in self._rivals.pending(pool):
-                any_rival = next(iter(rivals))
-                if not self._is_unguarded(any_rival):
+            for pods in self._foreign_items.pending(pool):
+                example = next(iter(pods))
+                if not self._is_unguarded(example):
                     continue
-                # A simulation may have removed some rivals.
-                existing = [rival for rival in rivals if rival.uid in self._reader.state.items]
+                # A simulation may have removed some foreign Pods.
+                existing = [pod for pod in pods if pod.uid in self._reader.state.items]
                 if existing:
                     by_template.append(sorted(existing, key=_queue_order))
-        # The order must not depend on when this process saw the rivals.
-        return sorted(by_template, key=lambda rivals: _queue_order(rivals[0]))
+        # The order must not depend on when this process saw the foreign Pods.
+        return sorted(by_template, key=lambda pods: _queue_order(pods[0]))
 
-    def _find_rivals_being_bound(self, plan: Preemption) -> list[Placed]:
-        """Return the rivals whose scheduler has chosen one of the plan's candidates already. No taint stops those.
+    def _find_foreign_pods_being_bound(self, plan: Preemption) -> list[Placed]:
+        """Return the foreign Pods whose scheduler has chosen one of the plan's Nodes already. No taint stops those.
 
         kube-scheduler nominates an item while it writes the item's claims. A nominee that waits for terminating victims
         does not count, because it will be filtered again.
@@ -172,11 +172,13 @@ class Contest:
             candidate = state.candidates.get(uid)
             if candidate is None:
                 continue
-            rivals = [
-                item for item in state.kept_places.nominees_on(candidate) if is_rival(item, self._reader.kind(item))
+            pods = [
+                item
+                for item in state.kept_places.nominees_on(candidate)
+                if is_foreign_and_pending(item, self._reader.kind(item))
             ]
-            if rivals and not self._has_terminating_item(uid):
-                being_bound += [Placed(rival, uid) for rival in rivals]
+            if pods and not self._has_terminating_item(uid):
+                being_bound += [Placed(pod, uid) for pod in pods]
         return being_bound
 
     def _has_terminating_item(self, candidate_uid: str) -> bool:
@@ -258,16 +260,16 @@ class Contest:
 
     def _place_replacement(self, trial: Trial, victim: Item, wanted_candidates: set[str]) -> Placed | None:
         replacement = self._build_replacement(victim)
-        candidate_uid = place_rival(self._reader, trial, replacement, wanted_candidates, only_contested=False)
+        candidate_uid = place_foreign_item(self._reader, trial, replacement, wanted_candidates, only_contested=False)
         return Placed(victim, candidate_uid) if candidate_uid else None
 
-    async def _place_pending(self, trial: Trial, rivals: Collection[Item], candidates: set[str]) -> list[Placed]:
-        """Place pending rivals of one template on the candidates, until one does not fit. Return where they land."""
+    async def _place_pending(self, trial: Trial, pods: Collection[Item], candidates: set[str]) -> list[Placed]:
+        """Place pending foreign Pods of one template until one does not fit. Return where they land."""
         landed = []
-        for item in rivals:
+        for item in pods:
             await self._pause()
             mark = trial.mark()
-            candidate = place_rival(self._reader, trial, item, candidates)
+            candidate = place_foreign_item(self._reader, trial, item, candidates)
             if candidate is None:
                 break
             if self._fits_somewhere(item):
@@ -276,18 +278,18 @@ class Contest:
             landed.append(Placed(item, candidate))
         return landed
 
-    async def _find_rivals_that_displace_a_member(
+    async def _find_pods_that_displace_a_member(
         self, trial: Trial, plan: Preemption, landed: Sequence[Placed]
     ) -> list[Placed]:
-        """Return the rivals that have `landed` on the candidate of the first member that no longer fits, if any."""
-        invaded_candidates = {rival.candidate for rival in landed}
+        """Return the foreign Pods that have `landed` where the first member no longer fits, if one does not."""
+        invaded_candidates = {pod.candidate for pod in landed}
         members = [member for member in plan.placed if member.candidate in invaded_candidates]
         mark = trial.mark()
-        is_each_displaced = place_beside_rivals(self._reader, trial, members, self._profile)
+        is_each_displaced = place_beside_foreign_items(self._reader, trial, members, self._profile)
         for member, is_displaced in zip(members, is_each_displaced, strict=True):
             if is_displaced:
                 trial.undo(mark)
-                return [rival for rival in landed if rival.candidate == member.candidate]
+                return [pod for pod in landed if pod.candidate == member.candidate]
             await self._pause()
         trial.undo(mark)
         return []
@@ -314,48 +316,48 @@ class Contest:
     def _avoid_all_candidates_usable_by(self, intruders: Sequence[Placed]) -> None:
         """Avoid every candidate on which evictions could make one of the intruders fit."""
         one_per_template = {intruder.item.template: intruder.item for intruder in intruders}
-        for rival in one_per_template.values():
-            cycle = self._new_cycle_ignoring_kept_places(rival)
+        for pod in one_per_template.values():
+            cycle = self._new_cycle_ignoring_kept_places(pod)
             rows = np.flatnonzero(possible_rows(cycle))
             self._avoided_candidate_names.update(cycle.view.columns.names[row] for row in rows)
 
-    # --- about a single rival -------------------------------------------------------------------------------------
+    # --- about a single foreign Pod ------------------------------------------------------------------------------
 
     def _is_replaced(self, victim: Item) -> bool:
         """Whether a controller will hand another scheduler a copy of the victim that no guard keeps away."""
         is_theirs = bool(victim.owners) and not self._reader.kind(victim).eligibility.is_replacement_ours(victim)
         return is_theirs and self._is_unguarded(victim)
 
-    def _is_unguarded(self, rival: Item) -> bool:
-        """Whether neither the extender nor the taint would keep a rival away."""
+    def _is_unguarded(self, pod: Item) -> bool:
+        """Whether neither the extender nor the taint would keep a foreign Pod away."""
         state = self._reader.state
-        # The extender protects a kept place only from rivals that do not outrank the preemptor.
-        if has_extender(state, rival.kind) and state.groups.priority_of(rival) <= self._priority:
+        # The extender protects a kept place only from foreign Pods that do not outrank the preemptor.
+        if has_extender(state, pod.kind) and state.groups.priority_of(pod) <= self._priority:
             return False
-        return not self._will_taint or tolerates_taint(rival, self._reader.kind(rival).schedulers)
+        return not self._will_taint or tolerates_taint(pod, self._reader.kind(pod).schedulers)
 
     def _build_replacement(self, victim: Item) -> Item:
         return self._reader.kind(victim).simulation.recreated(victim)
 
-    def _fits_somewhere(self, rival: Item) -> bool:
-        """Whether a rival fits on some candidate now, without any eviction."""
-        key = rival.namespace, rival.template, rival.uid
+    def _fits_somewhere(self, pod: Item) -> bool:
+        """Whether a foreign Pod fits on some candidate now, without any eviction."""
+        key = pod.namespace, pod.template, pod.uid
         if key not in self._cached_fits_somewhere:
             try:
-                rejection_codes = self._new_cycle_ignoring_kept_places(rival).filter()
+                rejection_codes = self._new_cycle_ignoring_kept_places(pod).filter()
                 is_rejected_everywhere = rejection_codes.all()
                 self._cached_fits_somewhere[key] = not is_rejected_everywhere
             except PluginError:
                 self._cached_fits_somewhere[key] = False
         return self._cached_fits_somewhere[key]
 
-    def _new_cycle_ignoring_kept_places(self, rival: Item) -> Cycle:
-        """Return a cycle in which Berth's kept places do not count against a rival, whose scheduler ignores them."""
-        return self._reader.new_cycle(above_kept_places(rival))
+    def _new_cycle_ignoring_kept_places(self, pod: Item) -> Cycle:
+        """Return a cycle in which Berth's kept places do not count, because the Pod's scheduler ignores them."""
+        return self._reader.new_cycle(above_kept_places(pod))
 
 
-def _queue_order(rival: Item) -> tuple[int, int, str]:
-    return -rival.priority, rival.arrival, rival.uid
+def _queue_order(pod: Item) -> tuple[int, int, str]:
+    return -pod.priority, pod.arrival, pod.uid
 
 
 def lost_place(candidate: Candidate, until: int) -> Related:

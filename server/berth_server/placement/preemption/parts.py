@@ -5,7 +5,7 @@ from dataclasses import replace
 from berth_server.api.preemption import PreviewRequest, PreviewResult
 from berth_server.placement.binding.brake import BindBrake
 from berth_server.placement.context.parts import ContextParts
-from berth_server.placement.cycle.other_schedulers import OtherSchedulersItems
+from berth_server.placement.cycle.other_schedulers import ForeignItems
 from berth_server.placement.preemption.default_preemption import DefaultPreemption
 from berth_server.placement.preemption.ongoing import Ongoing
 from berth_server.placement.preemption.planner import PreemptionPlanner
@@ -27,18 +27,18 @@ class PreemptionParts:
         context: ContextParts,
         writes: WriteParts,
         reporter: PendingStatusReporter,
-        health: BindBrake,
-        rivals: OtherSchedulersItems,
+        brake: BindBrake,
+        foreign_items: ForeignItems,
     ) -> None:
         config = context.given.preemption
         self._reservations = context.reservations
         self.tainter = Tainter(context.reader, context.ingest, writes.reconciler)
-        self.planner = PreemptionPlanner(context.reader, config, self._in_flight, rivals=rivals)
+        self.planner = PreemptionPlanner(context.reader, config, self._in_flight, foreign_items=foreign_items)
         self.default_planner = PreemptionPlanner(context.reader)
         """For the simulations of remedies. It has the default settings, and knows of no eviction under way."""
         self.post_filter: DefaultPreemption | None = None
         if config.enabled:
-            self.post_filter = DefaultPreemption(context, self.planner, self.tainter, writes, reporter, health)
+            self.post_filter = DefaultPreemption(context, self.planner, self.tainter, writes, reporter, brake)
 
     async def preview(self, request: PreviewRequest, planner: PreemptionPlanner, *, is_live: bool) -> PreviewResult:
         """Implement PreviewPreemption. For a live cluster, the answer says so if preemption is off."""

@@ -15,7 +15,7 @@ from berth_server.queue.wait import PREEMPTION_LEAD, WaitReason
 SOON_SECONDS: Final = 1.0
 """When to plan again if the obstacle passes by itself within moments, such as a change of the cluster."""
 RECHECK_SECONDS: Final = 15.0
-"""When to plan again if time, a budget's status or the end of a rival can make a victim available."""
+"""When to plan again if time, a budget's status or the end of a foreign Pod can make a victim available."""
 LATER_SECONDS: Final = 300.0
 """When to plan again otherwise. Queueing hints cover only the first filter that rejects each candidate."""
 

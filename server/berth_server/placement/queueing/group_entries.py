@@ -98,7 +98,7 @@ class GroupEntries:
         """Whether a pending item is queued under its group's entry instead of its own."""
         if not item.group:
             return False
-        if self._reader.kind(item).eligibility.settled(item) is not None:
+        if self._reader.kind(item).eligibility.lasting_ineligibility(item) is not None:
             return False  # it cannot be scheduled until it changes, so it takes no part in its group
         return leaf_of_member(self._state, item) is not None
 
@@ -234,7 +234,7 @@ class GroupEntries:
 
     def _update_waiting(self, member: Item) -> None:
         eligibility = self._reader.kind(member).eligibility
-        if eligibility.is_queued(member) and eligibility.settled(member) is None:
+        if eligibility.is_queued(member) and eligibility.lasting_ineligibility(member) is None:
             self._waiting.add(member)
             self._retry_delays.restart(member)
         else:

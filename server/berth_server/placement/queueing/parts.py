@@ -60,7 +60,7 @@ class QueueingParts:
     def _signature_of_item(self, item: Item) -> Signature:
         if item.group is not None or item.nominated:
             return None  # its result depends on its own group or nomination
-        if self._reader.kind(item).eligibility.settled(item):
+        if self._reader.kind(item).eligibility.lasting_ineligibility(item):
             return None  # it cannot be scheduled until it changes, whatever the filters say
         if why_left_to_caller(self._reader, [item]):
             return None

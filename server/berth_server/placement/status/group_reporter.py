@@ -69,7 +69,7 @@ class GroupReporter:
         self._condition_names = SCHEDULED_IN_V1ALPHA2 if is_v1alpha2 else INITIALLY_SCHEDULED
         """The names that the conditions have in the version of the API that Berth watches."""
         ingest.subscribe(self._changed)
-        ingest.subscribe_etcd_restore(self._conditions.rewound)
+        ingest.subscribe_etcd_restore(self._conditions.on_etcd_restore)
 
     # --- inputs ---------------------------------------------------------------------------------------------------
 
@@ -157,9 +157,9 @@ class GroupReporter:
             record = self._updated_record(group)
             if record is None:
                 self._unrecorded_names.pop(group.uid, None)
-                self._conditions.offer(group, conditions)
+                self._conditions.set_wanted(group, conditions)
             else:
-                self._conditions.offer(group, [*conditions, record])
+                self._conditions.set_wanted(group, [*conditions, record])
 
     # --- desired conditions ---------------------------------------------------------------------------------------
 

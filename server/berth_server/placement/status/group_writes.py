@@ -1,6 +1,6 @@
 """Writes those conditions of a group that differ from the stored ones.
 
-`group_reporter` computes the conditions that a group should have, and *offers* them here.
+`group_reporter` computes the conditions that a group should have, and passes them to `set_wanted`.
 """
 
 from collections.abc import Callable, Sequence
@@ -48,7 +48,7 @@ class _Sent(Mutable):
 
 
 class _ConditionChanges(Frozen):
-    """The offered conditions that differ from the stored ones."""
+    """The wanted conditions that differ from the stored ones."""
 
     urgent: list[OwnCondition]
     """Those that are written at once, mostly because they have a new status or reason."""
@@ -61,7 +61,7 @@ class _ConditionChanges(Frozen):
 
 @dataclass(eq=False)
 class GroupConditions:
-    """Writes the conditions that were last offered for each group.
+    """Writes the conditions that were last wanted for each group.
 
     - A new status or reason is written at once.
     - A change of only the message waits until TEXT_PAUSE_SECONDS after the last write.
@@ -78,8 +78,8 @@ class GroupConditions:
     _sent: dict[str, _Sent] = field(default_factory=dict)
     """The last write of each group, by UID."""
 
-    def offer(self, group: Group, conditions: Sequence[OwnCondition]) -> None:
-        """Write these conditions if they differ from the stored ones. They replace those that were offered before."""
+    def set_wanted(self, group: Group, conditions: Sequence[OwnCondition]) -> None:
+        """Write these conditions if they differ from the stored ones. They replace those that were wanted before."""
         changes = _find_changes(group, conditions)
         pause_ends = self._last_write(group.uid).at + TEXT_PAUSE_SECONDS
         seconds_of_pause_left = pause_ends - self._reader.clock.monotonic()
@@ -97,7 +97,7 @@ class GroupConditions:
         self._sent.pop(uid, None)
         self._reconciler.forget((_GROUP_STATUS, uid))
 
-    def rewound(self) -> None:
+    def on_etcd_restore(self) -> None:
         """Forget the versions of earlier writes, because the store was restored from a backup."""
         for sent in self._sent.values():
             sent.version = 0
@@ -115,7 +115,7 @@ class GroupConditions:
             self._reconciler.reconcile((_GROUP_STATUS, group.uid), needed_write, Lane.URGENT)
 
     def _needed_write(self, group: Group, changes: _ConditionChanges) -> WriteRequest[int | None] | None:
-        """Return the write of these conditions, or None if the group has changed since the offer.
+        """Return the write of these conditions, or None if the group has changed since they were computed.
 
         The reconciler calls this before each try.
         """
@@ -124,7 +124,7 @@ class GroupConditions:
             return None
         newest_version = max(current.version, self._last_write(group.uid).version)
         if newest_version > group.version:
-            return None  # the watch event of the newer version leads to another offer
+            return None  # the watch event of the newer version has them computed again
 
         patch = StatusPatch({}, changes.conditions)
         older_patch = StatusPatch({}, [_for_older_kubernetes(condition) for condition in changes.conditions])

@@ -9,7 +9,7 @@ the nomination lasts for `GROUP_WAIT_SECONDS` first.
 A preemption writes its preemptor's nomination through `nominate` and `confirm`. While it runs, attempts record only
 Events for that item. A reserved item that waits for its claims or its caller is nominated too, through `reserved`.
 
-A *kept place* is capacity on a candidate that other items must leave free for a waiting item.
+A nomination is one of the kept places of `state.kept_places`, so other items must leave that capacity free.
 """
 
 from collections import OrderedDict

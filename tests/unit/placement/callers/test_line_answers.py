@@ -98,7 +98,7 @@ async def test_what_was_reserved_just_as_the_call_ended_is_released(is_labelled,
     mine = pod_json("mine", cpu="2", **MINE if is_labelled else {})
     h = await started(mine, pod_json("running", cpu="2", on="n1", priority=10))
     call = await waiting(h)
-    waiter = h.service.reader.waiters.present["ns/mine"]
+    waiter = h.service.reader.waiters.with_open_call["ns/mine"]
     wake = waiter.news.set
 
     def end_once_reserved():
@@ -140,7 +140,7 @@ async def test_a_wait_counts_the_members_that_join_its_gang():
     h.put(member_pod("third", **MINE))
     h.pump()
     await h.rest()
-    [waiter] = h.service.reader.waiters.present.values()
+    [waiter] = h.service.reader.waiters.with_open_call.values()
     assert sorted(item.name for item in waiter.items) == ["mine", "peer", "third"]
 
 

@@ -46,7 +46,7 @@ async def test_a_wait_that_runs_out_names_its_obstacle(things, want_reason, want
 async def test_a_wait_that_runs_out_just_before_an_attempt_names_the_last_rejection(caller):
     h = await full(caller)
     call = await waiting(h, seconds=3)
-    h.service.queue.activate(next(iter(h.service.reader.waiters.present)), h.clock.monotonic(), reset=True)
+    h.service.queue.activate(next(iter(h.service.reader.waiters.with_open_call)), h.clock.monotonic(), reset=True)
     await h.advance(2)
     answer = await call
     assert answer.reason == "Unschedulable"

@@ -135,7 +135,7 @@ class Rehearsal:
         """Whether a Pending Pod of the real cluster takes capacity that is freed in the rehearsal."""
         if item.uid in self.survey.placed_by_steps or item.gates:
             return False
-        if self.survey.reader.kind(item).eligibility.settled(item):
+        if self.survey.reader.kind(item).eligibility.lasting_ineligibility(item):
             return False  # it cannot be scheduled until it changes, for example because it is invalid
         if item.group:
             gang_leaves_capacity = self.chance.assumes("whether a waiting gang takes the capacity")
