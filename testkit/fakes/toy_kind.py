@@ -78,9 +78,9 @@ class _Decoding(KindDecoding):
 
 class _Eligibility(KindEligibility):
     def ineligibility(self, item: Item, *, wall: int, monotonic: float) -> LastingIneligibility | None:
-        return self.settled(item)
+        return self.lasting_ineligibility(item)
 
-    def settled(self, item: Item) -> LastingIneligibility | None:
+    def lasting_ineligibility(self, item: Item) -> LastingIneligibility | None:
         return AlreadyAssigned(CandidateRef(item.assigned_name, item.assigned_uid)) if item.assigned else None
 
     def is_queued(self, item: Item) -> bool:
@@ -89,7 +89,7 @@ class _Eligibility(KindEligibility):
     def is_independent(self, item: Item) -> bool:
         return True
 
-    def shares(self, item: Item) -> Sequence[DomainUsage]:
+    def domain_usages(self, item: Item) -> Sequence[DomainUsage]:
         return ()
 
     def is_unstarted(self, item: Item) -> bool:

@@ -1,14 +1,14 @@
 """The class cache: filter and score results that equivalent items share.
 
-A *class* is a set of items that the plugins cannot distinguish, such as the replicas of a Deployment. A pool is large,
+A class is a set of items that the plugins cannot distinguish, such as the replicas of a Deployment. A pool is large,
 and a decision changes only one of its rows. With 5,000 Nodes, the second replica therefore only needs to re-evaluate
 the Node of the first. `ClassCache.decide` takes these steps:
 
-1. Prepare the *volatile* plugins, such as inter-pod affinity. Their result on one row depends on other rows: a Pod on
-   one Node repels others from its whole zone. So they are no part of a class. The other plugins are *stable*.
-2. Find the item's class, or compute it on all rows.
+1. Prepare the plugins whose result on one row depends on other rows. Inter-pod affinity is one: a Pod on one Node
+   repels others from its whole zone. The results of such cross-row plugins are never cached.
+2. Find the item's class, or compute it on all rows with the other, row-local plugins.
 3. Re-evaluate the rows that the pool's log names as changed since the class was last used.
-4. Run the volatile plugins on top of the class's results, and pick the best row.
+4. Run the cross-row plugins on top of the class's results, and pick the best row.
 
 The cache declines a Pod that chooses volumes or devices, and a Run that LeastLoaded scores. The engine then runs all
 plugins on all rows. An item that only one row can take, such as a DaemonSet's Pod, gets no class either.
@@ -16,8 +16,6 @@ plugins on all rows. An item that only one row can take, such as a DaemonSet's P
 What was prepared on the way is left in `cycle.cycle_state`, so that the caller need not run PreFilter again.
 
 The cache is bounded, and every entry can be rebuilt from the current state of the pool.
-
-A row's *code* is its filter result: 0 if it is feasible, or else the number of the reason.
 """
 
 from collections import OrderedDict
@@ -83,39 +81,39 @@ class ClassCache:
         if any(profile.argmax_scores):
             return None  # such a score finds its best row faster than the cache could rank the rows
 
-        volatile = _prepare_volatile(cycle)
-        if volatile and _chooses_volumes_or_devices(profile, volatile):
-            # Devices can replace a candidate's capacity, so even the stable filters depend on related objects.
-            cycle.cycle_state = assemble(profile, _prepare_stable(cycle, volatile) | volatile)
+        cross_row = _prepare_cross_row(cycle)
+        if cross_row and _chooses_volumes_or_devices(profile, cross_row):
+            # Devices can replace a candidate's capacity, so even the row-local filters depend on related objects.
+            cycle.cycle_state = assemble(profile, _prepare_row_local(cycle, cross_row) | cross_row)
             return None
-        if volatile and profile.custom:
-            volatile |= _prepare_custom_after_volatile_filters(cycle, volatile)
+        if cross_row and profile.custom:
+            cross_row |= _prepare_custom_after_cross_row_filters(cycle, cross_row)
 
-        cell, cached = self._find(cycle, volatile)
+        cell, cached = self._find(cycle, cross_row)
         if cached is None:
-            return self._decide_for_new_class(cycle, cell, volatile)
+            return self._decide_for_new_class(cycle, cell, cross_row)
         up_to_date = self._bring_up_to_date(cell, cached, cycle)
-        return decide_from_class(cycle, up_to_date, volatile)
+        return decide_from_class(cycle, up_to_date, cross_row)
 
-    def _decide_for_new_class(self, cycle: Cycle, cell: Hashable, volatile: _PreparedByPlugin) -> RowAndCounts | None:
+    def _decide_for_new_class(self, cycle: Cycle, cell: Hashable, cross_row: _PreparedByPlugin) -> RowAndCounts | None:
         """Compute and store the item's class, if that is worthwhile, and decide like `decide`."""
         profile = cycle.profile
-        stable = assemble(profile, _prepare_stable(cycle, volatile))
+        row_local = assemble(profile, _prepare_row_local(cycle, cross_row))
         # The fixed filters read only labels and status. If they tie the item to one candidate, as they do each Pod of a
         # DaemonSet, there is nothing to score or to cache.
-        fixed_codes = fixed_filter_codes(profile, stable, cycle.view)
+        fixed_codes = fixed_filter_codes(profile, row_local, cycle.view)
         if _leave_only_one_row(fixed_codes):
-            set_cycle_state(cycle, stable, volatile)
+            set_cycle_state(cycle, row_local, cross_row)
             return decide_on_only_row(cycle, fixed_codes)
 
-        computed = compute_class(cycle, stable, fixed_codes)
+        computed = compute_class(cycle, row_local, fixed_codes)
         self._store(cell, computed)
-        return decide_from_class(cycle, computed, volatile)
+        return decide_from_class(cycle, computed, cross_row)
 
-    def _find(self, cycle: Cycle, volatile: _PreparedByPlugin) -> tuple[Hashable, CachedClass | None]:
+    def _find(self, cycle: Cycle, cross_row: _PreparedByPlugin) -> tuple[Hashable, CachedClass | None]:
         """Return the cell for the item's class, and the class if it is cached."""
         pool = cycle.view.pool.key
-        bucket = _bucket_with_custom_plugins(cycle, volatile) if cycle.profile.custom else cycle.item.requests
+        bucket = _bucket_with_custom_plugins(cycle, cross_row) if cycle.profile.custom else cycle.item.requests
         first_free_cell: Hashable | None = None
         for way in range(WAYS):
             cell = (pool, bucket, way)
@@ -170,43 +168,43 @@ class ClassCache:
             del self._classes[cell]
 
 
-def _prepare_volatile(cycle: Cycle) -> _PreparedByPlugin:
-    """Prepare the profile's volatile plugins. The result is empty if they all skip the item."""
-    volatile = prepare_some(cycle.profile, cycle.item, cycle.view, cycle.profile.volatile)
-    return volatile if any(prepared is not None for prepared in volatile.values()) else {}
+def _prepare_cross_row(cycle: Cycle) -> _PreparedByPlugin:
+    """Prepare the profile's cross-row plugins. The result is empty if they all skip the item."""
+    cross_row = prepare_some(cycle.profile, cycle.item, cycle.view, cycle.profile.cross_row)
+    return cross_row if any(prepared is not None for prepared in cross_row.values()) else {}
 
 
-def _names_outside_class(profile: Profile, volatile: _PreparedByPlugin) -> Container[str]:
-    """Return the profile's volatile plugins, even if they skip the item, and any custom ones added to `volatile`."""
-    return volatile or profile.volatile
+def _names_outside_class(profile: Profile, cross_row: _PreparedByPlugin) -> Container[str]:
+    """Return the profile's cross-row plugins, even if they skip the item, and any custom ones added to `cross_row`."""
+    return cross_row or profile.cross_row
 
 
-def _chooses_volumes_or_devices(profile: Profile, volatile: _PreparedByPlugin) -> bool:
-    return any(volatile.get(plugin.NAME) is not None for plugin in profile.reservers)
+def _chooses_volumes_or_devices(profile: Profile, cross_row: _PreparedByPlugin) -> bool:
+    return any(cross_row.get(plugin.NAME) is not None for plugin in profile.reservers)
 
 
-def _prepare_stable(cycle: Cycle, volatile: _PreparedByPlugin) -> _PreparedByPlugin:
+def _prepare_row_local(cycle: Cycle, cross_row: _PreparedByPlugin) -> _PreparedByPlugin:
     """Prepare the plugins that are part of the item's class."""
-    outside = _names_outside_class(cycle.profile, volatile)
+    outside = _names_outside_class(cycle.profile, cross_row)
     names = [name for name in cycle.profile.plugins if name not in outside]
     return prepare_some(cycle.profile, cycle.item, cycle.view, names)
 
 
-def _prepare_custom_after_volatile_filters(cycle: Cycle, volatile: _PreparedByPlugin) -> _PreparedByPlugin:
-    """Prepare the custom plugins as volatile too, if a volatile filter applies to the item.
+def _prepare_custom_after_cross_row_filters(cycle: Cycle, cross_row: _PreparedByPlugin) -> _PreparedByPlugin:
+    """Prepare the custom plugins as cross-row too, if a cross-row filter applies to the item.
 
-    A custom plugin is promised only feasible rows. As a part of the class it would run before the volatile filter, and
+    A custom plugin is promised only feasible rows. As a part of the class it would run before the cross-row filter, and
     so see rows that this filter rejects.
     """
     profile = cycle.profile
-    if not assemble(profile, volatile).filters:
+    if not assemble(profile, cross_row).filters:
         return {}
     return prepare_some(profile, cycle.item, cycle.view, profile.custom.keys() & profile.plugins.keys())
 
 
-def _bucket_with_custom_plugins(cycle: Cycle, volatile: _PreparedByPlugin) -> Hashable:
+def _bucket_with_custom_plugins(cycle: Cycle, cross_row: _PreparedByPlugin) -> Hashable:
     """Custom plugins can split a class into many, for example by namespace, so each of their keys has a bucket."""
-    outside = _names_outside_class(cycle.profile, volatile)
+    outside = _names_outside_class(cycle.profile, cross_row)
     custom_keys = [plugin.class_key(cycle.item) for name, plugin in cycle.profile.custom.items() if name not in outside]
     return (cycle.item.requests, *custom_keys)
 
@@ -221,29 +219,29 @@ def _leave_only_one_row(codes: Codes) -> bool:
 _TOTAL_OF_REJECTED_ROW: Final = -1
 
 
-def decide_from_class(cycle: Cycle, cached: CachedClass, volatile: Mapping[str, Prepared]) -> RowAndCounts:
+def decide_from_class(cycle: Cycle, cached: CachedClass, cross_row: Mapping[str, Prepared]) -> RowAndCounts:
     """Pick a row from a class that is up to date.
 
-    `volatile` has the prepared values of the volatile plugins. It is empty if none of them applies to the item.
+    `cross_row` has the prepared values of the cross-row plugins. It is empty if none of them applies to the item.
 
     Steering away from the rows that a waiting gang wants is applied here too, and `cycle.is_steered` tells
     `framework.score_overrides` not to repeat it.
     """
-    set_cycle_state(cycle, cached.cycle_state, volatile)
-    if volatile:
-        return _decide_with_volatile_plugins(cycle, cached, volatile)
+    set_cycle_state(cycle, cached.cycle_state, cross_row)
+    if cross_row:
+        return _decide_with_cross_row_plugins(cycle, cached, cross_row)
     return _best_row_by_totals(cycle, cached.totals), cached.counts
 
 
-def set_cycle_state(cycle: Cycle, stable: CycleState, volatile: Mapping[str, Prepared]) -> None:
-    """Give the cycle the prepared values of the class's plugins (`stable`), and those in `volatile`.
+def set_cycle_state(cycle: Cycle, row_local: CycleState, cross_row: Mapping[str, Prepared]) -> None:
+    """Give the cycle the prepared values of the class's plugins (`row_local`), and those in `cross_row`.
 
     The cycle then need not run PreFilter again to filter, to reserve, or to explain a rejection.
     """
-    if volatile:
-        cycle.cycle_state = assemble(cycle.profile, {**stable.prepared, **volatile})
+    if cross_row:
+        cycle.cycle_state = assemble(cycle.profile, {**row_local.prepared, **cross_row})
     else:
-        cycle.cycle_state = stable
+        cycle.cycle_state = row_local
 
 
 def _best_row_by_totals(cycle: Cycle, totals: CachedTotals) -> int:
@@ -253,23 +251,23 @@ def _best_row_by_totals(cycle: Cycle, totals: CachedTotals) -> int:
     return best_row
 
 
-def _decide_with_volatile_plugins(cycle: Cycle, cached: CachedClass, volatile: Container[str]) -> RowAndCounts:
-    """Add the rejections and scores of the plugins named in `volatile`. Call `set_cycle_state` first."""
+def _decide_with_cross_row_plugins(cycle: Cycle, cached: CachedClass, cross_row: Container[str]) -> RowAndCounts:
+    """Add the rejections and scores of the plugins named in `cross_row`. Call `set_cycle_state` first."""
     all_filters = cycle.cycle_state.filters
-    volatile_filters = [
-        (plugin, offset, prepared) for plugin, offset, prepared in all_filters if plugin.NAME in volatile
+    cross_row_filters = [
+        (plugin, offset, prepared) for plugin, offset, prepared in all_filters if plugin.NAME in cross_row
     ]
-    codes = merge_codes(volatile_filters, cycle.view, ALL, cached.codes, cycle.profile.custom)
+    codes = merge_codes(cross_row_filters, cycle.view, ALL, cached.codes, cycle.profile.custom)
     has_new_rejections = codes is not cached.codes  # `merge_codes` returns its argument if it rejects nothing more
     counts = np.bincount(codes).tolist() if has_new_rejections else cached.counts
     if counts[FEASIBLE] == 0:
         return NO_ROW, counts
 
     (feasible_rows,) = (codes == FEASIBLE).nonzero()
-    stable_totals = cached.totals.totals_among(codes) if has_new_rejections else cached.totals.total
-    totals = stable_totals[feasible_rows]
+    row_local_totals = cached.totals.totals_among(codes) if has_new_rejections else cached.totals.total
+    totals = row_local_totals[feasible_rows]
     for score, weight, prepared in cycle.cycle_state.scores:
-        if prepared is not None and score.NAME in volatile:
+        if prepared is not None and score.NAME in cross_row:
             totals += cycle.scores_of(score, prepared, feasible_rows) * weight
     best_row = feasible_rows.item(totals.argmax())
     if not cycle.view.steers:  # no waiting gang wants any row

@@ -16,7 +16,7 @@ from berth_server.framework.cycle_state import (
     CycleState,
     call_on_feasible_rows,
     guarded,
-    verdicts_to_codes,
+    to_profile_codes,
 )
 from berth_server.framework.extension_points import Codes
 from berth_server.framework.profile import Profile
@@ -45,13 +45,13 @@ def merge_codes(
     merged = codes
     for plugin, offset, prepared in filters:
         if plugin.NAME in custom:
-            verdicts = call_on_feasible_rows(plugin.filter, prepared, view, rows, merged)
+            local_codes = call_on_feasible_rows(plugin.filter, prepared, view, rows, merged)
         else:
-            verdicts = guarded(plugin.NAME, plugin.filter, prepared, view, rows)
-        if not np.count_nonzero(verdicts):
+            local_codes = guarded(plugin.NAME, plugin.filter, prepared, view, rows)
+        if not np.count_nonzero(local_codes):
             continue
 
-        new_codes = verdicts_to_codes(verdicts, offset) if offset else verdicts
+        new_codes = to_profile_codes(local_codes, offset) if offset else local_codes
         merged = _first_rejections(merged, new_codes) if np.count_nonzero(merged) else new_codes
     return merged
 

@@ -4,7 +4,7 @@ Among the feasible candidates (the rows of the pool), the order is:
 
 1. The candidate that the item is nominated to, for example because it has evicted others there.
 2. The other candidates, by score. Those that a waiting gang wants come late; see `framework.steering`. So do those
-   of a `Reluctant` filter, such as a Pod with workspaces for a session.
+   of a `LastResortFilter`, such as a Pod with workspaces for a session.
 3. The candidates that have refused this item or a similar one, even if nominated; see `state.refusals`.
 """
 
@@ -31,8 +31,8 @@ def choose_final_row(cycle: Cycle, top_scoring_row: int, feasible: Rows | None =
     refused_uids = candidates_that_refused(cycle.item, cycle.view.index(Refusals))
     if best_row == NO_ROW:
         return NO_ROW
-    if cycle.profile.reluctant:
-        best_row = _least_reluctant_row(cycle, best_row, feasible)
+    if cycle.profile.last_resort_filters:
+        best_row = _row_of_lowest_rank(cycle, best_row, feasible)
     if not cycle.item.nominated and not refused_uids:
         return best_row  # the usual case: nothing overrides the scores
 
@@ -58,10 +58,10 @@ def why_overridden(cycle: Cycle, top_row: int, final_row: int) -> str:
         return f"the {cycle.item.kind} is nominated to {final_name}"
     if columns.uids[top_row] in refused_uids:
         return f"{top_name} has recently refused this {cycle.item.kind} or a similar one"
-    for plugin in cycle.profile.reluctant:
+    for plugin in cycle.profile.last_resort_filters:
         last_resort_ranks = plugin.last_resort_ranks(cycle.item, cycle.view)
         if last_resort_ranks is not None and last_resort_ranks[top_row] > last_resort_ranks[final_row]:
-            return f"{top_name} {plugin.RELUCTANT_BECAUSE}"
+            return f"{top_name} {plugin.AVOIDED_BECAUSE}"
     # Scores are relative, so two rows can change places when a rule sets a third one aside.
     return f"{final_name} scores best once the avoided candidates are left out"
 
@@ -85,16 +85,16 @@ def _apply_steering(cycle: Cycle, best_row: int, feasible: Rows | None) -> int:
     return ranking(cycle, _feasible_rows(cycle, feasible)).best()
 
 
-def _least_reluctant_row(cycle: Cycle, best_row: int, feasible: Rows | None) -> int:
-    reluctances = []
-    for plugin in cycle.profile.reluctant:
+def _row_of_lowest_rank(cycle: Cycle, best_row: int, feasible: Rows | None) -> int:
+    ranks = []
+    for plugin in cycle.profile.last_resort_filters:
         last_resort_ranks = plugin.last_resort_ranks(cycle.item, cycle.view)
         if last_resort_ranks is not None:
-            reluctances.append(last_resort_ranks)
-    if not any(last_resort_ranks[best_row] for last_resort_ranks in reluctances):
+            ranks.append(last_resort_ranks)
+    if not any(last_resort_ranks[best_row] for last_resort_ranks in ranks):
         return best_row
     rows = _feasible_rows(cycle, feasible)
-    totals = np.sum(reluctances, axis=0)[rows]
+    totals = np.sum(ranks, axis=0)[rows]
     return ranking(cycle, rows[totals == totals.min()]).best()
 
 

@@ -1,17 +1,18 @@
-"""Steering, the steering form of a standing reservation: an item uses what a waiting gang wants only as a last resort.
+"""Steering: an item uses the capacity that a waiting gang wants only as a last resort.
 
 An autoscaler adds four Nodes for a gang, and they become ready one by one. Each is then the emptiest Node, so the
 scores would send the next small Pod there, and the gang would never start. Blocking that Pod is no answer: the
-autoscaler would see room for it, and add no Node. So the Pod goes elsewhere if it can.
+autoscaler would see free capacity for it, and add no Node. So the Pod goes elsewhere if it can.
 
 Steering rejects no candidate and changes no score. `state.wanted` says what it costs the waiting gangs if the item
-takes a row (candidate). The item leaves its top-scoring row for the cheapest feasible one on which no *wish* scores
-lower. Every score but those of load is a wish. So three replicas that a Service spreads still get three zones.
+takes a row (candidate). The item leaves its top-scoring row for the cheapest feasible one that meets its preferences as
+well. All scores but those of load count as preferences. So three replicas that a Service spreads still get three zones.
 
-An item that does not outrank the gang gives up more, or else every replica would take one of the gang's Nodes:
+An item whose priority is not above the gang's gives up more, or else every replica would take one of the gang's Nodes:
 
 - It must avoid the gang's new Nodes if it fits on a row without a cost, unless it avoids that row's taints.
-- On the gang's other Nodes, only *stated* wishes count. A *default* wish, such as that spreading, gives way.
+- On the gang's other Nodes, only the preferences that it states itself count. One that it gets by default, such as that
+  spreading, gives way.
 
 `find_new_rows` finds those new Nodes.
 """
@@ -47,7 +48,7 @@ def ranking(cycle: Cycle, rows: Rows) -> Ranked:
     steering = steering_of(cycle)
     if steering is None:
         return ranked
-    return replace(ranked, costs=steering.costs_with_wishes(rows, ranked.total))
+    return replace(ranked, costs=steering.costs_with_preferences(rows, ranked.total))
 
 
 def best_of_totals(cycle: Cycle, best: int, totals: Int64s) -> int:
@@ -113,18 +114,18 @@ class Steering:
         costs[rows] = limits.costs * is_in_the_way
         return costs
 
-    def has_wishes(self, row: int | None = None) -> bool:
-        """Whether a wish of the item tells its feasible rows apart, or may do so once other items are placed.
+    def has_preferences(self, row: int | None = None) -> bool:
+        """Whether a preference of the item tells its feasible rows apart, or may do so once other items are placed.
 
-        Only a wish counts that can keep the item on `row`, or by default on any wanted row.
+        Only a preference counts that can keep the item on `row`, or by default on any wanted row.
         """
         rows = np.flatnonzero(self._cycle.filter(ALL) == FEASIBLE)
-        wishes = self._score_wishes(rows) if len(rows) else {}
+        preferences = self._score_preferences(rows) if len(rows) else {}
         wanted_rows = self._wanted.rows if row is None else [row]
-        if wishes and self._overrides_defaults()[wanted_rows].all():
-            wishes = self._stated_among(wishes)
+        if preferences and self._overrides_defaults()[wanted_rows].all():
+            preferences = self._stated_among(preferences)
         fixed = {score.NAME for score in self._cycle.profile.incremental if score and score.FIXED}
-        return any(name not in fixed or np.ptp(scores) for name, scores in wishes.items())
+        return any(name not in fixed or np.ptp(scores) for name, scores in preferences.items())
 
     def must_avoid(self) -> NDArray[np.bool_]:
         """Return for each row whether it is a new Node of a gang that the item does not outrank."""
@@ -136,33 +137,34 @@ class Steering:
 
     def best_row(self, rows: Rows, totals: Int64s, *, capacity_only: bool) -> int:
         """Return the one of the feasible `rows` that the item goes to."""
-        return Ranked(rows, (), totals, self.costs_with_wishes(rows, totals, capacity_only=capacity_only)).best()
+        return Ranked(rows, (), totals, self.costs_with_preferences(rows, totals, capacity_only=capacity_only)).best()
 
-    def costs_with_wishes(self, rows: Rows, totals: Int64s, *, capacity_only: bool = False) -> Int64s:
-        """Return the costs of the feasible `rows`, raised so that no row wins against a wish of the item."""
+    def costs_with_preferences(self, rows: Rows, totals: Int64s, *, capacity_only: bool = False) -> Int64s:
+        """Return the costs of the feasible `rows`, raised so that no row wins against a preference of the item."""
         costs = self.costs(capacity_only=capacity_only)[rows]
         if not costs.any() or not costs[totals.argmax()]:
             return costs
-        wishes = self._score_wishes(rows)
+        preferences = self._score_preferences(rows)
 
         # A gang's new Nodes go last, as long as a free row has no worse taints than the top-scoring one.
         goes_last = self.must_avoid()[rows] & (costs > 0)
-        if _TAINT_SCORE in wishes:
-            goes_last |= wishes[_TAINT_SCORE] < wishes[_TAINT_SCORE][totals.argmax()]
+        if _TAINT_SCORE in preferences:
+            goes_last |= preferences[_TAINT_SCORE] < preferences[_TAINT_SCORE][totals.argmax()]
         if not costs[~goes_last].all():
             costs[goes_last] += _LAST
             totals = np.where(goes_last, _RULED_OUT, totals)
 
-        # Its other Nodes go last as far as the stated wishes allow. The default wishes then choose among the rest.
-        stated = self._stated_among(wishes)
-        if len(stated) < len(wishes):
+        # Its other Nodes go last as far as the stated preferences allow. The default preferences then choose among the
+        # rest.
+        stated = self._stated_among(preferences)
+        if len(stated) < len(preferences):
             counts = self._overrides_defaults()[rows] | (totals == _RULED_OUT)
             binding_costs = _raise_costs(costs * counts, totals, stated.values())
             goes_last = binding_costs > binding_costs.min()
             costs[goes_last] += _LAST
             totals = np.where(goes_last, _RULED_OUT, totals)
 
-        return _raise_costs(costs, totals, wishes.values())
+        return _raise_costs(costs, totals, preferences.values())
 
     def _overrides_defaults(self) -> NDArray[np.bool_]:
         """Return for each row whether a gang wants it that the item does not outrank."""
@@ -180,12 +182,14 @@ class Steering:
             overrides[[row_of_uid[uid] for uid in uids if uid in row_of_uid]] = True
         return overrides
 
-    def _stated_among(self, wishes: Mapping[str, Int64s]) -> dict[str, Int64s]:
+    def _stated_among(self, preferences: Mapping[str, Int64s]) -> dict[str, Int64s]:
         cycle = self._cycle
-        defaults = [name for name, score in cycle.profile.default_wishes.items() if score.is_default_for(cycle.item)]
-        return {name: scores for name, scores in wishes.items() if name not in defaults}
+        defaults = [
+            name for name, score in cycle.profile.default_preferences.items() if score.is_default_for(cycle.item)
+        ]
+        return {name: scores for name, scores in preferences.items() if name not in defaults}
 
-    def _score_wishes(self, rows: Rows) -> dict[str, Int64s]:
+    def _score_preferences(self, rows: Rows) -> dict[str, Int64s]:
         return {
             score.NAME: self._cycle.scores_of(score, prepared, rows)
             for score, _weight, prepared in self._cycle.cycle_state.scores
@@ -235,10 +239,10 @@ class Steering:
         return f"{recipient} waits for this capacity"
 
 
-def _raise_costs(costs: Int64s, totals: Int64s, wishes: Iterable[Int64s]) -> Int64s:
-    """Make no row cheaper than the top-scoring one if it meets a wish less. At the same cost, the top score wins."""
+def _raise_costs(costs: Int64s, totals: Int64s, preferences: Iterable[Int64s]) -> Int64s:
+    """Make no row cheaper than the top-scoring one if it meets a preference less. In a tie, the top score wins."""
     favourite = totals.argmax()
-    for scores in wishes:
+    for scores in preferences:
         np.maximum(costs, costs[favourite], out=costs, where=scores < scores[favourite])
     return costs
 

@@ -61,7 +61,7 @@ class _RejectionHints:
 
     def find(self) -> list[str]:
         """Return hints for the candidates that are easiest to open to the item."""
-        verdicts = self._cycle.verdicts()
+        verdicts = self._cycle.local_codes()
         rejection_counts = np.count_nonzero(verdicts, axis=0)
         if not rejection_counts.all():
             return []  # a rehearsal leaves some Pods Pending although they fit, such as the members of a gang

@@ -190,7 +190,7 @@ class PlacementContext:
         row = cycle.view.columns.row_of_uid.get(member.candidate)
         if steering is None or row is None:
             return None
-        if of_domain and not steering.must_avoid()[row] and steering.has_wishes(row):
+        if of_domain and not steering.must_avoid()[row] and steering.has_preferences(row):
             return 0
         return steering.costs().item(row)
 

@@ -54,7 +54,7 @@ class Load(Mutable):
     def add(self, context: PlacementContext, item: Item, times: int = 1) -> None:
         """Add the resource usage of `times` members like `item`."""
         self.member_by_pool.setdefault(item.pool, item)
-        for share in context.kinds.of(item).eligibility.shares(item):  # the item's usage of each scored resource
+        for share in context.kinds.of(item).eligibility.domain_usages(item):  # the item's usage of each scored resource
             resource = _ScoredResource(item.pool, share.resource, share.use)
             self.amounts[resource] = self.amounts.get(resource, 0) + share.amount * times
 
@@ -177,7 +177,7 @@ async def rank_regions(
 
 
 def _resources_used_by(context: PlacementContext, item: Item) -> Hashable:
-    shares = context.kinds.of(item).eligibility.shares(item)
+    shares = context.kinds.of(item).eligibility.domain_usages(item)
     return item.pool, tuple(share.resource for share in shares)
 
 

@@ -67,13 +67,13 @@ class SortKeys:
         """`predictable_plugins` names the plugins that have said that members do not change their scores."""
         self._cycle = cycle
         self._steering = steering
-        self._has_wishes = steering is not None and steering.has_wishes()
+        self._has_preferences = steering is not None and steering.has_preferences()
         self._predictable_plugins = predictable_plugins
 
     @cached_property
     def are_available(self) -> bool:
         """Whether the rows can be ordered by keys that each depend on one row alone."""
-        if self._has_wishes:
+        if self._has_preferences:
             return False  # the cost of a row then depends on the top-scoring row
         argmax_alone = self._cycle.cycle_state.argmax_alone
         if argmax_alone is None:

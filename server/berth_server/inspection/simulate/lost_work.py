@@ -32,7 +32,7 @@ class LostWork:
             if candidate is None:
                 continue
             simulation = self._kinds[candidate.pool.kind].simulation
-            for casualty in list(simulation.casualties(candidate, self._items_on(uid), self._fork.related.values())):
+            for casualty in list(simulation.drain_losses(candidate, self._items_on(uid), self._fork.related.values())):
                 self._add(casualty, candidate)
 
     def _items_on(self, candidate_uid: str) -> Iterator[Item]:

@@ -152,7 +152,7 @@ class PodEligibility(KindEligibility):
         return not (needs.affinities.required or needs.spreads)
 
     @override
-    def shares(self, item: Item) -> Sequence[DomainUsage]:
+    def domain_usages(self, item: Item) -> Sequence[DomainUsage]:
         """Return the Pod's cpu and memory as NodeResourcesFit scores them, with defaults for missing requests."""
         millicores, memory_bytes = needs_of(item).asked.assumed
         # ASSUMED_CPU and ASSUMED_MEMORY name the tallies in which a Node sums these amounts for its Pods.

@@ -159,13 +159,13 @@ async def blocking_refusals(reader: Reader, tree: Tree, profile: str, pause: Pau
 
 def find_refusal(reader: Reader, item: Item, profile: str) -> PreFilterRejection | None:
     """Return why a filter refuses the item whatever the Node is, or None if no filter does."""
-    filters = reader.profile_of(item, profile).refusing
+    filters = reader.profile_of(item, profile).pre_filter_checks
     if not filters:
         return None
     view = reader.state.view(item)
     for name, plugin in filters.items():
         try:
-            refusal: PreFilterRejection | None = guarded(name, plugin.refusal, item, view)
+            refusal: PreFilterRejection | None = guarded(name, plugin.pre_filter_rejection, item, view)
         except PluginError:
             return None  # an evaluation that reaches this member reports the plugin's failure
         if refusal:

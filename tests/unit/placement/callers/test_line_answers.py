@@ -99,7 +99,7 @@ async def test_what_was_reserved_just_as_the_call_ended_is_released(is_labelled,
     h = await started(mine, pod_json("running", cpu="2", on="n1", priority=10))
     call = await waiting(h)
     waiter = h.service.reader.waiters.with_open_call["ns/mine"]
-    wake = waiter.news.set
+    wake = waiter.changed.set
 
     def end_once_reserved():
         if waiter.reserved and end == "cancelled":
@@ -108,7 +108,7 @@ async def test_what_was_reserved_just_as_the_call_ended_is_released(is_labelled,
             waiter.error = PlacementError(Reason.TOO_MANY_HELD, "too many.")
         wake()
 
-    waiter.news.set = end_once_reserved
+    waiter.changed.set = end_once_reserved
     await h.delete("Pod", "running")
     await h.run_for(3)
     [result] = await asyncio.gather(call, return_exceptions=True)

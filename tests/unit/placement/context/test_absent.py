@@ -170,7 +170,7 @@ async def test_a_pod_is_woken_when_the_neighbour_that_blocked_it_goes():
 
 async def test_a_new_leader_does_not_wait_for_an_api_that_has_gone():
     harness = await Harness(run("a")).start()
-    waiting = asyncio.create_task(harness.service.ingest.catch_up("Run", 10**6, patience=1.0))
+    waiting = asyncio.create_task(harness.service.ingest.catch_up("Run", 10**6, wait_limit=1.0))
     await harness.rest()
     assert not waiting.done()
     make_absent(harness, "Run", Absence.NOT_SERVED)

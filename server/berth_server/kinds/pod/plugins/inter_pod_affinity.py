@@ -145,7 +145,7 @@ class InterPodAffinity(KubeSchedulerMessages, CountsExclusions, PredictsCopies, 
             return self.class_key(item)
         return None
 
-    def traits(self, members: Sequence[Item], view: View) -> Sequence[Hashable]:
+    def member_keys(self, members: Sequence[Item], view: View) -> Sequence[Hashable]:
         """Return the terms that select each member: of placed Pods, of kept places and of other members."""
         waiting = (*members, *(recipient for _row, recipient in view.kept_places))
         specs = {id(item.spec): needs_of(item) for item in waiting if item.effects}

@@ -116,7 +116,7 @@ class NodeAffinity(KubeSchedulerMessages, Configurable, LabelFilter, Incremental
             codes[~any_term(view, self._added_required)] = _ADDED_AFFINITY
         return codes
 
-    def refusal(self, item: Item, view: View) -> PreFilterRejection | None:
+    def pre_filter_rejection(self, item: Item, view: View) -> PreFilterRejection | None:
         """Refuse a Pod that is tied by name to Nodes which do not exist. Implements `PreFilterCheck`.
 
         Any other selector may match a Node of a group that an autoscaler has scaled to zero.

@@ -165,7 +165,7 @@ class NodeVolumes(KubeSchedulerMessages, Configurable, WarmsUp, FilterPlugin):
     def _is_enabled(self, reason: str) -> bool:
         return _CHECK_OF[reason] not in self.disabled_checks
 
-    def refusal(self, item: Item, view: View) -> PreFilterRejection | None:
+    def pre_filter_rejection(self, item: Item, view: View) -> PreFilterRejection | None:
         """Return why no Node could mount one of the Pod's claims. Implements `PreFilterCheck`."""
         if not needs_of(item).claims:
             return None

@@ -58,7 +58,7 @@ class ExistingRunAntiAffinity(SignPlugin):
         """Return the labels if another Run's anti-affinity selects them, else None."""
         return None if self.prepare(item, view) is None else self.class_key(item)
 
-    def traits(self, members: Sequence[Item], view: View) -> Sequence[Hashable]:
+    def member_keys(self, members: Sequence[Item], view: View) -> Sequence[Hashable]:
         """Return the rows from which each member is kept away, and the members' terms that select the member."""
         repelling = [item for item in members if item.effects]
         selectors = {selector for item in repelling for selector in parsed(item).required_anti}
