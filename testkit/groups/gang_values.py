@@ -6,7 +6,7 @@ Times are seconds after the start of a story. An owner is `Kind/name`, or `Deplo
 from dataclasses import replace
 from typing import Any
 
-from berth_server.groups.model.gang_run import Membership
+from berth_server.groups.model.gang_execution import Membership
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.clock import SECOND
 from berth_server.objects.declarations import Declaration

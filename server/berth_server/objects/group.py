@@ -1,7 +1,7 @@
 """The model of a PodGroup or CompositePodGroup, independent of the API version that it was read in.
 
 A *derived* group is no object of the Workload API. Berth builds it from the labels and annotations of Pods, or from
-another project's PodGroup. Each such group stands for one gang run (see `groups.model`).
+another project's PodGroup. Each such group stands for one gang execution (see `groups.model`).
 """
 
 from dataclasses import field
@@ -75,14 +75,14 @@ class Group:
     """Empty for the Workload API. For a derived group: Berth's gang label, or the API group of the other project."""
     refusal: str = ""
     """Why Berth cannot honour what the members of a derived group declare, with the fix. Empty if it can."""
-    past_runs: frozenset[str] = frozenset()
-    """The controllers, such as `Job/train-1`, of the other runs under a derived group's name.
+    past_executions: frozenset[str] = frozenset()
+    """The controllers, such as `Job/train-1`, of the other executions under a derived group's name.
 
-    Their Pods do not count for this run. The field is set only for a group that is built from a request's manifests,
-    and in older dumps.
+    Their Pods do not count for this execution. The field is set only for a group that is built from a request's
+    manifests, and in older dumps.
     """
     jobs: frozenset[str] = frozenset()
-    """For a derived group: the names of the Jobs in its run."""
+    """For a derived group: the names of the Jobs in its execution."""
     tasks: tuple[tuple[str, int], ...] = ()
     """(task, count) pairs: how many members of each role must be among the minimum. Volcano's minTaskMember."""
     hint: str = ""

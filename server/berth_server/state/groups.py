@@ -94,7 +94,7 @@ class Groups:
         """Return the UIDs of a PodGroup's members without copying. The set is valid until the next await."""
         if group.kind != POD_GROUP:
             return frozenset()
-        # Use the current name, because the group of a gang run may have been renamed since the caller got it.
+        # Use the current name, because the group of a gang execution may have been renamed since the caller got it.
         current_version = self._by_uid.get(group.uid, group)
         return self.naming(group.namespace, current_version.name)
 

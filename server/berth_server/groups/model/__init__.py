@@ -14,17 +14,18 @@ From the objects to an evaluation:
 
 One gang name can be used many times, as by each Job of a CronJob. These files say which Pods must start together:
 
-- `runs`: divides the workloads under one name into gang runs. A gang run is not a Run of kruntimes.
-- `gang_run`: the records of a member and of a run.
-- `waves`: the members of each gang run that must start at once, and how much finished work counts for the minimum.
+- `executions`: divides the workloads under one name into gang executions. A gang execution is not a Run of kruntimes.
+- `gang_execution`: the records of a member and of an execution.
+- `waves`: the members of each gang execution that must start at once, and how much finished work counts for the
+  minimum.
 - `succeeded`: remembers succeeded members after their deletion.
 - `forgone`: counts the members that nobody will create, as after a scale-down.
-- `leftovers`: finds the members that an earlier gang run has left behind.
-- `draft_run`: like `declared`, for manifests that have not been applied yet.
+- `leftovers`: finds the members that an earlier gang execution has left behind.
+- `draft_execution`: like `declared`, for manifests that have not been applied yet.
 
-A *run* is a set of controllers whose Pods must start together, such as a launcher Job and its workers' Job. A *start*
-is one execution of a workload, such as one Job of a CronJob, or a JobSet with all its Jobs. A run's *founder* is its
-first start. A *part* is one start, described as if it were a run by itself. A *live* member has not ended and is not
-being deleted. A member is *forgone* if nobody will create it, as after a scale-down. A gang's *source* says how its
-Pods declare it: with Berth's label, or with the PodGroup of a certain project.
+An execution is a set of controllers whose Pods must start together, such as a launcher Job and its workers' Job. A
+*start* is one execution of a workload, such as one Job of a CronJob, or a JobSet with all its Jobs. An execution's
+*founder* is its first start. A *part* is one start, described as if it were an execution by itself. A *live* member has
+not ended and is not being deleted. A member is *forgone* if nobody will create it, as after a scale-down. A gang's
+*source* says how its Pods declare it: with Berth's label, or with the PodGroup of a certain project.
 """

@@ -7,8 +7,9 @@ the root, and `assemble` returns one of three results for it:
 - `IncompleteTree`, for example if only 3 of 4 Pods exist. The tree waits.
 - `ReadyTree`, which `groups.algorithm` can evaluate.
 
-Several gang runs, such as two Jobs of a CronJob, can overlap in one PodGroup. A tree is built for one run at a time.
-The `Roster` has the members, sorted by their state, and gives that run's *wave*: the members that must start together.
+Several gang executions, such as two Jobs of a CronJob, can overlap in one PodGroup. A tree is built for one execution
+at a time. The `Roster` has the members, sorted by their state, and gives that execution's *wave*: the members that must
+start together.
 
 Every traversal has a depth limit, so a cycle of parents cannot cause an endless loop.
 
@@ -72,11 +73,11 @@ class ReadyTree(Frozen):
     objects: Mapping[str, Group]
     """The tree's groups, by UID."""
     aside: tuple[Item, ...]
-    """The unfinished members that are left out of `tree`, such as terminating ones and those of other runs."""
-    runs: Sequence[Sequence[str]] = ()
-    """If runs overlap in a PodGroup: the UIDs of each run's pending members, in the order in which the runs are tried.
+    """The unfinished members that are left out of `tree`, such as terminating ones and those of other executions."""
+    executions: Sequence[Sequence[str]] = ()
+    """If executions overlap in a PodGroup: the UIDs of the pending members of each, in the order of trying.
 
-    `tree` has the members of only one of these runs.
+    `tree` has the members of only one of these.
     """
 
 
@@ -109,7 +110,8 @@ def assemble(
     """Build the tree below `root` from the current state, in one step.
 
     `takes_part` checks that an unscheduled member can be placed now, and `is_gated` checks for scheduling gates. If
-    runs overlap, the tree is built for the run of the member with the UID `member`, or else for the run tried first.
+    executions overlap, the tree is built for the execution of the member with the UID `member`, or else for the
+    execution tried first.
     """
     roster = Roster(state, takes_part=takes_part, is_gated=is_gated, member=member)
     roster.add(members_below(state, root))
@@ -126,9 +128,9 @@ def assemble_from(state: ClusterState, root: Group, roster: "Roster") -> ReadyTr
         return incomplete
 
     objects = {group.uid: group for group in groups_below(state, root)}
-    tree, pending_of_other_runs = _build_subtree(state, root, roster)
-    aside = tuple(sorted([*roster.aside, *pending_of_other_runs], key=attrgetter("uid")))
-    return ReadyTree(tree, objects, aside, roster.pending_of_overlapping_runs())
+    tree, pending_of_other_executions = _build_subtree(state, root, roster)
+    aside = tuple(sorted([*roster.aside, *pending_of_other_executions], key=attrgetter("uid")))
+    return ReadyTree(tree, objects, aside, roster.pending_of_overlapping_executions())
 
 
 def _check_enough_members(state: ClusterState, root: Group, roster: "Roster") -> IncompleteTree | None:
@@ -145,29 +147,29 @@ def _check_enough_members(state: ClusterState, root: Group, roster: "Roster") ->
 
 
 def _build_subtree(state: ClusterState, group: Group, roster: "Roster") -> tuple[Tree, list[Item]]:
-    """Return the subtree of a group, and the pending members that it leaves out because they belong to other runs."""
+    """Return the subtree of a group, and the pending members that it leaves out as those of other executions."""
     if group.kind == POD_GROUP:
         return _build_leaf(state, group, roster)
     children = []
-    pending_of_other_runs = []
+    pending_of_other_executions = []
     for child in state.groups.children(group):
         subtree, left_out = _build_subtree(state, child, roster)
         children.append(subtree)
-        pending_of_other_runs += left_out
-    return Composite(group.name, group.minimum, tuple(children), group.key, group.uid), pending_of_other_runs
+        pending_of_other_executions += left_out
+    return Composite(group.name, group.minimum, tuple(children), group.key, group.uid), pending_of_other_executions
 
 
 def _build_leaf(state: ClusterState, group: Group, roster: "Roster") -> tuple[Leaf, list[Item]]:
-    """Return the leaf for one run of a PodGroup, and the pending members of its other runs."""
+    """Return the leaf for one execution of a PodGroup, and the pending members of its other executions."""
     members = roster.groups[group.name]
     wave = roster.wave(group)
-    uids_of_run = {item.uid for item in wave.live}
-    pending = [item for item in members.pending if item.uid in uids_of_run]
-    pending_of_other_runs = [item for item in members.pending if item.uid not in uids_of_run]
+    uids_of_execution = {item.uid for item in wave.live}
+    pending = [item for item in members.pending if item.uid in uids_of_execution]
+    pending_of_other_executions = [item for item in members.pending if item.uid not in uids_of_execution]
 
     _sort_by_priority_and_age(pending)
-    has_other_runs = len(uids_of_run) < len(members.live)
-    required = _select_required_members(state, group, wave, pending, has_other_runs=has_other_runs)
+    has_other_executions = len(uids_of_execution) < len(members.live)
+    required = _select_required_members(state, group, wave, pending, has_other_executions=has_other_executions)
     if required:
         pending.sort(key=lambda item: item.uid not in required)  # the required members go first
 
@@ -186,7 +188,7 @@ def _build_leaf(state: ClusterState, group: Group, roster: "Roster") -> tuple[Le
         succeeded=succeeded,
         required=required,
     )
-    return leaf, pending_of_other_runs
+    return leaf, pending_of_other_executions
 
 
 def _sort_by_priority_and_age(members: list[Item]) -> None:
@@ -198,20 +200,20 @@ def _sort_by_priority_and_age(members: list[Item]) -> None:
 
 
 def _select_required_members(
-    state: ClusterState, group: Group, wave: Wave, pending: list[Item], *, has_other_runs: bool
+    state: ClusterState, group: Group, wave: Wave, pending: list[Item], *, has_other_executions: bool
 ) -> frozenset[str]:
     """Return the UIDs of the pending members that must be among the placed ones.
 
     The members of a task or a Job come from one template, so it does not matter which are required, and the first ones
     are taken.
     """
-    if not group.tasks and not has_other_runs:
+    if not group.tasks and not has_other_executions:
         return frozenset()
     scheduled = [item for item in wave.live if seat_of(state, item) is not None]
     required = _required_by_tasks(group, scheduled, pending)
-    if has_other_runs:
-        # The placed members of other runs are among the leaf's seats, because they fix the domain. But they must not
-        # make up the minimum of this run, so require enough of its own members.
+    if has_other_executions:
+        # The placed members of other executions are among the leaf's seats, because they fix the domain. But they must
+        # not make up the minimum of this execution, so require enough of its own members.
         optional = [item.uid for item in pending if item.uid not in required]
         still_lacking = max(group.minimum - wave.forgone - len(scheduled) - len(required), 0)
         required.update(optional[:still_lacking])
@@ -255,7 +257,7 @@ class _Members(Mutable):
     """The members that count as scheduled or may be placed, now or after a delay."""
     ended: list[Item] = msgspec.field(default_factory=list)
     waves: list[Wave] = msgspec.field(default_factory=list)
-    """For each run, the members that must start together. `Roster.waves` fills this in on first use."""
+    """For each execution, the members that must start together. `Roster.waves` fills this in on first use."""
 
 
 class Roster:
@@ -269,8 +271,8 @@ class Roster:
     def __init__(self, state: ClusterState, *, takes_part: Predicate, is_gated: Predicate, member: str = "") -> None:
         """`takes_part` checks that an unscheduled member can be placed now. `is_gated` checks for scheduling gates.
 
-        `member` is the UID of a member. If runs overlap, the tree is built for the run of that member, or else for the
-        run that is tried first.
+        `member` is the UID of a member. If executions overlap, the tree is built for the execution of that member, or
+        else for the execution that is tried first.
         """
         self._state = state
         self._member_uid = member
@@ -308,32 +310,32 @@ class Roster:
                 self.aside.append(item)
 
     def waves(self, leaf: Group) -> list[Wave]:
-        """Return the wave of each run in a PodGroup, in the order of trying. Call this after the last `add`."""
+        """Return the wave of each execution in a PodGroup, in the order of trying. Call this after the last `add`."""
         members = self.groups[leaf.name]
         if not members.waves:
             members.waves = waves_of(self._state, leaf, members.live, members.ended)
         return members.waves
 
     def wave(self, leaf: Group) -> Wave:
-        """Return the wave of the run for which the tree is built. Call this after the last `add`."""
+        """Return the wave of the execution for which the tree is built. Call this after the last `add`."""
         first_wave, *later_waves = self.waves(leaf)
         for wave in later_waves:
             if any(item.uid == self._member_uid for item in wave.live):
                 return wave
         return first_wave
 
-    def pending_of_overlapping_runs(self) -> list[list[str]]:
-        """Return the UIDs of each run's pending members, for the PodGroups in which runs overlap."""
-        runs = []
+    def pending_of_overlapping_executions(self) -> list[list[str]]:
+        """Return the UIDs of each execution's pending members, for the PodGroups in which several overlap."""
+        executions = []
         for members in self.groups.values():
             if len(members.waves) <= 1:
                 continue
             pending_uids = {item.uid for item in members.pending}
             for wave in members.waves:
-                pending_of_run = [item.uid for item in wave.live if item.uid in pending_uids]
-                if pending_of_run:
-                    runs.append(pending_of_run)
-        return runs
+                pending_of_execution = [item.uid for item in wave.live if item.uid in pending_uids]
+                if pending_of_execution:
+                    executions.append(pending_of_execution)
+        return executions
 
 
 class Count(Protocol):
@@ -345,7 +347,7 @@ class Count(Protocol):
 
     @property
     def forgone(self) -> int:
-        """The number of members that nobody will create, and that a run that has started does without."""
+        """The number of members that nobody will create, and that an execution that has started does without."""
 
 
 class UpperBound(NamedTuple):

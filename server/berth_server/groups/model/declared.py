@@ -1,4 +1,4 @@
-"""Builds the Group for one run of a *declared* gang: a gang that does not use the Workload API. Pure.
+"""Builds the Group for one execution of a *declared* gang: a gang that does not use the Workload API. Pure.
 
 Pods declare such a gang with Berth's label and annotations, or by naming a PodGroup of another project (Volcano or
 coscheduling). For example, four Pods with the same label and `min-count: "4"` become a Group with the minimum 4,
@@ -9,9 +9,9 @@ If Berth cannot honour them, the Group gets a *refusal*: a message that names th
 placed in parts. The refusal is dropped if no member waits, or if all waiting members accept to be placed without their
 gang. That consent does not count while a PodGroup or a Job that the members name may still come.
 
-A *run* is a set of controllers whose Pods must start together, such as one Job of a CronJob. It is no Run of kruntimes.
-The gang's *source* is the way in which it is declared. With no object to copy them from, the Group's UID and name are
-derived here too.
+An execution is a set of controllers whose Pods must start together, such as one Job of a CronJob. It is no Run of
+kruntimes. The gang's *source* is the way in which it is declared. With no object to copy them from, the Group's UID and
+name are derived here too.
 """
 
 import uuid
@@ -23,7 +23,7 @@ from typing import Final
 
 from berth.manifests.gangs import DISRUPTION_MODE, LABEL, MIN_COUNT, TOPOLOGY_KEY
 from berth_server.groups.model.foreign_groups import RelatedObjects, is_listing_failing, pod_group_settings, sources_of
-from berth_server.groups.model.gang_run import GangRun, Membership
+from berth_server.groups.model.gang_execution import GangExecution, Membership
 from berth_server.objects.declarations import Declaration
 from berth_server.objects.gang_owners import JOB, WorkloadStart
 from berth_server.objects.group import POD_GROUP, Group
@@ -37,14 +37,18 @@ JOB_NOT_SEEN: Final = f"{MIN_COUNT} is all, but Berth has not seen the Job of it
 
 
 def declared_group(
-    related: RelatedObjects, namespace: str, name: str, run: GangRun, from_manifest: Declaration | None = None
+    related: RelatedObjects,
+    namespace: str,
+    name: str,
+    execution: GangExecution,
+    from_manifest: Declaration | None = None,
 ) -> Group:
-    """Return the Group, named `name`, that the members of a run declare.
+    """Return the Group, named `name`, that the members of an execution declare.
 
-    Only the latest run's group has the gang's own name, so the PodGroup is looked up by the name that the members use.
-    `from_manifest` is another project's PodGroup that has not been applied. It replaces the stored PodGroup.
+    Only the latest execution's group has the gang's own name, so the PodGroup is looked up by the name that the members
+    use. `from_manifest` is another project's PodGroup that has not been applied. It replaces the stored PodGroup.
     """
-    members = with_current_templates(related, namespace, _deciding_members(run))
+    members = with_current_templates(related, namespace, _deciding_members(execution))
     sources = _sources_or_default(members, from_manifest)
     source = sources[0]  # if there are several, the group gets a refusal
     gang = members[0].declaration.name if members else name
@@ -54,7 +58,7 @@ def declared_group(
         pod_group = pod_group_settings(related, source, namespace, gang)
 
     annotated = newest_settings(members)
-    whole_jobs = resolve_min_count_all(related, run, members)
+    whole_jobs = resolve_min_count_all(related, execution, members)
     minimum = max(pod_group.minimum, annotated.minimum, whole_jobs.minimum)  # 0 if nothing states a minimum
 
     is_pod_group_awaited = _is_pod_group_awaited(related, pod_group, from_manifest, source)
@@ -80,16 +84,16 @@ def declared_group(
         arrival=pod_group.arrival or _first_arrival(members),
         source=source,
         refusal=refusal,
-        jobs=_job_names(run),
+        jobs=_job_names(execution),
         tasks=_minimums_of_tasks(pod_group, members),
-        hint=_why_members_may_never_come(run, members, source, minimum),
+        hint=_why_members_may_never_come(execution, members, source, minimum),
     )
 
 
-def _deciding_members(run: GangRun) -> list[Membership]:
+def _deciding_members(execution: GangExecution) -> list[Membership]:
     """Return the members whose settings count. Ended members describe an earlier wave, unless no others are left."""
-    live = [member for member in run.members if member.is_live]
-    return live or run.members
+    live = [member for member in execution.members if member.is_live]
+    return live or execution.members
 
 
 def _sources_or_default(members: Collection[Membership], from_manifest: Declaration | None) -> list[str]:
@@ -138,8 +142,8 @@ def _first_arrival(members: Collection[Membership]) -> int:
     return min((member.arrival for member in members), default=0)
 
 
-def _job_names(run: GangRun) -> frozenset[str]:
-    return frozenset(job.owner.title.removeprefix(f"{JOB}/") for job in run.jobs)
+def _job_names(execution: GangExecution) -> frozenset[str]:
+    return frozenset(job.owner.title.removeprefix(f"{JOB}/") for job in execution.jobs)
 
 
 def _minimums_of_tasks(pod_group: Declaration, members: Collection[Membership]) -> tuple[tuple[str, int], ...]:
@@ -156,22 +160,26 @@ def _minimums_of_tasks(pod_group: Declaration, members: Collection[Membership]) 
     return ()
 
 
-def _why_members_may_never_come(run: GangRun, members: Collection[Membership], source: str, minimum: int) -> str:
-    """Return why the run may never get its missing members, with the fix. Return "" if no reason is known."""
+def _why_members_may_never_come(
+    execution: GangExecution, members: Collection[Membership], source: str, minimum: int
+) -> str:
+    """Return why the execution may never get its missing members, with the fix. Return "" if no reason is known."""
     hints = {member.declaration.hint for member in members}
     every_member_has_hint = bool(hints) and all(hints)
     if every_member_has_hint:
         return min(hints)  # any will do, but the choice must be stable
 
-    if run.copy_of:  # the run's workload repeats an earlier one, as a second RayCluster does
+    if execution.copy_of:  # the execution's workload repeats an earlier one, as a second RayCluster does
         field = field_of_minimum(source, minimum, annotated=newest_settings(members).minimum, is_custom=True)
-        cause = f"{run.starts[0].workload} looks like a copy of {run.copy_of}, so it needs a minimum of its own"
+        cause = (
+            f"{execution.starts[0].workload} looks like a copy of {execution.copy_of}, so it needs a minimum of its own"
+        )
         return f"{cause}: if it has all its Pods, lower {field} to their number"
 
-    is_single_job = len(run.jobs) == len(run.starts) == 1
-    # A run is presumed whole if further Jobs may still come, as those of a JobSet do.
-    if is_single_job and not run.is_presumed_whole and run.size < minimum:
-        job = run.jobs[0]
+    is_single_job = len(execution.jobs) == len(execution.starts) == 1
+    # An execution is presumed whole if further Jobs may still come, as those of a JobSet do.
+    if is_single_job and not execution.is_presumed_whole and execution.size < minimum:
+        job = execution.jobs[0]
         return f"{job.owner.title} runs only {job.size} at once: lower the minimum, unless another workload is to join"
     return ""
 
@@ -253,7 +261,9 @@ def newest_settings(members: Collection[Membership]) -> Declaration:
     return Declaration(**settings)
 
 
-def resolve_min_count_all(related: RelatedObjects, run: GangRun, members: Collection[Membership]) -> Declaration:
+def resolve_min_count_all(
+    related: RelatedObjects, execution: GangExecution, members: Collection[Membership]
+) -> Declaration:
     """Resolve `min-count: all`, which asks for all Pods of a Job.
 
     The result has the sum of the sizes of these Jobs as its `minimum`, or a `refusal` if a size is unknown.
@@ -262,7 +272,7 @@ def resolve_min_count_all(related: RelatedObjects, run: GangRun, members: Collec
     if not all(owner.is_job for owner in owners):
         return Declaration(refusal=f"{MIN_COUNT} can be all only for the Pods of a Job: give a number")
 
-    size_by_job = {job.owner.title: max(job.size, 1) for job in run.jobs}
+    size_by_job = {job.owner.title: max(job.size, 1) for job in execution.jobs}
     if all(owner.title in size_by_job for owner in owners):
         return Declaration(minimum=sum(size_by_job[owner.title] for owner in owners))
     cannot_list_jobs = (BasePod.kind, FORBIDDEN, "", JOB) in related
@@ -293,37 +303,37 @@ def refusal_of_members(members: Collection[Membership], sources: list[str]) -> s
     return ""
 
 
-RUN_INFIX: Final = "-run-"
-"""Separates the gang's name from an ID in the name of an earlier run, as in `train-run-1a2b3c4d`."""
+EXECUTION_INFIX: Final = "-run-"
+"""Separates the gang's name from an ID in the name of an earlier execution, as in `train-run-1a2b3c4d`."""
 
 
 @lru_cache(maxsize=4096)
 def uid_of(namespace: str, name: str) -> str:
-    """Derive a UID from a group's name. It stands for whichever run has that name now.
+    """Derive a UID from a group's name. It stands for whichever execution has that name now.
 
     A declared gang has no PodGroup to take a UID from. Callers may have this UID from an earlier release of Berth.
     """
     return str(uuid.uuid5(uuid.NAMESPACE_URL, f"{LABEL}/{namespace}/{name}"))
 
 
-def run_uid(namespace: str, gang: str, founder: WorkloadStart) -> str:
-    """Return the UID of a run's group. `founder` is the run's first workload, which identifies the run.
+def execution_uid(namespace: str, gang: str, founder: WorkloadStart) -> str:
+    """Return the UID of an execution's group. `founder` is its first workload, which identifies it.
 
-    The UID stays the same when the gang's name passes to the next run.
+    The UID stays the same when the gang's name passes to the next execution.
     """
     if not founder.workload:
         return uid_of(namespace, gang)  # Pods without a controller have only the name
     return uid_of(namespace, "/".join((gang, *founder)))
 
 
-def earlier_run_name(gang: str, founder: WorkloadStart) -> str:
-    """Return the name for the group of a run that is not the latest. The latest run has the gang's own name.
+def earlier_execution_name(gang: str, founder: WorkloadStart) -> str:
+    """Return the name for the group of an execution that is not the latest. The latest has the gang's own name.
 
-    Each run of the gang, such as each Job of a CronJob, is a group of its own. The latest run has the gang's name, such
-    as `train`, and an earlier run has a name like `train-run-1a2b3c4d`.
+    Each execution of the gang, such as each Job of a CronJob, is a group of its own. The latest execution has the
+    gang's name, such as `train`, and an earlier execution has a name like `train-run-1a2b3c4d`.
     """
-    run_id = uid_of(founder.workload, founder.token)[:8]
-    return f"{gang[:240]}{RUN_INFIX}{run_id}"  # at most 253 characters, the limit of an object's name
+    execution_id = uid_of(founder.workload, founder.token)[:8]
+    return f"{gang[:240]}{EXECUTION_INFIX}{execution_id}"  # at most 253 characters, the limit of an object's name
 
 
 def membership_of(item: Item | None) -> Membership | None:

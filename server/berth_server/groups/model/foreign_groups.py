@@ -7,7 +7,7 @@ cannot list a resource, the related objects have a marker for it: FORBIDDEN, or 
 from collections.abc import Collection, Mapping
 
 from berth.manifests.gangs import LABEL
-from berth_server.groups.model.gang_run import Membership
+from berth_server.groups.model.gang_execution import Membership
 from berth_server.objects.declarations import USE_THE_LABEL, Declaration
 from berth_server.objects.foreign_podgroups import FOREIGN_GROUPS
 from berth_server.objects.related import FORBIDDEN, NOT_SERVED, Related, RelatedKey

@@ -1,8 +1,8 @@
 """Counts the forgone members of a gang: the part of its minimum that nobody will create. Pure.
 
-A gang run that has started must not wait for these. For example, a RayCluster with `min-count: "4"` is scaled down to a
-head and one worker, and then loses its head. The new head is the second of two Pods, and there will be no third. The
-worker shows that the run had started, so two members are forgone, and the head needs a minimum of two.
+A gang execution that has started must not wait for these. For example, a RayCluster with `min-count: "4"` is scaled
+down to a head and one worker, and then loses its head. The new head is the second of two Pods, and there will be no
+third. The worker shows that the execution had started, so two members are forgone, and the head needs a minimum of two.
 
 How many Pods Berth expects depends on their controller:
 
@@ -39,9 +39,9 @@ def has_non_job_controller(item: Item) -> bool:
 def count_forgone(
     state: ClusterState, group: Group, jobs: Sequence[JobProgress], live: Sequence[Item], ended: Sequence[Item]
 ) -> int:
-    """Return how many members of a run's minimum will not come. That is 0 unless the run has started.
+    """Return how many members of an execution's minimum will not come. That is 0 unless the execution has started.
 
-    `jobs`, `live` and `ended` are the Jobs and the members of that run.
+    `jobs`, `live` and `ended` are the Jobs and the members of that execution.
     """
     if len(live) >= group.minimum:
         return 0
@@ -73,7 +73,7 @@ def _of_same_workloads(ended: Sequence[Item], waiting: Sequence[Item]) -> list[I
 
 
 def _proves_start(group: Group, members: Iterable[Item], waiting: Sequence[Item]) -> bool:
-    """Return True if one of `members` proves that the run has started: it was placed as a part of the whole minimum."""
+    """Return True if one of `members` was placed as a part of the whole minimum, which proves a start."""
     controllers_of_waiting = {item.owner_uid for item in waiting}
     workloads_of_waiting = {_top_owner(item) for item in waiting}
     for member in members:

@@ -104,12 +104,12 @@ def _count_succeeded(wave: Wave, assigned: int) -> int:
 
 
 def next_wave(state: ClusterState, group: Group) -> Wave:
-    """Return the wave of a PodGroup. If several gang runs overlap in it, return that of the run that is tried first."""
+    """Return the wave of a PodGroup. If executions overlap in it, return that of the one that is tried first."""
     return current_waves(state, group)[0]
 
 
 def current_waves(state: ClusterState, group: Group) -> list[Wave]:
-    """Return the wave of each gang run in a PodGroup."""
+    """Return the wave of each gang execution in a PodGroup."""
     members = [state.items[uid] for uid in state.groups.linked(group)]
     live = [item for item in members if item.stage is not Stage.TERMINAL and not is_dropping_out(state, item)]
     ended = [item for item in members if item.stage is Stage.TERMINAL]

@@ -1,11 +1,11 @@
-"""Finds the members that an earlier gang run has left in a group. They must not count for a new run. Pure.
+"""Finds the members that an earlier gang execution has left in a group. They must not count for a new execution. Pure.
 
 Runs are usually told apart by their controllers. This module covers the two cases in which that fails:
 
 - `gone_owners`: a workload keeps one controller and replaces another. For example, the leader of a LeaderWorkerSet is
   recreated, and the old workers exist until the garbage collector deletes them.
-- `uids_of_finished_runs`: the Pods have no controller, or all have the same one, as the steps of a workflow do. The
-  four succeeded Pods of one step must not let the first Pod of the next step start alone.
+- `uids_of_finished_executions`: the Pods have no controller, or all have the same one, as the steps of a workflow do.
+  The four succeeded Pods of one step must not let the first Pod of the next step start alone.
 
 The cases are in tests/unit/placement/context/test_gang_runs.py and test_operator_runs.py.
 """
@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
-from berth_server.groups.model.gang_run import Membership
+from berth_server.groups.model.gang_execution import Membership
 from berth_server.groups.model.succeeded import has_succeeded
 from berth_server.objects.gang_owners import NAMESAKE, GangOwner
 from berth_server.objects.item import Item, Stage
@@ -81,11 +81,12 @@ def _would_have_seen(owner: GangOwner, seen_kinds: set[str]) -> bool:
     return owner.kind in seen_kinds and not owner.uid.startswith(NAMESAKE)
 
 
-def uids_of_finished_runs(pods: Sequence[Item], minimum: int) -> set[str]:
-    """Return the UIDs of the Pods whose run had finished before a later Pod was created. Not for the Pods of Jobs.
+def uids_of_finished_executions(pods: Sequence[Item], minimum: int) -> set[str]:
+    """Return the UIDs of the Pods whose execution had ended before a later Pod was created. Not for Pods of Jobs.
 
-    A run has finished when all its Pods have ended, and its minimum has succeeded. Until then a new Pod is a retry. The
-    Pods are read in order of age, and after each ended Pod, the loop asks whether the next Pod begins a new run.
+    An execution has finished when all its Pods have ended, and its minimum has succeeded. Until then a new Pod is a
+    retry. The Pods are read in order of age, and after each ended Pod, the loop asks whether the next Pod begins a new
+    execution.
 
     For example, the minimum is 2. Pods a and b have succeeded at 10:05, and c is created at 10:06. The result is a and
     b. If b had failed, c would be its retry, and the result would be empty.
@@ -94,28 +95,28 @@ def uids_of_finished_runs(pods: Sequence[Item], minimum: int) -> set[str]:
     oldest_first = sorted(pods, key=lambda pod: (pod.arrival, pod.stage is not Stage.TERMINAL, pod.version))
     placed_count = sum(1 for pod in pods if pod.assigned)
     ended = _EndedPods(oldest_first[0])
-    start_of_current_run = 0
-    succeeded_in_current_run = 0
+    start_of_current_execution = 0
+    succeeded_in_current_execution = 0
 
     for next_index, (pod, next_pod) in enumerate(pairwise(oldest_first), 1):
         if pod.stage is not Stage.TERMINAL:
             break
         ended.add(pod)
         if has_succeeded(pod):
-            succeeded_in_current_run += 1
-        if succeeded_in_current_run < _minimum_of(pod, minimum) or ended.is_retry_expected():
+            succeeded_in_current_execution += 1
+        if succeeded_in_current_execution < _minimum_of(pod, minimum) or ended.is_retry_expected():
             continue
         placed_from_next_on = placed_count - next_index  # this assumes that each ended Pod up to here has had a Node
         if ended.ended_before(next_pod, minimum, placed_from_next_on):
-            start_of_current_run = next_index
-            succeeded_in_current_run = 0
-    return {pod.uid for pod in oldest_first[:start_of_current_run]}
+            start_of_current_execution = next_index
+            succeeded_in_current_execution = 0
+    return {pod.uid for pod in oldest_first[:start_of_current_execution]}
 
 
 class _EndedPods:
     """What the ended Pods that were read so far say about the next Pod. They are added in order of age.
 
-    Only the latest creation, end and failure are kept, so nothing is reset when a new run begins.
+    Only the latest creation, end and failure are kept, so nothing is reset when a new execution begins.
     """
 
     def __init__(self, oldest: Item) -> None:
@@ -145,11 +146,11 @@ class _EndedPods:
         if self._last_to_end.ended is not None:
             return next_pod.arrival >= self._last_to_end.ended
         if next_pod.assigned:
-            return self._has_later_run_started(next_pod, group_minimum, placed_from_next_on)
+            return self._has_later_execution_started(next_pod, group_minimum, placed_from_next_on)
         return next_pod.version > self._last_to_end.version  # resource versions show the order of the last changes
 
-    def _has_later_run_started(self, next_pod: Item, group_minimum: int, placed_from_next_on: int) -> bool:
-        """The next Pod and the newer ones can have started as their own run only if a minimum of them has Nodes."""
+    def _has_later_execution_started(self, next_pod: Item, group_minimum: int, placed_from_next_on: int) -> bool:
+        """The next Pod and the newer ones can have started as an execution only if a minimum of them has Nodes."""
         is_later = next_pod.arrival > self._newest.arrival
         return is_later and placed_from_next_on >= _minimum_of(next_pod, group_minimum)
 

@@ -1,16 +1,16 @@
-"""Finds the next *wave* of each gang run in a PodGroup: the members that must start together.
+"""Finds the next *wave* of each gang execution in a PodGroup: the members that must start together.
 
-One PodGroup can hold the Pods of several runs, such as last night's and tonight's Job of a CronJob. Each run needs the
-minimum by itself. `waves_of` does this:
+One PodGroup can hold the Pods of several executions, such as last night's and tonight's Job of a CronJob. Each
+execution needs the minimum by itself. `waves_of` does this:
 
-1. Drop the members that an earlier run has left behind.
-2. If Jobs overlap in a PodGroup of the Workload API, divide the members into runs. In every other case there is one
-   run: if the members have no owners, if no Job is involved, or if the group is that of a declared gang.
-3. Count each run's wave: its live members, its finished work, and the members that nobody will create.
+1. Drop the members that an earlier execution has left behind.
+2. If Jobs overlap in a PodGroup of the Workload API, divide the members into executions. In every other case there is
+   one execution: if the members have no owners, if no Job is involved, or if the group is that of a declared gang.
+3. Count each execution's wave: its live members, its finished work, and the members that nobody will create.
 4. Sort the waves into the order in which they are tried.
 
 A PodGroup records its succeeded members beyond their deletion (see `succeeded`). Last night's four successes must not
-let tonight's first Pod start, so the record counts only for the run that it is about (`owns_record`).
+let tonight's first Pod start, so the record counts only for the execution that it is about (`owns_record`).
 
 The cases are in tests/unit/placement/context: test_gang_runs.py, test_operator_runs.py and test_run_identity.py.
 """
@@ -21,10 +21,10 @@ from dataclasses import replace
 from operator import attrgetter
 from typing import NamedTuple
 
+from berth_server.groups.model.executions import executions_of, jobs_naming
 from berth_server.groups.model.forgone import count_forgone, has_non_job_controller
-from berth_server.groups.model.gang_run import GangRun, Membership
-from berth_server.groups.model.leftovers import gone_owners, uids_of_finished_runs
-from berth_server.groups.model.runs import jobs_naming, runs_of
+from berth_server.groups.model.gang_execution import GangExecution, Membership
+from berth_server.groups.model.leftovers import gone_owners, uids_of_finished_executions
 from berth_server.groups.model.succeeded import count_succeeded, has_succeeded, record_of
 from berth_server.objects.conditions import TRUE, transition_time
 from berth_server.objects.frozen import Frozen
@@ -39,7 +39,7 @@ from berth_server.state.cluster import ClusterState
 
 
 class Wave(Frozen):
-    """What counts toward the minimum of one gang run now.
+    """What counts toward the minimum of one gang execution now.
 
     A gang with the minimum 4 does not always have four Pods to start. If three have succeeded and one is retried, the
     retry must start alone. So members that are *done* (have finished their work) *excuse* members of the minimum.
@@ -58,7 +58,7 @@ class Wave(Frozen):
     excused: int = 0
     """How many of the done members count toward the minimum."""
     forgone: int = 0
-    """How many further members of the minimum nobody will create. The run has started, and does without them."""
+    """How many further members of the minimum nobody will create. The execution has started, and does without them."""
 
     @property
     def size(self) -> int:
@@ -94,7 +94,7 @@ class Wave(Frozen):
 
 
 def waves_of(state: ClusterState, group: Group, live: Sequence[Item], ended: Sequence[Item]) -> list[Wave]:
-    """Return the wave of each run in a PodGroup, in the order in which they are tried. There is at least one.
+    """Return the wave of each execution in a PodGroup, in the order in which they are tried. There is at least one.
 
     `live` must not contain a member that is terminating or cancelled, or whose candidate is gone.
     """
@@ -141,52 +141,60 @@ def _is_named_by_job(state: ClusterState, group: Group) -> bool:
 
 def _wave_of_bare_members(group: Group, pods: _MemberPods) -> Wave:
     """Return the wave of a PodGroup whose members have no owners."""
-    finished_uids = _uids_left_by_finished_runs(group, pods)
+    finished_uids = _uids_left_by_finished_executions(group, pods)
     current = pods.without_ended(finished_uids)
-    succeeded = current.without_ended_of(group.past_runs).succeeded()
+    succeeded = current.without_ended_of(group.past_executions).succeeded()
     return count_wave(group, jobs=[], live=pods.live, succeeded=succeeded, owns_record=not finished_uids)
 
 
 def _waves_of_controllers(state: ClusterState, group: Group, all_pods: _MemberPods) -> list[Wave]:
     """Return the unsorted waves of a PodGroup whose members have owners, or that a Job names."""
     memberships = _sample_memberships(all_pods)
-    # Only the groups of manifests and of older dumps list the controllers of other runs.
-    pods = all_pods.without_ended_of(group.past_runs)
+    # Only the groups of manifests and of older dumps list the controllers of other executions.
+    pods = all_pods.without_ended_of(group.past_executions)
 
     # The Pods of a deleted controller stop counting once another controller has a live Pod.
     gone = gone_owners(state, group.namespace, memberships)
-    is_new_run = bool(gone) and any(member.is_live and member.owner not in gone for member in memberships)
-    if is_new_run:
+    is_new_execution = bool(gone) and any(member.is_live and member.owner not in gone for member in memberships)
+    if is_new_execution:
         memberships = [member for member in memberships if member.owner not in gone]
         pods = pods.of_controllers(memberships)
 
     if not _has_jobs(state, group, memberships):
-        return [_wave_without_jobs(state, group, pods, follows_deleted_run=is_new_run)]
-    if group.is_declared_gang:  # such a group is one run already
-        return [_wave_of_run(state, group, pods, jobs_of_declared_gang(state, group), owns_record=True)]
-    return _waves_of_job_runs(state, group, pods, memberships)
+        return [_wave_without_jobs(state, group, pods, follows_deleted_execution=is_new_execution)]
+    if group.is_declared_gang:  # such a group is one execution already
+        return [_wave_of_execution(state, group, pods, jobs_of_declared_gang(state, group), owns_record=True)]
+    return _waves_of_job_executions(state, group, pods, memberships)
 
 
-def _wave_without_jobs(state: ClusterState, group: Group, pods: _MemberPods, *, follows_deleted_run: bool) -> Wave:
-    """Return the only wave of a PodGroup without Jobs. If there was an earlier run, the record is about that one."""
-    finished_uids = _uids_left_by_finished_runs(group, pods)
-    had_earlier_run = follows_deleted_run or bool(finished_uids)
-    return _wave_of_run(state, group, pods.without_ended(finished_uids), jobs=[], owns_record=not had_earlier_run)
+def _wave_without_jobs(
+    state: ClusterState, group: Group, pods: _MemberPods, *, follows_deleted_execution: bool
+) -> Wave:
+    """Return the only wave of a PodGroup without Jobs. After an earlier execution, the record is about that one."""
+    finished_uids = _uids_left_by_finished_executions(group, pods)
+    had_earlier_execution = follows_deleted_execution or bool(finished_uids)
+    return _wave_of_execution(
+        state, group, pods.without_ended(finished_uids), jobs=[], owns_record=not had_earlier_execution
+    )
 
 
-def _waves_of_job_runs(
+def _waves_of_job_executions(
     state: ClusterState, group: Group, pods: _MemberPods, memberships: Sequence[Membership]
 ) -> list[Wave]:
-    """Return a wave for each run of Jobs in a PodGroup of the Workload API."""
+    """Return a wave for each execution of Jobs in a PodGroup of the Workload API."""
     waves = []
-    for run in _current_runs(state, group, memberships):
-        owns_record = _is_record_about(state, group, run)
-        waves.append(_wave_of_run(state, group, pods.of_controllers(run.members), run.jobs, owns_record=owns_record))
+    for execution in _current_executions(state, group, memberships):
+        owns_record = _is_record_about(state, group, execution)
+        waves.append(
+            _wave_of_execution(
+                state, group, pods.of_controllers(execution.members), execution.jobs, owns_record=owns_record
+            )
+        )
     return waves
 
 
 def _sample_memberships(pods: _MemberPods) -> list[Membership]:
-    """Describe the oldest member for each controller and state. These are enough to tell runs apart."""
+    """Describe the oldest member for each controller and state. These are enough to tell executions apart."""
     newest_first = sorted((*pods.ended, *pods.live), key=attrgetter("arrival"), reverse=True)
     # The oldest member comes last, and so stays in the dict.
     oldest = {(item.owners, item.owner_uid, item.stage, item.assigned): item for item in newest_first}
@@ -201,18 +209,18 @@ def _has_jobs(state: ClusterState, group: Group, memberships: Sequence[Membershi
     return _is_named_by_job(state, group)
 
 
-def _uids_left_by_finished_runs(group: Group, pods: _MemberPods) -> set[str]:
-    """Return the UIDs of the ended Pods that belong to a finished run. This is only for groups without Jobs."""
+def _uids_left_by_finished_executions(group: Group, pods: _MemberPods) -> set[str]:
+    """Return the UIDs of the ended Pods that belong to a finished execution. This is only for groups without Jobs."""
     if not pods.live or not pods.ended:
         return set()
     if pods.live[0].kind != BasePod.kind:
-        return set()  # only Pods are divided into runs
-    finished = uids_of_finished_runs([*pods.live, *pods.ended], group.minimum)
+        return set()  # only Pods are divided into executions
+    finished = uids_of_finished_executions([*pods.live, *pods.ended], group.minimum)
     if group.is_declared_gang or not finished:
         return finished
 
-    # A PodGroup of the Workload API is one run for as long as it and its workload exist, so that a short last wave can
-    # start. So drop only the Pods of other workloads, and the Pods that ended before the PodGroup was created.
+    # A PodGroup of the Workload API is one execution for as long as it and its workload exist, so that a short last
+    # wave can start. So drop only the Pods of other workloads, and the Pods that ended before the PodGroup was created.
     live_workloads = {owner_of(item).workload for item in pods.live}
     droppable = set()
     for item in pods.ended:
@@ -223,54 +231,57 @@ def _uids_left_by_finished_runs(group: Group, pods: _MemberPods) -> set[str]:
     return finished & droppable
 
 
-def _current_runs(state: ClusterState, group: Group, memberships: Sequence[Membership]) -> list[GangRun]:
-    """Return the runs in a PodGroup of the Workload API that each need its minimum. Such a PodGroup can outlive runs.
+def _current_executions(state: ClusterState, group: Group, memberships: Sequence[Membership]) -> list[GangExecution]:
+    """Return the executions that each need the minimum of a PodGroup of the Workload API, which can outlive them.
 
-    Runs stay separate only if they repeat a workload, as two Jobs of a CronJob do, or if a run's Jobs are unseen:
-    they are deleted, or so new that the watch has shown only their Pods.
+    Runs stay separate only if they repeat a workload, as two Jobs of a CronJob do, or if an execution's Jobs are
+    unseen: they are deleted, or so new that the watch has shown only their Pods.
     """
-    all_runs = runs_of(state, group.namespace, group.name, memberships, group.minimum, live_pods={}, placed={})
-    runs = [run for run in all_runs if run.has_live_member]
-    if not runs:
-        runs = all_runs[-1:]  # the latest run, if there is any
+    all_executions = executions_of(
+        state, group.namespace, group.name, memberships, group.minimum, live_pods={}, placed={}
+    )
+    executions = [execution for execution in all_executions if execution.has_live_member]
+    if not executions:
+        executions = all_executions[-1:]  # the latest execution, if there is any
 
-    merged = GangRun()
-    for run in runs:
-        merged.absorb(run)
-    repeats_workload = sum(len(run.workloads) for run in runs) > len(merged.workloads)
-    has_unseen_jobs = any(run.has_only_unseen_jobs for run in runs)
+    merged = GangExecution()
+    for execution in executions:
+        merged.absorb(execution)
+    repeats_workload = sum(len(execution.workloads) for execution in executions) > len(merged.workloads)
+    has_unseen_jobs = any(execution.has_only_unseen_jobs for execution in executions)
     if group.gang and (repeats_workload or has_unseen_jobs):
-        return runs
+        return executions
     return [merged]  # different workloads that name one PodGroup are one gang, as in Kubernetes
 
 
-def _is_record_about(state: ClusterState, group: Group, run: GangRun) -> bool:
-    """Return True if the PodGroup's record of succeeded members is about this run, and not about an earlier run."""
+def _is_record_about(state: ClusterState, group: Group, execution: GangExecution) -> bool:
+    """Return True if the PodGroup's record of succeeded members is about this execution, and not an earlier one."""
     if not record_of(group).count:
         return False
-    if run.jobs:
-        # The record began with the first success. A run that was created after that cannot have written it.
+    if execution.jobs:
+        # The record began with the first success. An execution that was created after that cannot have written it.
         first_success = transition_time(group.conditions, MEMBERS_SUCCEEDED, TRUE)
-        return not first_success or run.created < first_success
+        return not first_success or execution.created < first_success
 
     cannot_list_jobs = (BasePod.kind, FORBIDDEN, "", JOB) in state.related
     if cannot_list_jobs:
         return True  # no Job will ever be seen, so there is none to wait for
-    # A waiting Pod whose Job the watch has not shown yet may begin a new run. A Job without a UID is only a manifest.
-    is_job_awaited = any(member.waits and member.owner.is_job and member.owner.uid for member in run.members)
+    # A waiting Pod whose Job the watch has not shown yet may begin a new execution. A Job without a UID is only a
+    # manifest.
+    is_job_awaited = any(member.waits and member.owner.is_job and member.owner.uid for member in execution.members)
     return not is_job_awaited
 
 
-def _wave_of_run(
+def _wave_of_execution(
     state: ClusterState, group: Group, pods: _MemberPods, jobs: Sequence[JobProgress], *, owns_record: bool
 ) -> Wave:
-    """Return the wave of one run whose Pods have controllers."""
+    """Return the wave of one execution whose Pods have controllers."""
     wave = count_wave(group, jobs, pods.live, pods.succeeded(), owns_record=owns_record)
     forgone = count_forgone(state, group, jobs, pods.live, pods.ended)
     if not forgone:
         return wave
 
-    # Usually the minimum does without a member only because that member has finished its work. This run has lost
+    # Usually the minimum does without a member only because that member has finished its work. This execution has lost
     # members for good, so each task (such as "worker") is excused all that it lacks.
     excused_by_task = wave.excused_by_task | lacking_members_by_task(group, pods.live)  # the larger count of each task
     forgone_beyond_excused = max(forgone - wave.excused, 0)  # a member that is done must not count as forgone too
@@ -314,10 +325,10 @@ def _sort_key(state: ClusterState, wave: Wave, minimum: int) -> _WaveSortKey:
 def count_wave(
     group: Group, jobs: Sequence[JobProgress], live: Sequence[Item], succeeded: Sequence[Item], *, owns_record: bool
 ) -> Wave:
-    """Count the done and the excused members of one run, from the run's Jobs and members.
+    """Count the done and the excused members of one execution, from the execution's Jobs and members.
 
     A PodGroup keeps a record of its succeeded members, because they may be deleted. `owns_record` says that the record
-    is about this run, and not about an earlier one.
+    is about this execution, and not about an earlier one.
     """
     done = len(succeeded)
     if owns_record and record_of(group).count:
@@ -397,7 +408,7 @@ def _job_of_any_member(state: ClusterState, group: Group) -> JobProgress | None:
 
 
 def jobs_of_declared_gang(state: ClusterState, group: Group) -> list[JobProgress]:
-    """Return the Jobs of a declared gang's run, as far as Berth has seen them."""
+    """Return the Jobs of a declared gang's execution, as far as Berth has seen them."""
     jobs = []
     for name in group.jobs:
         job = progress_of(state.related.get((BasePod.kind, JOB, group.namespace, name)))

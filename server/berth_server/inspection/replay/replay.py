@@ -217,7 +217,7 @@ async def _decide_group(service: PlacementService, root: Group, decision: Decisi
     # A decision does not say which of the overlapping runs of a gang it was about. So each run is evaluated, and one
     # that gives the recorded result is enough.
     results = []
-    runs = [run async for run in trees.each_run(ready)]
+    runs = [run async for run in trees.each_execution(ready)]
     for run in runs or [ready]:
         outcome = await evaluate(trees.context(decision.profile), run.tree, Rejections(service.kinds))
         results.append(decisions.of_group(service.state, outcome))

@@ -30,7 +30,7 @@ from berth_server.placement.binding.pre_bind import PreBinder
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
-from berth_server.placement.groups.holds import GroupHolds, reserved_by_other, taken_by_other_run
+from berth_server.placement.groups.holds import GroupHolds, reserved_by_other, taken_by_other_execution
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.writes.dispatcher import AT_ONCE, Dispatcher
 from berth_server.state.reservation_records import End, Reservation
@@ -116,21 +116,21 @@ class GroupBinder:
         hold = self._reservations.of_group(root.uid)  # empty once the members' writes have begun
         running = self._newest_binding_of(root)
         if hold and not _is_binding(running, hold):
-            self._require_same_gang_run(root, request, hold)
+            self._require_same_execution(root, request, hold)
             own_hold = self._holds.checked_hold(root, request.owner)  # raises if the hold is another owner's
             return self._start_binding(root, own_hold, request.attempt_id)
         if running is not None:
-            self._require_same_gang_run(root, request, hold or running.reservations)
+            self._require_same_execution(root, request, hold or running.reservations)
             return running
         return None
 
-    def _require_same_gang_run(self, root: Group, request: BindGroupRequest, held: Sequence[Reservation]) -> None:
+    def _require_same_execution(self, root: Group, request: BindGroupRequest, held: Sequence[Reservation]) -> None:
         """Raise PlacementError if the reservations are for another gang run than the request means.
 
         Gang runs may overlap in one PodGroup. A request that names the tree by a member means that member's run.
         """
-        if self._holds.is_of_other_run(held, self._trees.member(request.what)):
-            raise taken_by_other_run(root)
+        if self._holds.is_of_other_execution(held, self._trees.member(request.what)):
+            raise taken_by_other_execution(root)
 
     def _newest_binding_of(self, root: Group) -> HoldBinding | None:
         for binding in reversed(self._running):
@@ -166,11 +166,11 @@ class GroupBinder:
         if not headcount(state, root).may_bind:
             raise nothing_held(request)  # the assigned and the reserved members do not reach the minimum
 
-        uids_of_other_runs = self._trees.members_of_other_runs(self._trees.member(request.what))
-        members_of_run = [item for item in self._holds.members(root) if item.uid not in uids_of_other_runs]
-        results = await self._report_or_bind(members_of_run)
+        uids_of_other_executions = self._trees.members_of_other_executions(self._trees.member(request.what))
+        members_of_execution = [item for item in self._holds.members(root) if item.uid not in uids_of_other_executions]
+        results = await self._report_or_bind(members_of_execution)
         # The headcount includes all gang runs of the tree, so the requested run may have had no part in it.
-        is_only_other_run_placed = bool(uids_of_other_runs) and not results
+        is_only_other_run_placed = bool(uids_of_other_executions) and not results
         if is_only_other_run_placed:
             raise nothing_held(request)
         return BindGroupResult(results)

@@ -44,7 +44,7 @@ class CallerRelease:
     async def release_group(self, request: ReleaseGroupRequest) -> int:
         """End the owner's turn and hold for a tree, and return the number of released reservations.
 
-        If gang runs overlap in one PodGroup, only the run of the member that the request names is affected.
+        If gang executions overlap in one PodGroup, only the execution of the member that the request names is affected.
         """
         group = await self._trees.find(request.what, request.read)
         root = self._trees.root(group)
@@ -53,7 +53,7 @@ class CallerRelease:
 
         named_member = self._trees.member(request.what)
         turn = self._waiters.get(root.uid)
-        if turn is not None and not self._subjects.is_for_other_run(turn, named_member):
+        if turn is not None and not self._subjects.is_for_other_execution(turn, named_member):
             self._end_own_turn(root.uid, request.owner)
 
         # `of_others` is the right to release the hold of any owner.

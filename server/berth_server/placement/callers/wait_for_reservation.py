@@ -33,7 +33,7 @@ from berth_server.placement.context.waiters import Waiter
 from berth_server.placement.cycle.caller_limits import CallerLimits
 from berth_server.placement.cycle.descriptions import reservation_info
 from berth_server.placement.cycle.left_to_callers import TOO_MANY_HELD
-from berth_server.placement.groups.holds import taken_by_other_run
+from berth_server.placement.groups.holds import taken_by_other_execution
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.queueing.pop_and_done import PopAndDone
 from berth_server.queue.wait import WaitReason
@@ -79,7 +79,8 @@ class WaitForReservationHandler:
         subject = await self._subjects.find(request)
         if isinstance(subject, IncompleteTree):
             return incomplete_tree_result(subject)
-        # Several gang runs, such as the Jobs of a CronJob, may share a group. A named member selects its own run.
+        # Several gang executions, such as the Jobs of a CronJob, may share a group. A named member selects its own
+        # execution.
         named_member = self._trees.member(request.what) if isinstance(subject, Group) else None
         waiter = Waiter(request.owner, request.hold, member=named_member)
 
@@ -132,8 +133,8 @@ class WaitForReservationHandler:
         waiter.is_counted = self._counts_against_share(subject, waiter)
         self._caller_limits.check_wait(waiter, subject.uid, continues_turn=continues_turn)
 
-        if earlier_turn is not None and self._subjects.is_for_other_run(earlier_turn, waiter.member):
-            self._turns.end(subject.uid)  # what is kept for that gang run is of no use to this one
+        if earlier_turn is not None and self._subjects.is_for_other_execution(earlier_turn, waiter.member):
+            self._turns.end(subject.uid)  # what is kept for that gang execution is of no use to this one
         if open_call is not None:
             # The connection of that call has probably broken, and the server has yet to notice.
             open_call.fail(_another_call_waits(subject))
@@ -151,11 +152,11 @@ class WaitForReservationHandler:
             raise PlacementError(Reason.NOT_ELIGIBLE, message, metadata={"why": "NoDriver"})
 
     def _require_same_caller(self, subject: WaitSubject, open_call: Waiter, new_call: Waiter) -> None:
-        """Raise PlacementError unless the new call repeats the open one, with the same owner and gang run."""
+        """Raise PlacementError unless the new call repeats the open one, with the same owner and gang execution."""
         if open_call.owner != new_call.owner:
             raise _another_call_waits(subject)
-        if isinstance(subject, Group) and self._subjects.is_for_other_run(open_call, new_call.member):
-            raise taken_by_other_run(subject)
+        if isinstance(subject, Group) and self._subjects.is_for_other_execution(open_call, new_call.member):
+            raise taken_by_other_execution(subject)
 
     async def _sleep_until_served(
         self, subject: WaitSubject, waiter: Waiter, known_reason: str | None
@@ -273,8 +274,8 @@ class WaitReasons:
                 message = f"{subject.title} waits: {ineligibility.detail}"
                 return WaitResult(reason=ineligibility.why.value, message=message)
         else:
-            # If gang runs overlap in one PodGroup, the member selects the run.
-            tree = self._trees.assembled(subject, self._trees.uid_selecting_run_of(named_member))
+            # If gang executions overlap in one PodGroup, the member selects the execution.
+            tree = self._trees.assembled(subject, self._trees.uid_selecting_execution_of(named_member))
             if isinstance(tree, IncompleteTree):
                 return incomplete_tree_result(tree)
         return None

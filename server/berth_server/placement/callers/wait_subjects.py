@@ -1,7 +1,7 @@
 """Looks up what a WaitForReservation waits for, and whether the caller already has it. Changes nothing.
 
-A caller may name a tree by one of its members. That matters if several gang runs overlap in one PodGroup, such as two
-Jobs of a CronJob: the call is then only for the run of the named member.
+A caller may name a tree by one of its members. That matters if several gang executions overlap in one PodGroup, such as
+two Jobs of a CronJob: the call is then only for the execution of the named member.
 """
 
 from collections.abc import Sequence
@@ -91,12 +91,12 @@ class WaitSubjects:
         return current
 
     def waiting_items(self, subject: WaitSubject, named_member: Item | None) -> list[Item]:
-        """Return the item, or the tree's waiting members without those of other gang runs."""
+        """Return the item, or the tree's waiting members without those of other gang executions."""
         if isinstance(subject, Item):
             return [subject]
-        uids_of_other_runs = self._trees.members_of_other_runs(named_member)
+        uids_of_other_executions = self._trees.members_of_other_executions(named_member)
         waiting = [item for item in self._holds.members(subject) if is_waiting(item)]
-        return [item for item in waiting if item.uid not in uids_of_other_runs]
+        return [item for item in waiting if item.uid not in uids_of_other_executions]
 
     def is_too_large_tree(self, subject: WaitSubject, named_member: Item | None) -> bool:
         """Whether the subject is a tree that could not reach its minimum even if all candidates were empty.
@@ -105,7 +105,7 @@ class WaitSubjects:
         """
         if isinstance(subject, Item):
             return False
-        assembled = self._trees.assembled(subject, self._trees.uid_selecting_run_of(named_member))
+        assembled = self._trees.assembled(subject, self._trees.uid_selecting_execution_of(named_member))
         if not isinstance(assembled, ReadyTree):
             return False
         try:
@@ -113,9 +113,9 @@ class WaitSubjects:
         except PluginError:
             return False  # its attempt reports that
 
-    def is_for_other_run(self, turn: Waiter, named_member: Item | None) -> bool:
-        """Whether a turn is for another gang run than that of `named_member`."""
-        return named_member is not None and named_member.uid in self._trees.members_of_other_runs(turn.member)
+    def is_for_other_execution(self, turn: Waiter, named_member: Item | None) -> bool:
+        """Whether a turn is for another gang execution than that of `named_member`."""
+        return named_member is not None and named_member.uid in self._trees.members_of_other_executions(turn.member)
 
     # --- its reservations -----------------------------------------------------------------------------------------
 
@@ -172,8 +172,9 @@ class WaitSubjects:
     def _is_placed(self, root: Group, named_member: Item | None) -> bool:
         """Whether a tree without waiting members has started, as opposed to lacking its members."""
         state = self._reader.state
-        if named_member is not None and self._trees.members_of_other_runs(named_member):
-            # The headcount of a PodGroup is that of its next run, which may be another one. So ask the member itself.
+        if named_member is not None and self._trees.members_of_other_executions(named_member):
+            # The headcount of a PodGroup is that of its next execution, which may be another one. So ask the member
+            # itself.
             current_member = state.items.get(named_member.uid)
             return current_member is not None and current_member.assigned
         if fault_of(state, root):

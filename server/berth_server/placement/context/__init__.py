@@ -9,7 +9,7 @@ From the API server into the state:
 - `priorities`: gives each Run the priority of its PriorityClass.
 - `absence`: tells the plugins about the kinds whose objects Berth cannot know.
 - `declared_groups`: makes groups for the gangs that Pods declare outside the Workload API.
-- `run_groups`: derives and stores the groups of one such gang.
+- `execution_groups`: derives and stores the groups of one such gang.
 - `arrivals`: orders the items and groups that were created in the same second.
 
 Reading the state:

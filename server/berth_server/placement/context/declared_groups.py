@@ -4,10 +4,10 @@ Such a gang has only a name, which a Pod gives in a label or an annotation, for 
 PodGroup. The rest of Berth places `Group` objects, so this module derives them. `Ingest` reports every change that can
 affect them: of a member, of its controller, of such a PodGroup, or of a Node.
 
-A gang has one group for each of its runs. This module decides when those groups must be derived again, and
-`RunGroups` derives them. For example, two Jobs of a CronJob name the gang "train". The Pods of each Job form a run. The
-newer run's group is called "train", and the older one's is renamed. So the `group` of a stored Pod can differ from the
-name that the Pod has given.
+A gang has one group for each of its executions. This module decides when those groups must be derived again, and
+`ExecutionGroups` derives them. For example, two Jobs of a CronJob name the gang "train". The Pods of each Job form an
+execution. The newer one's group is called "train", and the older one's is renamed. So the `group` of a stored Pod can
+differ from the name that the Pod has given.
 
 A change of a controller can complete a group without changing it, for example if a Job will create no more Pods. This
 module then publishes an update that wakes the group in the queue, also if it is a PodGroup of the Workload API.
@@ -24,7 +24,7 @@ from typing import NamedTuple
 import msgspec
 
 from berth_server.framework.kinds import Kinds
-from berth_server.groups.model.declared import RUN_INFIX, membership_of
+from berth_server.groups.model.declared import EXECUTION_INFIX, membership_of
 from berth_server.objects.conditions import OwnCondition, with_own_conditions
 from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
 from berth_server.objects.gang_owners import JOB, WATCHED_KINDS, JobProgress, progress_of
@@ -33,8 +33,8 @@ from berth_server.objects.item import Item
 from berth_server.objects.related import RelatedKey
 from berth_server.objects.resources import BaseNode, BasePod
 from berth_server.objects.workload import direct_owner, owner_of
+from berth_server.placement.context.execution_groups import ExecutionGroups, GangMembers
 from berth_server.placement.context.kind_view import Named
-from berth_server.placement.context.run_groups import GangMembers, RunGroups
 from berth_server.placement.context.updates import UpdatePublisher
 from berth_server.state.cluster import ClusterState
 
@@ -52,7 +52,7 @@ class DeclaredGroups:
         self._controllers = GangControllers(state)
         self._members_by_gang: dict[Named, GangMembers] = {}
         self._nodes_by_gang: dict[Named, set[str]] = {}
-        """For each gang whose runs depend on topology domains: the Nodes whose labels were read."""
+        """For each gang whose executions depend on topology domains: the Nodes whose labels were read."""
         self.is_deferring = False
         """Set while an object of a first list is applied. Gangs are then only noted, for `derive_deferred`.
 
@@ -63,8 +63,8 @@ class DeclaredGroups:
 
     # --- members --------------------------------------------------------------------------------------------------
 
-    def with_group_of_run(self, observed: Item) -> Item:
-        """Return the item with the name of its run's group in `group`. As observed, that field has the gang's name."""
+    def with_group_of_execution(self, observed: Item) -> Item:
+        """Return the item with the name of its execution's group in `group`, in place of the gang's name."""
         if not observed.group:
             return observed
         item = self._with_gang_of_job(observed)
@@ -118,9 +118,9 @@ class DeclaredGroups:
                 changed_gangs.append(new_gang_key)
 
         for gang_key in changed_gangs:
-            # Of a Job's 1,000 pending Pods, only the oldest and the newest affect the runs (see `GangMembers`).
-            may_runs_have_changed = self._members_by_gang[gang_key].has_new_sample
-            if may_runs_have_changed:
+            # Of a Job's 1,000 pending Pods, only the oldest and the newest affect the executions (see `GangMembers`).
+            may_executions_have_changed = self._members_by_gang[gang_key].has_new_sample
+            if may_executions_have_changed:
                 self._derive(gang_key, only_changed=True)
 
     # --- other objects --------------------------------------------------------------------------------------------
@@ -137,7 +137,7 @@ class DeclaredGroups:
             self._controller_changed(resource, name)
 
     def _node_changed(self, name: Named) -> None:
-        """Update the gangs whose runs depend on a Node's labels. After a restart, Pods may be listed before Nodes."""
+        """Update the gangs whose executions depend on a Node's labels. After a restart, Pods may arrive first."""
         _, node = name
         gang_keys = [gang_key for gang_key, nodes in self._nodes_by_gang.items() if node in nodes]
         for gang_key in gang_keys:
@@ -162,7 +162,7 @@ class DeclaredGroups:
         for gang in sorted(named_by_pods | named_by_template):
             self._derive((namespace, gang), only_changed=True)
             for group in self._groups_of_gang(namespace, gang):
-                # Of the derived groups, wake only the run that this Job belongs to.
+                # Of the derived groups, wake only the execution that this Job belongs to.
                 if not group.is_declared_gang or job_name in group.jobs:
                     self._wake(group)
 
@@ -176,7 +176,7 @@ class DeclaredGroups:
             before = self._state.items[uid]
             if before.declaration is not None:
                 continue
-            after = self.with_group_of_run(before)
+            after = self.with_group_of_execution(before)
             if after is not before:
                 self._state.put_item(after)
                 self._publisher.publish(before, after)
@@ -201,7 +201,7 @@ class DeclaredGroups:
         self._publisher.publish(group=group.uid, by_controller=True)
 
     def _groups_of_gang(self, namespace: str, gang: str) -> list[Group]:
-        """Return the groups of all runs of a gang, or the PodGroup of the Workload API that has its name."""
+        """Return the groups of all executions of a gang, or the PodGroup of the Workload API that has its name."""
         members = self._members_by_gang.get((namespace, gang), GangMembers())
         names = {gang, *members.group_name_by_owner.values()}
         groups = [self._state.groups.named(POD_GROUP, namespace, name) for name in sorted(names)]
@@ -232,8 +232,8 @@ class DeclaredGroups:
     def _derive(self, gang_key: Named, *, only_changed: bool = False) -> None:
         """Bring the groups of a gang up to date.
 
-        With `only_changed`, a group is built again only if its run has changed. That is enough after a change of a
-        member, a Job or a Node.
+        With `only_changed`, a group is built again only if its execution has changed. That is enough after a change of
+        a member, a Job or a Node.
         """
         members = self._members_by_gang.get(gang_key)
         if members is None:
@@ -243,19 +243,19 @@ class DeclaredGroups:
             return
 
         namespace, gang = gang_key
-        run_groups = RunGroups(self._state, self._publisher, namespace, gang, members)
-        previous_runs = members.runs
-        members.runs = run_groups.find_runs(previous_runs)
+        execution_groups = ExecutionGroups(self._state, self._publisher, namespace, gang, members)
+        previous_executions = members.executions
+        members.executions = execution_groups.find_executions(previous_executions)
         self._remember_nodes(gang_key, members)
-        run_groups.store_groups(previous_runs, only_changed=only_changed)
+        execution_groups.store_groups(previous_executions, only_changed=only_changed)
 
         if members.is_empty:
             del self._members_by_gang[gang_key]
 
     def _remember_nodes(self, gang_key: Named, members: GangMembers) -> None:
         nodes: set[str] = set()
-        for run in members.runs.values():
-            nodes.update(run.nodes)
+        for execution in members.executions.values():
+            nodes.update(execution.nodes)
         if nodes:
             self._nodes_by_gang[gang_key] = nodes
         else:
@@ -264,10 +264,10 @@ class DeclaredGroups:
     # --- for the other packages -----------------------------------------------------------------------------------
 
     def add_alias(self, member: Item, alias: str, uid: str) -> None:
-        """Let callers go on naming a member's run by `alias`, its UID at the previous leader. Here it has `uid`.
+        """Let callers go on naming a member's execution by `alias`, its UID at the previous leader. Here it has `uid`.
 
-        The two can differ, because the UID is derived from the run's first workload, and each replica may have seen the
-        workloads in another order.
+        The two can differ, because the UID is derived from the execution's first workload, and each replica may have
+        seen the workloads in another order.
         """
         if not member.declaration:
             return
@@ -276,14 +276,14 @@ class DeclaredGroups:
             members.aliases[alias] = uid
 
     def current_uid(self, namespace: str, name: str, uid: str) -> str:
-        """Return the UID of the run that has had this name and UID on any replica, or "" if there is no such run."""
+        """Return the UID of the execution that has had this name and UID on any replica, or "" if there is none."""
         if (namespace, name) in self._members_by_gang:
             gang = name
         else:
-            # The name of an earlier run is the gang's name, followed by RUN_INFIX and a suffix.
-            gang, _, _suffix = name.rpartition(RUN_INFIX)
+            # The name of an earlier execution is the gang's name, followed by EXECUTION_INFIX and a suffix.
+            gang, _, _suffix = name.rpartition(EXECUTION_INFIX)
         members = self._members_by_gang.get((namespace, gang), GangMembers())
-        return RunGroups(self._state, self._publisher, namespace, gang, members).current_uid(name, uid)
+        return ExecutionGroups(self._state, self._publisher, namespace, gang, members).current_uid(name, uid)
 
     def keep_conditions(self, uid: str, conditions: Sequence[OwnCondition], now: datetime) -> None:
         """Set the conditions of a derived group. No object can store them, so they are lost with this process."""

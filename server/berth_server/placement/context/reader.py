@@ -179,8 +179,8 @@ class Reader:
             retry_after=0.0,
         )
 
-    def gang_run(self, namespace: str, name: str, uid: str) -> Group | None:
-        """Return the run of a declared gang that a caller knows by this name and UID."""
+    def gang_execution(self, namespace: str, name: str, uid: str) -> Group | None:
+        """Return the execution of a declared gang that a caller knows by this name and UID."""
         return self.state.groups.get(self._ingest.declared.current_uid(namespace, name, uid))
 
     # --- manifests ------------------------------------------------------------------------------------------------

@@ -28,7 +28,7 @@ class Waiter(Mutable, eq=False):
     items: Sequence[Item] = ()
     """The item, or the waiting members of the tree."""
     member: Item | None = None
-    """The member that the request names, if any. If gang runs overlap in its PodGroup, only its run is placed."""
+    """The member that the request names, if any. If executions overlap in its PodGroup, only its own is placed."""
     is_counted: bool = False
     """Whether `items` count against the caller's share of their pool. They do not while they need new candidates."""
     back_by: float = inf

@@ -215,7 +215,8 @@ class GroupDescriber:
         why = self._reader.member_ineligibility(item)
         if why is not None:
             return not_eligible(item, why).message
-        # Nothing rules the member out now. Only the members of a workload, which have owners, can be in another run.
+        # Nothing rules the member out now. Only the members of a workload, which have owners, can be in another
+        # execution.
         return "it belongs to another run of its workload" if item.owners else "its retry delay has just ended"
 
     def _name_candidate(self, uid: str) -> CandidateRef:

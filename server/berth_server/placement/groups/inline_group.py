@@ -21,7 +21,7 @@ from berth_server.api.errors import invalid_field, not_watched
 from berth_server.api.requests import HypotheticalItem, InlineGroup, InlineObject, check_created
 from berth_server.groups.algorithm.context import PinnedError, PlacementContext
 from berth_server.groups.model.assembly import IncompleteReason, IncompleteTree, InvalidTree, root_of
-from berth_server.groups.model.draft_run import drafted_group
+from berth_server.groups.model.draft_execution import drafted_group
 from berth_server.groups.model.objects import GroupResource, group_of
 from berth_server.groups.model.outcome import Region
 from berth_server.groups.model.seats import seat_of
@@ -284,15 +284,15 @@ def _decode_member(reader: Reader, given: InlineObject) -> Item:
 
 
 def _join_existing_job(template: Item, job_pods: Sequence[Item]) -> Item:
-    """Give the Pod template of an existing Job the group and owners of that Job's Pods, so it joins their run.
+    """Give the Pod template of an existing Job the group and owners of that Job's Pods, so it joins their execution.
 
     A template that names another gang than those Pods do is returned unchanged.
     """
     if not job_pods:
         return template
     pod = job_pods[0]
-    # A gang that a label declares keeps that name in the template, but the real Pod's group may be named after one run
-    # of the gang. With the Workload API, both have the name of the real PodGroup by now.
+    # A gang that a label declares keeps that name in the template, but the real Pod's group may be named after one
+    # execution of the gang. With the Workload API, both have the name of the real PodGroup by now.
     declared_name = pod.declaration.name if pod.declaration else pod.group
     if template.group != declared_name:
         return template
@@ -425,8 +425,8 @@ def _add_stored_members(state: ClusterState, groups: Groups, new_members: Mappin
     for group in groups:
         for uid in state.groups.members(group):
             stored = state.items[uid]
-            if revision_name(stored) in group.past_runs:
-                continue  # it belongs to another run of the gang
+            if revision_name(stored) in group.past_executions:
+                continue  # it belongs to another execution of the gang
 
             key = (stored.kind, stored.name)
             if key in new_members and seat_of(state, stored) is None:

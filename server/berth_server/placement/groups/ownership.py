@@ -1,7 +1,7 @@
 """Decides who may place a tree: Berth's driver, a caller, or another scheduler.
 
 A tree with a member of another scheduler is never placed. A tree with the label that leaves it to a caller is placed by
-the driver only while that caller waits in line, and only for the gang run that the caller waits for.
+the driver only while that caller waits in line, and only for the gang execution that the caller waits for.
 
 Each method returns the result with which the cycle ends, or None if the cycle may go on.
 """
@@ -34,8 +34,8 @@ class TreeOwnership:
         return CycleResult(wait, error)
 
     def refuse_driver(self, ready: ReadyTree) -> GroupCycleResult | None:
-        """Refuse a driver's attempt on a tree or a run that a caller must place."""
-        return self.refuse_if_left_to_caller(ready) or self._refuse_if_caller_wants_other_run(ready)
+        """Refuse a driver's attempt on a tree or an execution that a caller must place."""
+        return self.refuse_if_left_to_caller(ready) or self._refuse_if_caller_wants_other_execution(ready)
 
     def refuse_if_left_to_caller(self, ready: ReadyTree) -> GroupCycleResult | None:
         """Refuse a tree that a label leaves to a caller, unless a caller waits in line for it."""
@@ -45,11 +45,11 @@ class TreeOwnership:
         root = ready.objects[ready.tree.uid]
         return result_left_to_caller(root.title, wait)
 
-    def _refuse_if_caller_wants_other_run(self, ready: ReadyTree) -> GroupCycleResult | None:
+    def _refuse_if_caller_wants_other_execution(self, ready: ReadyTree) -> GroupCycleResult | None:
         waiter = self._reader.waiters.get(ready.tree.uid)
         if waiter is None or waiter.member is None:
             return None
-        unwanted_uids = self._trees.members_of_other_runs(waiter.member)
+        unwanted_uids = self._trees.members_of_other_executions(waiter.member)
         if not any(item.uid in unwanted_uids for item in list_pending(ready)):
             return None
 

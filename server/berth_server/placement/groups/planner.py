@@ -76,9 +76,9 @@ class GroupPlanner:
             plan = self.not_evaluated(ready)
             return replace(plan, verdict=admission_refusal or plan.verdict)
 
-        # A request that names a member has selected that member's gang run. The name of a group selects none.
+        # A request that names a member has selected that member's gang execution. The name of a group selects none.
         if isinstance(what, GroupRef):
-            ready = await self.next_run(ready, profile, pause)
+            ready = await self.next_execution(ready, profile, pause)
         context = self._trees.context(profile, pause)
         if isinstance(what, InlineGroup):
             await check_size(context, ready.tree, "inline_group")
@@ -88,13 +88,13 @@ class GroupPlanner:
         verdict = admission_refusal or await self.verdict(ready, outcome, profile, pause)
         return _add_verdict_on_named_member(replace(plan, verdict=verdict), what, draft)
 
-    async def next_run(self, ready: ReadyTree, profile: str, pause: Pause) -> ReadyTree:
-        """If gang runs overlap in a PodGroup, return the tree of the first run that fits. Otherwise return `ready`."""
-        async for run in self._trees.each_run(ready, pause):
+    async def next_execution(self, ready: ReadyTree, profile: str, pause: Pause) -> ReadyTree:
+        """If executions overlap in a PodGroup, return the tree of the first that fits. Otherwise return `ready`."""
+        async for execution in self._trees.each_execution(ready, pause):
             # `skip` leaves out the domains that cannot win, which does not change the placement.
-            outcome = await evaluate(self._trees.context(profile, pause), run.tree, skip=True)
+            outcome = await evaluate(self._trees.context(profile, pause), execution.tree, skip=True)
             if outcome.fits:
-                return run
+                return execution
         return ready
 
     async def verdict(self, ready: ReadyTree, outcome: Outcome, profile: str, pause: Pause) -> Verdict:

@@ -4,8 +4,8 @@ A request names a group, a member of a group, or gives manifests. To *assemble* 
 below the root, and to check them. The result is a `ReadyTree`, which can be evaluated, an `IncompleteTree`, which still
 lacks objects, or an `InvalidTree`. Two cases need more than a lookup:
 
-- Several runs can overlap in one PodGroup, such as two Jobs of a CronJob. A tree is assembled for one run at a time.
-  The argument `member_uid` selects that run: it is the UID of any member of the run, or ANY_RUN.
+- Several executions can overlap in one PodGroup, such as two Jobs of a CronJob. A tree is assembled for one at a time.
+  The argument `member_uid` selects that execution: it is the UID of any member of the execution, or ANY_EXECUTION.
 - The named member may be gone. For example, a caller waits in line for "the tree of Pod a", Pod a is deleted, and the
   caller repeats its request. Its turn, or its hold, must outlast the Pod. So `waiters.named_by` remembers, for each
   such tree, the member by which the caller has named it, and the lookup falls back on that record.
@@ -38,8 +38,8 @@ from berth_server.placement.groups.inline_group import Draft, draft_of
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
 
-ANY_RUN: Final = ""
-"""In place of a member's UID: no run is selected, so the tree is assembled for the run that is tried first."""
+ANY_EXECUTION: Final = ""
+"""In place of a member's UID: the tree is assembled for the execution that is tried first."""
 
 
 class Trees:
@@ -101,10 +101,14 @@ class Trees:
 
     def _find_by_name(self, ref: GroupRef) -> Group:
         """Return the group that `ref` names. Raises PlacementError UNKNOWN_ITEM, STALE_ITEM or INVALID_FIELD."""
-        # The runs of a declared gang do not share a PodGroup: Berth derives one for each. The gang's name passes to
-        # the latest, so an earlier one is found by its UID.
-        if ref.kind == POD_GROUP and ref.uid and (run := self._reader.gang_run(ref.namespace, ref.name, ref.uid)):
-            return run
+        # The executions of a declared gang do not share a PodGroup: Berth derives one for each. The gang's name passes
+        # to the latest, so an earlier one is found by its UID.
+        if (
+            ref.kind == POD_GROUP
+            and ref.uid
+            and (execution := self._reader.gang_execution(ref.namespace, ref.name, ref.uid))
+        ):
+            return execution
 
         group = self._reader.state.groups.named(ref.kind, ref.namespace, ref.name)
         metadata = {"kind": ref.kind, "namespace": ref.namespace, "name": ref.name}
@@ -124,11 +128,11 @@ class Trees:
         return group
 
     def member_uid(self, what: GroupRef | ExistingItem) -> str:
-        """Return the UID of the member that a request names, or ANY_RUN if no item has that kind and name.
+        """Return the UID of the member that a request names, or ANY_EXECUTION if no item has that kind and name.
 
-        So a request that names a group selects no run.
+        So a request that names a group selects no execution.
         """
-        return self._reader.state.item_uids.get((what.kind, what.namespace, what.name), ANY_RUN)
+        return self._reader.state.item_uids.get((what.kind, what.namespace, what.name), ANY_EXECUTION)
 
     def member(self, what: GroupRef | ExistingItem) -> Item | None:
         """Return the member that a request names, or None.
@@ -149,45 +153,45 @@ class Trees:
                 return state.groups.get(root_uid)
         return None
 
-    # --- runs that overlap in one PodGroup -------------------------------------------------------------------------
+    # --- executions that overlap in one PodGroup -------------------------------------------------------------------
 
-    def members_of_other_runs(self, member: Item | None) -> set[str]:
-        """Return the UIDs of the members that share a PodGroup with `member`, but belong to another run.
+    def members_of_other_executions(self, member: Item | None) -> set[str]:
+        """Return the UIDs of the members that share a PodGroup with `member`, but belong to another execution.
 
-        For example, two Jobs of one CronJob overlap, and their Pods name the same PodGroup. The run of a member is
-        that of its Job, so `member` may have been deleted.
+        For example, two Jobs of one CronJob overlap, and their Pods name the same PodGroup. The execution of a member
+        is that of its Job, so `member` may have been deleted.
         """
-        group = self._find_group_shared_by_runs(member)
+        group = self._find_group_shared_by_executions(member)
         if member is None or group is None:
             return set()
-        members_by_run = self._live_members_by_run(group)
-        # If the PodGroup has a single run, a member that exists is in it. A deleted member proves no such thing: its
-        # Job may be over, and the single run may be the next Job's.
-        if len(members_by_run) == 1 and member.uid in self._reader.state.items:
+        members_by_execution = self._live_members_by_execution(group)
+        # If the PodGroup has a single execution, a member that exists is in it. A deleted member proves no such thing:
+        # its Job may be over, and the single execution may be the next Job's.
+        if len(members_by_execution) == 1 and member.uid in self._reader.state.items:
             return set()
 
         other_uids: set[str] = set()
-        for run_members in members_by_run:
-            is_own_run = any(item.owner_uid == member.owner_uid for item in run_members)
-            if not is_own_run:
-                other_uids.update(item.uid for item in run_members)
+        for execution_members in members_by_execution:
+            is_own_execution = any(item.owner_uid == member.owner_uid for item in execution_members)
+            if not is_own_execution:
+                other_uids.update(item.uid for item in execution_members)
         return other_uids
 
-    def _live_members_by_run(self, group: Group) -> list[Sequence[Item]]:
-        """Return, for each run in a PodGroup, the members that have not ended and are not being deleted."""
+    def _live_members_by_execution(self, group: Group) -> list[Sequence[Item]]:
+        """Return, for each execution in a PodGroup, the members that have not ended and are not being deleted."""
         state = self._reader.state
         roster = Roster(state, takes_part=self._takes_part, is_gated=self._is_gated)
         roster.add(state.groups.linked(group))
-        return [wave.live for wave in roster.waves(group)]  # each run has one wave
+        return [wave.live for wave in roster.waves(group)]  # each execution has one wave
 
-    def uid_selecting_run_of(self, member: Item | None) -> str:
-        """Return the UID that selects the run of `member`, or ANY_RUN if runs cannot overlap in its PodGroup.
+    def uid_selecting_execution_of(self, member: Item | None) -> str:
+        """Return the UID that selects the execution of `member`, or ANY_EXECUTION if its PodGroup has only one.
 
         `member` itself may have been deleted or placed, so a waiting Pod of the same Job is preferred.
         """
-        group = self._find_group_shared_by_runs(member)
+        group = self._find_group_shared_by_executions(member)
         if member is None or group is None:
-            return ANY_RUN
+            return ANY_EXECUTION
         state = self._reader.state
         for uid in state.groups.linked(group):
             item = state.items[uid]
@@ -195,8 +199,8 @@ class Trees:
                 return item.uid
         return member.uid
 
-    def _find_group_shared_by_runs(self, member: Item | None) -> Group | None:
-        """Return the member's PodGroup if runs can overlap in it. That needs Jobs, and a group of the Workload API."""
+    def _find_group_shared_by_executions(self, member: Item | None) -> Group | None:
+        """Return the member's PodGroup if executions can overlap in it, which needs Jobs and the Workload API."""
         if member is None or not member.group or not owner_of(member).is_job:
             return None
         group = self._reader.state.groups.named(POD_GROUP, member.namespace, member.group)
@@ -224,13 +228,13 @@ class Trees:
         return self._assemble_in(draft.state, draft.root), draft
 
     def assembled(
-        self, found: Group | IncompleteTree, member_uid: str = ANY_RUN
+        self, found: Group | IncompleteTree, member_uid: str = ANY_EXECUTION
     ) -> ReadyTree | IncompleteTree | InvalidTree:
-        """Assemble the current tree that a group belongs to. `member_uid` selects the run."""
+        """Assemble the current tree that a group belongs to. `member_uid` selects the execution."""
         return self._assemble_in(self._reader.state, self._find_current_root(found), member_uid)
 
     async def assembled_in_steps(
-        self, found: Group | IncompleteTree, pause: Pause, member_uid: str = ANY_RUN
+        self, found: Group | IncompleteTree, pause: Pause, member_uid: str = ANY_EXECUTION
     ) -> ReadyTree | IncompleteTree | InvalidTree:
         """Like `assembled`, but yields to the event loop at intervals.
 
@@ -253,12 +257,12 @@ class Trees:
             return await self.assembled_in_steps(current_root, pause, member_uid)
         return assemble_from(state, current_root, roster)
 
-    async def each_run(self, ready: ReadyTree, pause: Pause = never) -> AsyncIterator[ReadyTree]:
-        """If runs overlap, yield the tree once for each run that is ready to be evaluated. Otherwise yield nothing."""
-        for member_uids in ready.runs:
-            run = await self.assembled_in_steps(ready.objects[ready.tree.uid], pause, member_uids[0])
-            if isinstance(run, ReadyTree):
-                yield run
+    async def each_execution(self, ready: ReadyTree, pause: Pause = never) -> AsyncIterator[ReadyTree]:
+        """If executions overlap, yield the tree once for each that is ready. Otherwise yield nothing."""
+        for member_uids in ready.executions:
+            execution = await self.assembled_in_steps(ready.objects[ready.tree.uid], pause, member_uids[0])
+            if isinstance(execution, ReadyTree):
+                yield execution
 
     def _find_current_root(self, found: Group | IncompleteTree) -> Group | IncompleteTree | InvalidTree:
         """Return the current root above a group, or why the group has none."""
@@ -271,7 +275,7 @@ class Trees:
         return root_of(self._reader.state, current)
 
     def _assemble_in(
-        self, state: ClusterState, root: Group | IncompleteTree | InvalidTree, member_uid: str = ANY_RUN
+        self, state: ClusterState, root: Group | IncompleteTree | InvalidTree, member_uid: str = ANY_EXECUTION
     ) -> ReadyTree | IncompleteTree | InvalidTree:
         if not isinstance(root, Group):
             return root

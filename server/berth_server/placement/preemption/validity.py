@@ -295,7 +295,7 @@ class Validator(Frozen):
 
 def _first_placed_in_runs(ready: ReadyTree, placed_uids: set[str]) -> str:
     """Return the UID of the first member of the tree's gang runs that is placed, or "" if there is none."""
-    for run in ready.runs:
+    for run in ready.executions:
         for uid in run:
             if uid in placed_uids:
                 return uid

@@ -58,7 +58,7 @@ def tree_of(reader: Reader, entry: QueueEntry) -> Tree | None:
         return Leaf(item.name, minimum=1, pending=(item,))
     root = reader.state.groups.get(entry.uid)
     ready = root and Trees(reader).assembled(root)
-    return ready.tree if isinstance(ready, ReadyTree) and not ready.runs else None
+    return ready.tree if isinstance(ready, ReadyTree) and not ready.executions else None
 
 
 def _examples_with_keys(group: Tree, keys: tuple[str, ...]) -> Iterator[tuple[Item, tuple[str, ...]]]:

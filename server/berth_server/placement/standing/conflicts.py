@@ -134,8 +134,10 @@ class StandingConflicts:
         for standing in self._kept_places.standings:
             members = needed if needed and self._gives_way(standing, uid) else frozenset()
             before = standing.gives_way_to.get(uid, frozenset())
-            if ready and ready.runs:
-                members |= before & set(chain.from_iterable(ready.runs))  # each Job of the group is tried by itself
+            if ready and ready.executions:
+                members |= before & set(
+                    chain.from_iterable(ready.executions)
+                )  # each Job of the group is tried by itself
             if members != before:
                 gangs = {gang: each for gang, each in {**standing.gives_way_to, uid: members}.items() if each}
                 self._state.put_related(replace(standing, gives_way_to=gangs).related)

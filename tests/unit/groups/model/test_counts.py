@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from berth_server.groups.model.assembly import assemble
-from berth_server.groups.model.draft_run import drafted_group
+from berth_server.groups.model.draft_execution import drafted_group
+from berth_server.groups.model.executions import runs_of
 from berth_server.groups.model.headcount import Headcount, headcount
-from berth_server.groups.model.runs import runs_of
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.declarations import VOLCANO
 from berth_server.objects.foreign_podgroups import FOREIGN_GROUPS
@@ -157,7 +157,7 @@ def test_the_members_that_a_task_needs_are_required_and_go_first():
 
 def test_a_single_run_is_not_listed_as_overlapping():
     ready = assembled(gang_group(2), *pods("abc", RAY))
-    assert (list(ready.runs), ready.tree.required) == ([], set())
+    assert (list(ready.executions), ready.tree.required) == ([], set())
 
 
 def run_of(name, at):
@@ -171,7 +171,7 @@ def test_of_overlapping_runs_one_is_evaluated_and_needs_a_minimum_of_its_own(mem
     assert [item.name for item in ready.tree.pending] == [f"{want}{n}" for n in range(3)]
     assert [item.name for item in ready.aside] == [f"{other}{n}" for n in range(3)]
     assert ready.tree.required == {f"{want}0", f"{want}1"}
-    assert [sorted(run) for run in ready.runs] == [["a0", "a1", "a2"], ["b0", "b1", "b2"]]
+    assert [sorted(run) for run in ready.executions] == [["a0", "a1", "a2"], ["b0", "b1", "b2"]]
 
 
 @pytest.mark.parametrize(("placed", "want"), [("x", {"a0"}), ("xy", set())])
@@ -248,7 +248,7 @@ def test_the_minimum_that_manifests_would_have_and_the_runs_that_they_do_not_joi
     state = world(*things)
     group = drafted_group(state, "ns", "g", new, list(state.items.values()), pod_group)
     assert (group.title, group.refusal) == ("PodGroup ns/g", "")
-    assert (group.minimum, group.past_runs) == want
+    assert (group.minimum, group.past_executions) == want
 
 
 def test_manifests_that_declare_nothing_have_no_group():

@@ -6,7 +6,7 @@ import pytest
 
 from berth_server.groups.model.declared import declared_group, earlier_run_name, field_of_minimum, run_uid, uid_of
 from berth_server.groups.model.foreign_groups import is_unreadable, stored_key, stored_minimum
-from berth_server.groups.model.gang_run import GangRun
+from berth_server.groups.model.gang_execution import GangExecution
 from berth_server.objects.clock import SECOND
 from berth_server.objects.declarations import COSCHEDULING, USE_THE_LABEL, VOLCANO, Declaration
 from berth_server.objects.foreign_podgroups import FOREIGN_GROUPS
@@ -32,7 +32,7 @@ def by_key(things):
 
 
 def group_of(members, *things, given=None, name="g", **run):
-    return declared_group(by_key(things), "ns", name, GangRun(list(members), **run), given)
+    return declared_group(by_key(things), "ns", name, GangExecution(list(members), **run), given)
 
 
 def test_the_members_give_every_field():

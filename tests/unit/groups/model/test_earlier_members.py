@@ -222,7 +222,7 @@ WAVES = {
     "a PodGroup is one run": (gang_group(), [*PAST, gang_pod("new", at=9)], (4, 4)),
     "unless it was recreated": (replace(TWO, arrival=6 * SECOND), [*PAST, gang_pod("new", at=9)], (0, 0)),
     "or has another workload now": (TWO, [*(done(name, "MPI/m", ended=5) for name in "abcd"), NEW], (0, 0)),
-    "the Pods of a past run": (replace(DECLARED, past_runs=frozenset({RAY})), [done("a", RAY), OF_JOB], (0, 0)),
+    "the Pods of a past run": (replace(DECLARED, past_executions=frozenset({RAY})), [done("a", RAY), OF_JOB], (0, 0)),
 }
 
 

@@ -1,8 +1,9 @@
 """Builds the Group of a declared gang for manifests that have not been applied, as in `berth why -f job.yaml`. Pure.
 
-The cluster may already have Pods under the gang's name. The manifests' Pods may join their gang run, as a launcher
-joins its workers, or begin a new run, as a second complete Job does. So this module divides the new and the existing
-members into runs by the usual rules (`runs`), and builds the group (`declared`) of the run that has the new members.
+The cluster may already have Pods under the gang's name. The manifests' Pods may join their gang execution, as a
+launcher joins its workers, or begin a new execution, as a second complete Job does. So this module divides the new and
+the existing members into executions by the usual rules (`executions`), and builds the group (`declared`) of the
+execution that has the new members.
 """
 
 from collections import Counter, defaultdict
@@ -10,9 +11,9 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from berth_server.groups.model.declared import declared_group, membership_of
+from berth_server.groups.model.executions import executions_of
 from berth_server.groups.model.foreign_groups import stored_key, stored_minimum
-from berth_server.groups.model.gang_run import GangRun, Membership
-from berth_server.groups.model.runs import runs_of
+from berth_server.groups.model.gang_execution import GangExecution, Membership
 from berth_server.groups.model.seats import seat_of
 from berth_server.objects.declarations import Declaration
 from berth_server.objects.gang_owners import GangOwner, JobProgress
@@ -30,11 +31,11 @@ def drafted_group(
     stored: Sequence[Item],
     pod_group: Declaration | None,
 ) -> Group | None:
-    """Return the group of the run that the `new` members would be part of, or None if nothing declares a gang.
+    """Return the group of the execution that the `new` members would be part of, or None if nothing declares a gang.
 
     `new` are the Pods of the manifests, and `stored` are the gang's members in the cluster. `pod_group` is another
     project's PodGroup from the manifests, if they have one. `name` is the group's name. It is also the name of the
-    gang, as the members declare it, unless the group is that of an earlier run.
+    gang, as the members declare it, unless the group is that of an earlier execution.
     """
     new_names = {item.name for item in new}
     # A manifest replaces the stored member of the same name, unless that member is assigned or reserved.
@@ -47,7 +48,7 @@ def drafted_group(
     gang = next(iter(members)).declaration.name if members else name
     settings = pod_group or _stored_settings(state, namespace, gang, members)
     new_pods_by_owner = Counter(member.owner for member in added)
-    runs = runs_of(
+    executions = executions_of(
         state,
         namespace,
         gang,
@@ -59,12 +60,14 @@ def drafted_group(
         key=settings.key,
     )
 
-    run = _merge_runs_of(new_pods_by_owner.keys(), runs)
-    other_controllers = _controllers_outside(run, kept)
+    execution = _merge_executions_of(new_pods_by_owner.keys(), executions)
+    other_controllers = _controllers_outside(execution, kept)
     # The manifests' templates give the settings, even if a controller of the same name is stored with other settings.
-    run.members = [_hide_stored_template(each) if each.owner in new_pods_by_owner else each for each in run.members]
-    group = declared_group(state.related, namespace, name, run, pod_group)
-    return replace(group, past_runs=other_controllers)
+    execution.members = [
+        _hide_stored_template(each) if each.owner in new_pods_by_owner else each for each in execution.members
+    ]
+    group = declared_group(state.related, namespace, name, execution, pod_group)
+    return replace(group, past_executions=other_controllers)
 
 
 def _memberships_of(items: Sequence[Item]) -> list[Membership]:
@@ -121,18 +124,18 @@ def _placed_uids_by_owner(stored: Sequence[Item]) -> dict[GangOwner, list[str]]:
     return placed
 
 
-def _merge_runs_of(new_owners: Collection[GangOwner], runs: Sequence[GangRun]) -> GangRun:
-    """Merge the runs that have a controller of the manifests. If the manifests have no Pod, merge all runs."""
-    merged = GangRun()
-    for run in runs:
-        if not new_owners or not run.owners.isdisjoint(new_owners):
-            merged.absorb(run)
+def _merge_executions_of(new_owners: Collection[GangOwner], executions: Sequence[GangExecution]) -> GangExecution:
+    """Merge the executions that have a controller of the manifests, or all of them if the manifests have no Pod."""
+    merged = GangExecution()
+    for execution in executions:
+        if not new_owners or not execution.owners.isdisjoint(new_owners):
+            merged.absorb(execution)
     return merged
 
 
-def _controllers_outside(run: GangRun, stored: Sequence[Item]) -> frozenset[str]:
-    """Return the `Kind/name` of the controllers of the other runs. Their ended Pods must not count for this run."""
-    own_controllers = run.owners
+def _controllers_outside(execution: GangExecution, stored: Sequence[Item]) -> frozenset[str]:
+    """Return the `Kind/name` of the controllers of the other executions, whose ended Pods must not count."""
+    own_controllers = execution.owners
     others = [item for item in stored if item.declaration and owner_of(item) not in own_controllers]
     return frozenset(revision_name(item) for item in others)
 

@@ -1,16 +1,16 @@
-"""Divides the controllers that use the name of one gang into runs. Pure.
+"""Divides the controllers that use the name of one gang into executions. Pure.
 
-A *run* is a set of controllers whose Pods must start together. A *start* is one execution of a workload, such as one
-Job of a CronJob, or a JobSet with all its Jobs. A run's *founder* is its first start, and identifies it.
+An execution is a set of controllers whose Pods must start together. A *start* is one execution of a workload, such as
+one Job of a CronJob, or a JobSet with all its Jobs. An execution's *founder* is its first start, and identifies it.
 
 All Jobs of a CronJob come from one template, and so use one gang name. Yet each Job needs its own minimum: tonight's
-first Pod must not start alone because last night's Pods still exist. So Berth divides the controllers into runs.
+first Pod must not start alone because last night's Pods still exist. So Berth divides the controllers into executions.
 
-`runs_of` first describes each start as if it were a run by itself. It then takes these *parts* by age, and each
-either joins the latest run or begins a new one, by the rules in `joins_run`. Above all, a part stays apart from the
-latest run if each has its minimum by itself, or if their Pods run in different topology domains.
+`executions_of` first describes each start as if it were an execution by itself. It then takes these *parts* by age, and
+each either joins the latest execution or begins a new one, by the rules in `joins_execution`. Above all, a part stays
+apart from the latest execution if each has its minimum by itself, or if their Pods run in different topology domains.
 
-One controller can also have several runs, such as the steps of a workflow: see `leftovers`. The cases are in
+One controller can also have several executions, such as the steps of a workflow: see `leftovers`. The cases are in
 tests/unit/groups/model and tests/unit/placement/context, and testkit/soaks/lives generates more.
 """
 
@@ -18,7 +18,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
-from berth_server.groups.model.gang_run import GangRun, Membership
+from berth_server.groups.model.gang_execution import GangExecution, Membership
 from berth_server.objects.declarations import Declaration
 from berth_server.objects.gang_owners import JOB, GangOwner, JobProgress, WorkloadStart, progress_of
 from berth_server.objects.resources import BasePod
@@ -29,7 +29,7 @@ _TIMESTAMP_STEP: Final = 1_000_000
 """One second. Creation times are whole seconds, so objects that were applied together can differ by this much."""
 
 
-def runs_of(
+def executions_of(
     state: ClusterState,
     namespace: str,
     gang: str,
@@ -40,8 +40,8 @@ def runs_of(
     live_pods: Mapping[GangOwner, int],
     placed: Mapping[GangOwner, Collection[str]],
     key: str = "",
-) -> list[GangRun]:
-    """Return the runs of a gang that have members, oldest first.
+) -> list[GangExecution]:
+    """Return the executions of a gang that have members, oldest first.
 
     Args:
         state: The source of Jobs, other controllers and Nodes.
@@ -62,7 +62,7 @@ def runs_of(
     has_seen_any_job = any(job_by_owner.values())
 
     # Controllers of one start, such as the Jobs of a JobSet, form one part.
-    part_by_start: defaultdict[WorkloadStart, GangRun] = defaultdict(GangRun)
+    part_by_start: defaultdict[WorkloadStart, GangExecution] = defaultdict(GangExecution)
     for owner, job in job_by_owner.items():
         if job is None:
             part = _describe_from_pods(owner, members_by_owner[owner], minimum)
@@ -70,7 +70,7 @@ def runs_of(
             part = _describe_job(job, members_by_owner[owner], minimum)
         controller = owner if job is None else job.owner
         part.is_presumed_whole = _is_presumed_whole(part, controller, has_seen_any_job=has_seen_any_job)
-        # Pods that come one after the other can never start together, so they do not make a run of their own.
+        # Pods that come one after the other can never start together, so they do not make an execution of their own.
         if not owner.is_job and not owner.creates_in_order(state.related, namespace):
             part.replicas = max(owner.replicas(state.related, namespace), live_pods.get(owner, 0))
         if len(placed) > 1 and owner in placed:  # with a single placed controller, no domains need comparing
@@ -78,7 +78,7 @@ def runs_of(
         (start,) = part.starts
         part_by_start[start].absorb(part)
 
-    return _join_into_runs(part_by_start.values())
+    return _join_into_executions(part_by_start.values())
 
 
 def _find_jobs(
@@ -100,9 +100,9 @@ def jobs_naming(state: ClusterState, namespace: str, gang: str) -> Iterator[JobP
     return (value for value in values if isinstance(value, JobProgress))
 
 
-def _describe_job(job: JobProgress, members: list[Membership], group_minimum: int) -> GangRun:
-    """Return the run that a Job would be by itself."""
-    part = GangRun(
+def _describe_job(job: JobProgress, members: list[Membership], group_minimum: int) -> GangExecution:
+    """Return the execution that a Job would be by itself."""
+    part = GangExecution(
         members,
         jobs=[job],
         starts=[job.owner.start],
@@ -117,10 +117,10 @@ def _describe_job(job: JobProgress, members: list[Membership], group_minimum: in
     return part
 
 
-def _describe_from_pods(owner: GangOwner, members: list[Membership], group_minimum: int) -> GangRun:
-    """Return the run that a controller would be by itself, if it is no Job or is a Job that Berth has not seen."""
+def _describe_from_pods(owner: GangOwner, members: list[Membership], group_minimum: int) -> GangExecution:
+    """Return the execution that a controller would be by itself, unless it is a Job that Berth has seen."""
     has_controller = bool(owner.titles)
-    part = GangRun(
+    part = GangExecution(
         members,
         starts=[owner.start],
         has_only_non_job_controllers=has_controller and not owner.is_job,
@@ -131,7 +131,9 @@ def _describe_from_pods(owner: GangOwner, members: list[Membership], group_minim
     return part
 
 
-def _apply_declarations(part: GangRun, owner: GangOwner, declarations: list[Declaration], group_minimum: int) -> None:
+def _apply_declarations(
+    part: GangExecution, owner: GangOwner, declarations: list[Declaration], group_minimum: int
+) -> None:
     """Set the part's minimum. A Job with `min-count: all` becomes a gang of its own, even in a JobSet."""
     declared_minimums = [declaration.minimum for declaration in declarations]
     part.minimum = max([group_minimum, *declared_minimums])
@@ -143,10 +145,10 @@ def _apply_declarations(part: GangRun, owner: GangOwner, declarations: list[Decl
         part.wants_all = True
 
 
-def _is_presumed_whole(part: GangRun, owner: GangOwner, *, has_seen_any_job: bool) -> bool:
+def _is_presumed_whole(part: GangExecution, owner: GangOwner, *, has_seen_any_job: bool) -> bool:
     """Whether a controller's part counts as having its minimum, however few Pods it is known to have.
 
-    If that is wrong, its Pods only wait, whereas joining another run could start half a gang.
+    If that is wrong, its Pods only wait, whereas joining another execution could start half a gang.
     """
     if part.wants_all:
         return True  # its minimum is its own size
@@ -182,27 +184,28 @@ def _find_domain(
     return {}, node_names
 
 
-def _join_into_runs(parts: Iterable[GangRun]) -> list[GangRun]:
-    """Let each part join the latest run or begin a new one. Return the runs that have members."""
-    runs: list[GangRun] = []
+def _join_into_executions(parts: Iterable[GangExecution]) -> list[GangExecution]:
+    """Let each part join the latest execution or begin a new one. Return the executions that have members."""
+    executions: list[GangExecution] = []
     for part in sorted(parts, key=_oldest_first):
-        if runs and joins_run(part, runs[-1]):
-            runs[-1].absorb(part)
+        if executions and joins_execution(part, executions[-1]):
+            executions[-1].absorb(part)
             continue
-        if runs and waits_as_copy(part, runs[-1]):
-            # Like a second RayCluster, the part repeats the latest run's workload. Its message will name the original.
-            part.copy_of = runs[-1].starts[0].workload
-        runs.append(part)
-    return [run for run in runs if run.members]
+        if executions and waits_as_copy(part, executions[-1]):
+            # Like a second RayCluster, the part repeats the latest execution's workload. Its message will name the
+            # original.
+            part.copy_of = executions[-1].starts[0].workload
+        executions.append(part)
+    return [execution for execution in executions if execution.members]
 
 
-def _oldest_first(part: GangRun) -> tuple[object, ...]:
+def _oldest_first(part: GangExecution) -> tuple[object, ...]:
     """Return a sort key. Of the parts that were created in one second, the first to end counts as older."""
     return part.created, part.is_active, part.last_job_ended or 0, part.starts
 
 
-def joins_run(part: GangRun, run: GangRun) -> bool:
-    """Return True if a part belongs to the latest run.
+def joins_execution(part: GangExecution, execution: GangExecution) -> bool:
+    """Return True if a part belongs to the latest execution.
 
     Berth does not watch workloads of custom kinds, such as a RayCluster, so only the Pods of such a workload show how
     large it is.
@@ -212,105 +215,106 @@ def joins_run(part: GangRun, run: GangRun) -> bool:
 
     | | the part | example | result |
     |---|---|---|---|
-    | 0 | runs in another topology domain than the run | a shrunk RayCluster, its twin in the next rack | new run |
-    | 1 | starts a workload of the run again | the next Job of a CronJob; a recreated StatefulSet | new run |
-    |   | ... but only a service is left of the run | that Job, beside a parameter server | read on |
-    | 2 | creates the minimum at once, as does the run | two Jobs or Deployments of 4; two JobSets | new run |
-    | 3 | is a later copy of the run's custom workload | the first Pod of a second RayCluster | new run |
+    | 0 | runs in another topology domain | a shrunk RayCluster, its twin in the next rack | is new |
+    | 1 | starts one of its workloads again | the next Job of a CronJob; a recreated StatefulSet | is new |
+    |   | ... but only a service is left of the execution | that Job, beside a parameter server | read on |
+    | 2 | creates the minimum at once, as does the execution | two Jobs or Deployments of 4; two JobSets | is new |
+    | 3 | is a later copy of the execution's custom workload | the first Pod of a second RayCluster | is new |
     |   | ... but a Pod has another size, role or label | an evaluator beside four trainers | read on |
     |   | ... but, for 2 and 3, a minimum is 1 or a task is new | Volcano's "master" beside its "worker"s | read on |
-    | 4 | is a Job, and the run's Jobs are deleted | a Job whose predecessor has left Pods behind | new run |
-    | 5 | comes while the run has not ended | a launcher after its workers; two workloads of 2 Pods | joins |
-    | 6 | was created with the run, or before its last Job ended | a launcher that outlasts its workers | joins |
-    | 7 | has a placed Pod, and is not the run's successor | a Job that outlasts the Pods of an MPIJob | joins |
-    | 8 | came after the end of the run | a PyTorchJob after one that has finished | new run |
+    | 4 | is a Job, and the execution's Jobs are deleted | a Job whose predecessor has left Pods behind | is new |
+    | 5 | comes while the execution has not ended | a launcher after its workers; two workloads of 2 Pods | joins |
+    | 6 | was created with the execution, or before its last Job ended | a launcher that outlasts its workers | joins |
+    | 7 | has a placed Pod, and is not the execution's successor | a Job that outlasts the Pods of an MPIJob | joins |
+    | 8 | came after the end of the execution | a PyTorchJob after one that has finished | new execution |
     """
-    if _is_in_other_domain(part, run):
+    if _is_in_other_domain(part, execution):
         return False  # rule 0
-    if _starts_workload_again(part, run):
+    if _starts_workload_again(part, execution):
         return False  # rule 1
-    if _can_start_apart(part, run) and not _must_stay_together(part, run):
+    if _can_start_apart(part, execution) and not _must_stay_together(part, execution):
         return False  # rules 2 and 3
-    if part.jobs and run.has_only_unseen_jobs:
+    if part.jobs and execution.has_only_unseen_jobs:
         return False  # rule 4
-    if run.is_active:
+    if execution.is_active:
         return True  # rule 5
-    return _overlapped_ended_run(part, run)  # rules 6 and 7, or else 8
+    return _overlapped_ended_execution(part, execution)  # rules 6 and 7, or else 8
 
 
-def _overlapped_ended_run(part: GangRun, run: GangRun) -> bool:
-    """Whether the part already existed while a run that has ended since was active."""
-    if run.last_job_ended is not None:
+def _overlapped_ended_execution(part: GangExecution, execution: GangExecution) -> bool:
+    """Whether the part already existed while an execution that has ended since was active."""
+    if execution.last_job_ended is not None:
         # Times are whole seconds, and a short Job can begin and end within one.
-        return part.created < run.last_job_ended or part.created == run.created  # rule 6
-    # Only a Job records its end, so the end of this run is unknown. A part with a placed Pod is taken to have started
-    # with the run, and a part whose Pods all wait is taken to be new.
-    return part.has_placed_member and not _is_successor(part, run)  # rule 7
+        return part.created < execution.last_job_ended or part.created == execution.created  # rule 6
+    # Only a Job records its end, so the end of this execution is unknown. A part with a placed Pod is taken to have
+    # started with the execution, and a part whose Pods all wait is taken to be new.
+    return part.has_placed_member and not _is_successor(part, execution)  # rule 7
 
 
-def _is_in_other_domain(part: GangRun, run: GangRun) -> bool:
-    return any(key in run.domains and run.domains[key] != domain for key, domain in part.domains.items())
+def _is_in_other_domain(part: GangExecution, execution: GangExecution) -> bool:
+    return any(key in execution.domains and execution.domains[key] != domain for key, domain in part.domains.items())
 
 
-def _starts_workload_again(part: GangRun, run: GangRun) -> bool:
-    if run.workloads.isdisjoint(part.workloads):
+def _starts_workload_again(part: GangExecution, execution: GangExecution) -> bool:
+    if execution.workloads.isdisjoint(part.workloads):
         return False
-    is_job_beside_service = bool(part.jobs) and run.has_outlived_jobs
+    is_job_beside_service = bool(part.jobs) and execution.has_outlived_jobs
     return not is_job_beside_service
 
 
-def _is_successor(part: GangRun, run: GangRun) -> bool:
+def _is_successor(part: GangExecution, execution: GangExecution) -> bool:
     """Whether the part is a second workload of the same operator.
 
     An operator's workload, such as a PyTorchJob, has all its roles itself. So a second workload of that kind follows
     the first, and does not complete it.
     """
-    return part.kinds == run.kinds and not any(owner.is_job for owner in part.owners)
+    return part.kinds == execution.kinds and not any(owner.is_job for owner in part.owners)
 
 
-def _can_start_apart(part: GangRun, run: GangRun) -> bool:
-    """Whether the part and the run each have the minimum, or are assumed to get it."""
-    involves_jobs_or_bare_pods = not (part.has_only_non_job_controllers and run.has_only_non_job_controllers)
+def _can_start_apart(part: GangExecution, execution: GangExecution) -> bool:
+    """Whether the part and the execution each have the minimum, or are assumed to get it."""
+    involves_jobs_or_bare_pods = not (part.has_only_non_job_controllers and execution.has_only_non_job_controllers)
     if involves_jobs_or_bare_pods:
-        return part.is_whole and run.is_whole  # rule 2
-    if part.has_enough_replicas and run.has_enough_replicas:
+        return part.is_whole and execution.is_whole  # rule 2
+    if part.has_enough_replicas and execution.has_enough_replicas:
         return True  # rule 2
-    return _is_later_copy(part, run)  # rule 3: one of the two is below the minimum now
+    return _is_later_copy(part, execution)  # rule 3: one of the two is below the minimum now
 
 
-def _must_stay_together(part: GangRun, run: GangRun) -> bool:
+def _must_stay_together(part: GangExecution, execution: GangExecution) -> bool:
     """Whether an exception to the rules 2 and 3 applies."""
-    if part.wants_all or run.wants_all:
+    if part.wants_all or execution.wants_all:
         return False  # with `min-count: all`, no other Pod may count in place of a Pod of that Job
-    if min(part.minimum, run.minimum) <= 1:
+    if min(part.minimum, execution.minimum) <= 1:
         return True  # a minimum of 1 is no gang, so any workload may join
-    # A part with a task that the run lacks is needed for Volcano's minTaskMember, even if both have minMember Pods.
-    new_tasks = part.tasks - run.tasks
+    # A part with a task that the execution lacks is needed for Volcano's minTaskMember, even if both have minMember
+    # Pods.
+    new_tasks = part.tasks - execution.tasks
     return bool(new_tasks)
 
 
-def _is_later_copy(part: GangRun, run: GangRun) -> bool:
-    """Return True if a custom workload repeats the only workload of a run, as the new RayCluster of a RayService does.
+def _is_later_copy(part: GangExecution, execution: GangExecution) -> bool:
+    """Return True if a custom workload repeats an execution's only one, as the new RayCluster of a RayService does.
 
     The copy's Pods arrive one by one, and no object says how many will. So a copy is assumed to get its own minimum,
-    like a JobSet. That would block a small workload that only adds a few Pods to the run, so a part is a copy only if
-    each of its Pods looks like a Pod of the run. A small workload from the very same template cannot be told from half
-    a copy. It waits, and its message names the edit that starts it.
+    like a JobSet. That would block a small workload that only adds a few Pods to the execution, so a part is a copy
+    only if each of its Pods looks like a Pod of the execution. A small workload from the very same template cannot be
+    told from half a copy. It waits, and its message names the edit that starts it.
     """
-    if len(run.workloads) != 1 or part.kinds != run.kinds:
+    if len(execution.workloads) != 1 or part.kinds != execution.kinds:
         return False
-    if part.created - run.created <= _TIMESTAMP_STEP:
+    if part.created - execution.created <= _TIMESTAMP_STEP:
         return False
     if not all(owner.is_custom for owner in part.owners):
         return False
     if part.has_enough_replicas:
-        # The copy is complete. The run had the minimum too if it has started, even if it was scaled down since.
-        return run.has_placed_member
-    return run.has_enough_replicas and _all_pods_look_like(part, run)
+        # The copy is complete. The execution had the minimum too if it has started, even if it was scaled down since.
+        return execution.has_placed_member
+    return execution.has_enough_replicas and _all_pods_look_like(part, execution)
 
 
-def _all_pods_look_like(part: GangRun, run: GangRun) -> bool:
-    originals = {member.likeness for member in run.members}
+def _all_pods_look_like(part: GangExecution, execution: GangExecution) -> bool:
+    originals = {member.likeness for member in execution.members}
     copies = {member.likeness for member in part.members}
     for copy in copies:
         is_repeat = any(copy.repeats(original) for original in originals)
@@ -319,30 +323,34 @@ def _all_pods_look_like(part: GangRun, run: GangRun) -> bool:
     return True
 
 
-def waits_as_copy(part: GangRun, run: GangRun) -> bool:
-    """Return True if a part lacks its minimum, and might have started with the run's Pods if it were not a copy."""
+def waits_as_copy(part: GangExecution, execution: GangExecution) -> bool:
+    """Return True if a part lacks its minimum, and might have started with the execution if it were not a copy."""
     if part.has_placed_member or part.has_enough_replicas:
         return False
-    return run.is_active and run.workloads != part.workloads and _is_later_copy(part, run)
+    return execution.is_active and execution.workloads != part.workloads and _is_later_copy(part, execution)
 
 
-def by_founder(runs: Sequence[GangRun], before: Mapping[WorkloadStart, GangRun]) -> dict[WorkloadStart, GangRun]:
-    """Return the runs by their founders, in the same order. `before` is the previous result for this gang.
+def by_founder(
+    executions: Sequence[GangExecution], before: Mapping[WorkloadStart, GangExecution]
+) -> dict[WorkloadStart, GangExecution]:
+    """Return the executions by their founders, in the same order. `before` is the previous result for this gang.
 
-    The founder gives the run's group its UID, so it must not change. A run therefore keeps its founder when that
-    workload is deleted, or when an older workload turns out to belong to the run.
+    The founder gives the execution's group its UID, so it must not change. An execution therefore keeps its founder
+    when that workload is deleted, or when an older workload turns out to belong to the execution.
     """
-    run_index_by_start = {start: index for index, run in enumerate(runs) for start in run.starts}
+    execution_index_by_start = {
+        start: index for index, execution in enumerate(executions) for start in execution.starts
+    }
     old_founder_by_index: dict[int, WorkloadStart] = {}
-    for old_founder, old_run in before.items():
-        # The first start that still exists shows which of the new runs continues the old run.
-        for start in (old_founder, *old_run.starts):
-            if start in run_index_by_start:
-                old_founder_by_index.setdefault(run_index_by_start[start], old_founder)
+    for old_founder, old_execution in before.items():
+        # The first start that still exists shows which of the new executions continues the old execution.
+        for start in (old_founder, *old_execution.starts):
+            if start in execution_index_by_start:
+                old_founder_by_index.setdefault(execution_index_by_start[start], old_founder)
                 break
 
-    run_by_founder = {}
-    for index, run in enumerate(runs):
-        founder = old_founder_by_index.get(index, run.starts[0])
-        run_by_founder[founder] = run
-    return run_by_founder
+    execution_by_founder = {}
+    for index, execution in enumerate(executions):
+        founder = old_founder_by_index.get(index, execution.starts[0])
+        execution_by_founder[founder] = execution
+    return execution_by_founder

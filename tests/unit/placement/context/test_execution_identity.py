@@ -8,7 +8,7 @@ from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import BindGroupRequest, GroupRef, PlanGroupRequest, ReserveGroupRequest
 from berth_server.groups.model.declared import uid_of
-from berth_server.placement.context import run_groups
+from berth_server.placement.context import execution_groups
 from testkit.calls.holders import ME, successor
 from testkit.calls.replays import check_replay
 from testkit.groups.arrivals import FIRST, SECOND, add, placed, start
@@ -66,7 +66,7 @@ async def test_a_hold_outlasts_the_next_run(way, then, tmp_path):
 
 @pytest.mark.parametrize(("failovers", "later"), [(1, []), (2, []), (1, run(SECOND, LABEL, age=9, **CALLERS))])
 async def test_a_hold_under_the_uid_of_the_name_outlasts_an_upgrade(failovers, later):
-    with patch.object(run_groups, "run_uid", lambda namespace, gang, _: uid_of(namespace, gang)):
+    with patch.object(execution_groups, "run_uid", lambda namespace, gang, _: uid_of(namespace, gang)):
         harness = await start(node_json("a", cpu="4"), *run(FIRST, LABEL, **CALLERS))
         ref = await hold(harness)
     for _ in range(failovers):

@@ -1,4 +1,4 @@
-"""The records from which Berth tells the runs of a gang apart: `Membership` for a Pod, and `GangRun` for a run.
+"""The records from which Berth tells the executions of a gang apart: `Membership` and `GangExecution`.
 
 A *workload* is the top owner of some Pods, such as a Deployment, a JobSet or a lone Job.
 """
@@ -70,34 +70,34 @@ class Membership(NamedTuple):
         return self.is_live and self.is_assigned
 
 
-class GangRun(Mutable):
-    """Controllers whose Pods start together, with the totals by which `runs.joins_run` compares two such sets."""
+class GangExecution(Mutable):
+    """Controllers whose Pods start together, with the totals that `executions.joins_execution` compares."""
 
     members: list[Membership] = msgspec.field(default_factory=list)
     jobs: list[JobProgress] = msgspec.field(default_factory=list)
-    """The run's Jobs that Berth has seen, including Jobs without Pods."""
+    """The execution's Jobs that Berth has seen, including Jobs without Pods."""
     starts: list[WorkloadStart] = msgspec.field(default_factory=list)
     """The start of each controller, oldest first."""
     workloads: set[str] = msgspec.field(default_factory=set)
     """The `Kind/name` of the workload of each entry in `starts`."""
     size: int = 0
-    """The number of Pods that the run's Jobs run at once."""
+    """The number of Pods that the execution's Jobs run at once."""
     replicas: int = 0
     """The number of Pods that its other controllers create at once. If one does not say, its live Pods count."""
     minimum: int = 0
-    """The highest minimum that the run's controllers or the gang's PodGroup state, or 0 if none states one."""
+    """The highest minimum that the execution's controllers or the gang's PodGroup state, or 0 if none states one."""
     wants_all: bool = False
-    """Whether the run has a Job with `min-count: all`, which is a gang of its own."""
+    """Whether the execution has a Job with `min-count: all`, which is a gang of its own."""
     is_presumed_whole: bool = False
-    """True if the run is assumed to need no further Job, even if `size` is below the minimum.
+    """True if the execution is assumed to need no further Job, even if `size` is below the minimum.
 
     A JobSet creates its Jobs one by one, so Berth may have seen only the first. If the assumption is wrong, the Pods
-    only wait, whereas joining another run could start half a gang.
+    only wait, whereas joining another execution could start half a gang.
     """
     has_only_non_job_controllers: bool = True
-    """Whether all Pods of the run have controllers, and none of these controllers is a Job."""
+    """Whether all Pods of the execution have controllers, and none of these controllers is a Job."""
     is_active: bool = False
-    """Whether the run has a Job that has not ended, or another controller with a live Pod."""
+    """Whether the execution has a Job that has not ended, or another controller with a live Pod."""
     created: int = 0
     """When the oldest controller was created, in wall microseconds. Without a Job, its oldest Pod gives the time."""
     last_job_ended: int | None = None
@@ -107,10 +107,10 @@ class GangRun(Mutable):
     nodes: set[str] = msgspec.field(default_factory=set)
     """The names of the Nodes whose labels were read for `domains`."""
     copy_of: str = ""
-    """The workload that this run looks like a copy of, if this run lacks its minimum for that reason."""
+    """The workload that this execution looks like a copy of, if this execution lacks its minimum for that reason."""
 
-    def absorb(self, other: "GangRun") -> None:
-        """Add the controllers of another run to this run."""
+    def absorb(self, other: "GangExecution") -> None:
+        """Add the controllers of another execution to this execution."""
         self.created = min(self.created, other.created) if self.starts else other.created
         self.members += other.members
         self.jobs += other.jobs
@@ -123,7 +123,7 @@ class GangRun(Mutable):
         self.is_presumed_whole |= other.is_presumed_whole
         self.has_only_non_job_controllers &= other.has_only_non_job_controllers
         self.is_active |= other.is_active
-        self.domains = other.domains | self.domains  # where both have a key, this run's domain stays
+        self.domains = other.domains | self.domains  # where both have a key, this execution's domain stays
         self.nodes |= other.nodes
         self.copy_of = self.copy_of or other.copy_of
         if other.last_job_ended is not None:
@@ -136,27 +136,27 @@ class GangRun(Mutable):
 
     @property
     def is_whole(self) -> bool:
-        """Whether the run's Jobs have the minimum, or are assumed to, so that the run needs no further Job."""
-        return self.is_presumed_whole or self.minimum <= max(self.size, 1)  # any run reaches a minimum of 1
+        """Whether the execution's Jobs have the minimum, or are assumed to, so that it needs no further Job."""
+        return self.is_presumed_whole or self.minimum <= max(self.size, 1)  # any execution reaches a minimum of 1
 
     @property
     def has_enough_replicas(self) -> bool:
-        """Whether the run reaches its minimum with the Pods of its controllers that are not Jobs."""
+        """Whether the execution reaches its minimum with the Pods of its controllers that are not Jobs."""
         return self.replicas >= self.minimum
 
     @property
     def has_live_member(self) -> bool:
-        """Whether one of the run's Pods has neither ended nor is being deleted."""
+        """Whether one of the execution's Pods has neither ended nor is being deleted."""
         return any(member.is_live for member in self.members)
 
     @property
     def has_placed_member(self) -> bool:
-        """Whether one of the run's Pods has or had a Node."""
+        """Whether one of the execution's Pods has or had a Node."""
         return any(member.is_assigned for member in self.members)
 
     @property
     def has_outlived_jobs(self) -> bool:
-        """Whether the run's Jobs have all ended, while a service such as a parameter server still runs.
+        """Whether the execution's Jobs have all ended, while a service such as a parameter server still runs.
 
         The next Jobs need the Pods of that service for their minimum.
         """
@@ -168,12 +168,12 @@ class GangRun(Mutable):
 
     @property
     def kinds(self) -> set[str]:
-        """The kinds of the run's workloads, such as {"RayCluster"}."""
+        """The kinds of the execution's workloads, such as {"RayCluster"}."""
         return {workload.partition("/")[0] for workload in self.workloads}
 
     @property
     def tasks(self) -> set[str]:
-        """The Volcano tasks (roles, such as "worker") of the run's Jobs, or of its Pods if it has no Job.
+        """The Volcano tasks (roles, such as "worker") of the execution's Jobs, or of its Pods if it has no Job.
 
         The tasks of a JobSet are left out, because a JobSet has all its tasks itself.
         """
@@ -183,5 +183,5 @@ class GangRun(Mutable):
 
     @property
     def has_only_unseen_jobs(self) -> bool:
-        """Whether Berth has seen other Jobs of the gang, but no Job of this run. Its Jobs are deleted, or very new."""
+        """Whether Berth has seen Jobs of the gang, but none of this execution. Its Jobs are deleted or very new."""
         return self.is_presumed_whole and not self.jobs

@@ -1,12 +1,12 @@
-"""Which controllers form one run: each row of the table in `groups/model/runs.py`, and the edges of each row."""
+"""Which controllers form one run: each row of the table in `groups/model/executions.py`, and the edges of each row."""
 
 from collections import Counter
 
 import msgspec
 import pytest
 
-from berth_server.groups.model.gang_run import GangRun, Likeness
-from berth_server.groups.model.runs import by_founder, runs_of
+from berth_server.groups.model.executions import by_founder, runs_of
+from berth_server.groups.model.gang_execution import GangExecution, Likeness
 from berth_server.objects.clock import SECOND
 from berth_server.objects.gang_owners import WorkloadStart
 from testkit.builders import state_of
@@ -135,16 +135,20 @@ def test_a_run_knows_if_it_waits_only_because_it_looks_like_a_copy(parts, want):
 
 
 def test_a_run_adds_up_its_controllers():
-    first = GangRun([1], [1], [WorkloadStart("Job/a", "")], size=1, replicas=2, minimum=4, created=7, last_job_ended=9)
+    first = GangExecution(
+        [1], [1], [WorkloadStart("Job/a", "")], size=1, replicas=2, minimum=4, created=7, last_job_ended=9
+    )
     first.domains = {"rack": "a"}
     first.nodes = {"n1"}
     first.wants_all = first.is_presumed_whole = first.is_active = True
     first.has_only_non_job_controllers = False
     first.copy_of = "Ray/a"
-    second = GangRun([2], [2], [WorkloadStart("Job/b", "")], size=2, replicas=3, minimum=3, created=8, last_job_ended=8)
+    second = GangExecution(
+        [2], [2], [WorkloadStart("Job/b", "")], size=2, replicas=3, minimum=3, created=8, last_job_ended=8
+    )
     second.domains = {"rack": "b", "zone": "z"}
     second.nodes = {"n2"}
-    whole = GangRun()
+    whole = GangExecution()
     whole.absorb(first)
     whole.absorb(second)
     assert whole == msgspec.structs.replace(
@@ -181,8 +185,8 @@ def test_only_the_pod_of_a_custom_controller_has_a_likeness():
     ],
 )
 def test_a_run_keeps_its_founder(before, now, want):
-    runs = [GangRun(starts=list(starts)) for starts in now]
-    earlier = {founder: GangRun(starts=list(starts)) for founder, starts in before.items()}
+    runs = [GangExecution(starts=list(starts)) for starts in now]
+    earlier = {founder: GangExecution(starts=list(starts)) for founder, starts in before.items()}
     assert by_founder(runs, earlier) == dict(zip(want, runs, strict=True))
 
 

@@ -1,14 +1,15 @@
-"""Keeps one `Group` in the state for each run of a declared gang, for `DeclaredGroups`.
+"""Keeps one `Group` in the state for each execution of a declared gang, for `DeclaredGroups`.
 
-Several runs can share one gang name, such as two Jobs of a CronJob. `groups.model.runs` decides which Pods form a run.
-Each run is a group of its own, which exists while it has a member:
+Several executions can share one gang name, such as two Jobs of a CronJob. `groups.model.executions` decides which Pods
+form an execution. Each execution is a group of its own, which exists while it has a member:
 
-- The group's UID is derived from the workload that founded the run. The UID never changes.
-- The latest run has the gang's name. When a newer run appears, the earlier one is renamed, and so is the `group` of its
-  members in the state.
+- The group's UID is derived from the workload that founded the execution. The UID never changes.
+- The latest execution has the gang's name. When a newer one appears, the earlier one is renamed, and so is the `group`
+  of its members in the state.
 - If a PodGroup of the Workload API has the gang's name, no group is derived, and all members belong to that PodGroup.
 
-An update has two steps. The caller stores the result of `find_runs` in `GangMembers.runs`, and calls `store_groups`.
+An update has two steps. The caller stores the result of `find_executions` in `GangMembers.executions`, and calls
+`store_groups`.
 """
 
 from bisect import bisect_left, insort
@@ -18,10 +19,10 @@ from dataclasses import replace
 from itertools import chain
 from typing import TYPE_CHECKING
 
-from berth_server.groups.model.declared import declared_group, earlier_run_name, run_uid, uid_of
+from berth_server.groups.model.declared import declared_group, earlier_execution_name, execution_uid, uid_of
+from berth_server.groups.model.executions import by_founder, executions_of
 from berth_server.groups.model.foreign_groups import stored_key, stored_minimum
-from berth_server.groups.model.gang_run import GangRun, Membership
-from berth_server.groups.model.runs import by_founder, runs_of
+from berth_server.groups.model.gang_execution import GangExecution, Membership
 from berth_server.objects.gang_owners import WorkloadStart
 from berth_server.objects.group import POD_GROUP, Group
 from berth_server.placement.context.updates import UpdatePublisher
@@ -31,12 +32,12 @@ if TYPE_CHECKING:
     from berth_server.objects.gang_owners import GangOwner
 
 
-_Runs = Mapping[WorkloadStart, GangRun]
-"""The runs of a gang by their founders, the oldest run first."""
+_Runs = Mapping[WorkloadStart, GangExecution]
+"""The executions of a gang by their founders, the oldest first."""
 
 
-class RunGroups:
-    """Derives the runs of one gang from its members, and stores their groups."""
+class ExecutionGroups:
+    """Derives the executions of one gang from its members, and stores their groups."""
 
     def __init__(
         self, state: ClusterState, publisher: UpdatePublisher, namespace: str, gang: str, members: "GangMembers"
@@ -47,21 +48,24 @@ class RunGroups:
         self._gang = gang
         self._members = members
 
-    def find_runs(self, previous_runs: dict[WorkloadStart, GangRun]) -> dict[WorkloadStart, GangRun]:
-        """Divide the members into runs, and return those by their founders.
+    def find_executions(
+        self, previous_executions: dict[WorkloadStart, GangExecution]
+    ) -> dict[WorkloadStart, GangExecution]:
+        """Divide the members into executions, and return those by their founders.
 
-        The runs depend only on the oldest and the newest of each set of members that are alike (see `GangMembers`).
+        The executions depend only on the oldest and the newest of each set of members that are alike (see
+        `GangMembers`).
         """
         sample = self._members.take_sample()  # also resets `has_new_sample`, by which the caller sees an update is due
-        return by_founder(self._divide_into_runs(sample), previous_runs)
+        return by_founder(self._divide_into_executions(sample), previous_executions)
 
-    def _divide_into_runs(self, sample: list[Membership]) -> list[GangRun]:
+    def _divide_into_executions(self, sample: list[Membership]) -> list[GangExecution]:
         if not sample or _is_of_workload_api(self._group_named(self._gang)):
             return []
 
         minimum = stored_minimum(self._state.related, self._namespace, self._gang, sample)
         topology_key = stored_key(self._state.related, self._namespace, self._gang, sample)
-        return runs_of(
+        return executions_of(
             self._state,
             self._namespace,
             self._gang,
@@ -72,34 +76,34 @@ class RunGroups:
             key=topology_key,
         )
 
-    def store_groups(self, previous_runs: _Runs, *, only_changed: bool) -> None:
-        """Make the state's groups match `GangMembers.runs`, which have just replaced `previous_runs`.
+    def store_groups(self, previous_executions: _Runs, *, only_changed: bool) -> None:
+        """Make the state's groups match `GangMembers.executions`, which have just replaced `previous_executions`.
 
-        With `only_changed`, do not rebuild the group of an unchanged run.
+        With `only_changed`, do not rebuild the group of an unchanged execution.
         """
-        runs = self._members.runs
-        group_names = self._name_runs()
+        executions = self._members.executions
+        group_names = self._name_executions()
 
-        # Groups are removed first, so that the gang's name is free by the time that the latest run takes it.
-        vanished_founders = previous_runs.keys() - group_names.keys()
+        # Groups are removed first, so that the gang's name is free by the time that the latest execution takes it.
+        vanished_founders = previous_executions.keys() - group_names.keys()
         for founder in sorted(vanished_founders):
-            self._remove_group(self._uid_of_run(founder))
+            self._remove_group(self._uid_of_execution(founder))
         for founder, name in group_names.items():
-            self._rename_group(self._uid_of_run(founder), name)
+            self._rename_group(self._uid_of_execution(founder), name)
         self._move_members(group_names)
 
-        for founder, run in runs.items():
+        for founder, execution in executions.items():
             stored = self._group_named(group_names[founder])
             if _is_of_workload_api(stored):
                 continue
-            if stored is not None and only_changed and run == previous_runs.get(founder):
+            if stored is not None and only_changed and execution == previous_executions.get(founder):
                 continue
-            self._put_group(founder, run, group_names[founder], stored)
+            self._put_group(founder, execution, group_names[founder], stored)
 
-    def _name_runs(self) -> dict[WorkloadStart, str]:
-        """Return the name of each run's group, by the run's founder."""
-        founders = list(self._members.runs)
-        names = {founder: earlier_run_name(self._gang, founder) for founder in founders}
+    def _name_executions(self) -> dict[WorkloadStart, str]:
+        """Return the name of each execution's group, by the execution's founder."""
+        founders = list(self._members.executions)
+        names = {founder: earlier_execution_name(self._gang, founder) for founder in founders}
         if founders:
             latest_founder = founders[-1]
             names[latest_founder] = self._gang
@@ -123,12 +127,12 @@ class RunGroups:
         self._publisher.publish(group=uid)
 
     def _move_members(self, group_names: Mapping[WorkloadStart, str]) -> None:
-        """Put each member into the group of its run. A member without a run has the gang's name."""
+        """Put each member into the group of its execution. A member without an execution has the gang's name."""
         members = self._members
         old_names = members.group_name_by_owner
         new_names = {}
-        for founder, run in members.runs.items():
-            for owner in run.owners:
+        for founder, execution in members.executions.items():
+            for owner in execution.owners:
                 new_names[owner] = group_names[founder]
         members.group_name_by_owner = new_names
 
@@ -141,27 +145,27 @@ class RunGroups:
                 self._state.put_item(replace(before, group=new_name))
                 self._publisher.publish(before, self._state.items[uid])
 
-    def _put_group(self, founder: WorkloadStart, run: GangRun, name: str, stored: Group | None) -> None:
-        """Build the group of a run, and store it if it differs from the `stored` one, whose conditions it keeps."""
-        group_without_uid = declared_group(self._state.related, self._namespace, name, run)
+    def _put_group(self, founder: WorkloadStart, execution: GangExecution, name: str, stored: Group | None) -> None:
+        """Build an execution's group, and store it if it differs from the `stored` one, whose conditions it keeps."""
+        group_without_uid = declared_group(self._state.related, self._namespace, name, execution)
         conditions = b"" if stored is None else stored.conditions
-        group = replace(group_without_uid, uid=self._uid_of_run(founder), conditions=conditions)
+        group = replace(group_without_uid, uid=self._uid_of_execution(founder), conditions=conditions)
         if group != stored:
             self._state.put_group(group)
             self._publisher.publish(group=group.uid)
 
     def current_uid(self, name: str, uid: str) -> str:
-        """Return the UID of the run that has had this name and UID on any replica, or "" if there is no such run."""
-        # The previous leader may have stored the run's hold under a UID that differs from the one here.
+        """Return the UID of the execution that has had this name and UID on any replica, or "" if there is none."""
+        # The previous leader may have stored the execution's hold under a UID that differs from the one here.
         own_uid = self._members.aliases.get(uid)
         if own_uid is not None and self._state.groups.get(own_uid):
             return own_uid
 
-        # Another replica may have seen the workloads of a run in another order, and so have chosen another founder.
-        for founder, run in self._members.runs.items():
-            possible_founders = (founder, *run.starts)
-            if any(uid == self._uid_of_run(start) for start in possible_founders):
-                return self._uid_of_run(founder)
+        # Another replica may have seen the workloads in another order, and so have chosen another founder.
+        for founder, execution in self._members.executions.items():
+            possible_founders = (founder, *execution.starts)
+            if any(uid == self._uid_of_execution(start) for start in possible_founders):
+                return self._uid_of_execution(founder)
 
         # Callers may also have a UID from an earlier release of Berth, which was derived from the name alone.
         group = self._group_named(name)
@@ -169,8 +173,8 @@ class RunGroups:
             return group.uid
         return ""
 
-    def _uid_of_run(self, founder: WorkloadStart) -> str:
-        return run_uid(self._namespace, self._gang, founder)
+    def _uid_of_execution(self, founder: WorkloadStart) -> str:
+        return execution_uid(self._namespace, self._gang, founder)
 
     def _group_named(self, name: str) -> Group | None:
         return self._state.groups.named(POD_GROUP, self._namespace, name)
@@ -184,10 +188,10 @@ def _is_of_workload_api(group: Group | None) -> bool:
 class GangMembers:
     """Summarizes the members of one declared gang, so that an event does not cost a pass over thousands of Pods.
 
-    Berth divides a gang's members into runs, and must check that division whenever a member changes. But most members
-    are alike: the 1,000 pending Pods of a Job differ only in when they arrived. Such members form a *cohort*. The runs
-    depend only on the oldest and the newest member of each cohort, and those members together are the *sample*. If an
-    event leaves the sample as it is, the runs stay as they are.
+    Berth divides a gang's members into executions, and must check that division whenever a member changes. But most
+    members are alike: the 1,000 pending Pods of a Job differ only in when they arrived. Such members form a *cohort*.
+    The executions depend only on the oldest and the newest member of each cohort, and those members together are the
+    *sample*. If an event leaves the sample as it is, the executions stay as they are.
     """
 
     def __init__(self) -> None:
@@ -196,20 +200,20 @@ class GangMembers:
         """The arrival times of each cohort's members, sorted."""
         self._sample_by_cohort: dict[Membership, list[Membership]] = {}
         self.has_new_sample = False
-        """Whether the runs may have changed since the last `take_sample`."""
+        """Whether the executions may have changed since the last `take_sample`."""
         self.uids_by_owner: dict[GangOwner, set[str]] = {}
         self.live_count_by_owner: Counter[GangOwner] = Counter()
         self.placed_uids_by_owner: dict[GangOwner, set[str]] = {}
         """The live members that have a Node."""
 
         # These fields are set when the gang's groups are derived.
-        self.runs: dict[WorkloadStart, GangRun] = {}
-        """Each run by the workload that started it, the oldest run first."""
+        self.executions: dict[WorkloadStart, GangExecution] = {}
+        """Each execution by the workload that started it, the oldest first."""
         self.group_name_by_owner: dict[GangOwner, str] = {}
-        """The name of the group of each controller's run."""
+        """The name of the group of each controller's execution."""
 
         self.aliases: dict[str, str] = {}
-        """The UID under which the previous leader has stored a run's hold -> the run's UID on this replica."""
+        """The UID under which the previous leader has stored an execution's hold -> its UID on this replica."""
 
     @property
     def is_empty(self) -> bool:
