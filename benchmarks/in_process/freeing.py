@@ -92,6 +92,6 @@ class _FullPool:
         """Run the driver until the queue is idle and the watch has confirmed every bind."""
         service = self.service
         while await self._driver.step(wait=0) or service.queue.ready(service.clock.monotonic()):
-            await self._driver.settle()
+            await self._driver.wait_for_attempts()
         while len(service.reservations):  # noqa: ASYNC110 -- polls until the watch confirms the last bind
             await asyncio.sleep(0)

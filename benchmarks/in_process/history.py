@@ -41,7 +41,7 @@ async def _place_all(service: PlacementService) -> None:
     driver = Driver(service, Silent())
     while len(service.queue):
         await driver.step(wait=0.01)
-    await driver.settle()
+    await driver.wait_for_attempts()
 
 
 async def _recording() -> list[Figure]:

@@ -111,7 +111,7 @@ async def _read(world: _World, pages: Mapping[str, IO[bytes]]) -> dict[str, floa
 
 async def _collections(ingest: Ingest, kind: str) -> dict[str, float]:
     """Return the CPU seconds of the longest GC pause while all objects of a kind are replaced, and of a full GC."""
-    view = ingest.views[kind]
+    view = ingest.watch_caches[kind]
     ingest.replace(Listing(kind, view.version, ()))
     collector, edges = Collector(time.monotonic, structlog.get_logger()), list[float]()
     gc.callbacks.append(lambda *_: edges.append(time.thread_time()))

@@ -45,7 +45,7 @@ async def _measure() -> tuple[float, float]:
             before = await _only_read(url)
             async with serving(_kubeconfig(folder, url)) as berth:
                 await asyncio.sleep(SETTLE_SECONDS)
-                ours = await _share(lambda: berth.service.ingest.views["Pod"].version, MEASURED_SECONDS)
+                ours = await _share(lambda: berth.service.ingest.watch_caches["Pod"].version, MEASURED_SECONDS)
             return (before + await _only_read(url)) / 2, ours
 
 

@@ -38,7 +38,7 @@ class Jobs:
 
     A job that loses more Pods than its `backoff_limit` fails, and its other Pods are deleted.
 
-    Call `react` after the driver has run, and at `next_due`.
+    Call `react` after the driver has run, and at `next_deadline`.
     """
 
     def __init__(self, harness):
@@ -65,7 +65,7 @@ class Jobs:
         return self.harness.clock.monotonic() - self._began
 
     @property
-    def next_due(self):
+    def next_deadline(self):
         return self._timers[0][0]
 
     def later(self, seconds, action, *arguments):
@@ -85,7 +85,7 @@ class Jobs:
             self._deletions_seen += 1
             if name in self.pods:
                 await self.lose(self.pods[name], "evicted")
-        while self.next_due <= self.now:
+        while self.next_deadline <= self.now:
             _time, _number, action, arguments = heapq.heappop(self._timers)
             await action(*arguments)
 

@@ -111,7 +111,7 @@ class Story:
         while self.jobs.now < end:
             is_any_pending = any(map(self.jobs.pending, self.jobs.members))
             next_check = self._next_check if is_any_pending else end
-            await self.harness.advance(max(min(end, next_check, self.jobs.next_due) - self.jobs.now, 0))
+            await self.harness.advance(max(min(end, next_check, self.jobs.next_deadline) - self.jobs.now, 0))
             if self.jobs.now >= self._next_check:
                 self._next_check = self.jobs.now + CHECK_SECONDS
                 await self.harness.service.scheduler.standing.check(self.config.queue)

@@ -130,7 +130,7 @@ class Comparison:
             """With a ranking, the first of two tied domains wins before `best` sees the second."""
 
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(greedy, "shapes_of", no_shapes)
+            patch.setattr(greedy, "classes_of", no_shapes)
             patch.setattr(greedy, "rank_regions", no_ranking)
             patch.setattr(scores_module, "best_of", best)
             patch.setattr(Ranked, "best", best_row)

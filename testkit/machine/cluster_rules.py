@@ -8,7 +8,7 @@ from hypothesis.stateful import precondition, rule
 from hypothesis.strategies import booleans, integers, sampled_from
 
 from berth_server.kube.memory.edits import merge_patch
-from berth_server.placement.recovery.rescue import PATIENCE_SECONDS
+from berth_server.placement.recovery.rescue import GRACE_SECONDS
 from testkit.builders import Json, run, workspace
 from testkit.fakes.runtimed import RetryingRuntimed
 from testkit.groups.group_objects import RACK, composite, pod_group
@@ -161,7 +161,7 @@ class ClusterRules:
             pod = pods[world.kind.assigned(item)]
             runtimed = RetryingRuntimed(world.clock, partial(self._status_of, item))
             world.cluster.edit(pod, world.kind.set_ready(ready=False))
-            for seconds in (0.5, PATIENCE_SECONDS, 15.0):
+            for seconds in (0.5, GRACE_SECONDS, 15.0):
                 world.wait(seconds)
             assert not runtimed.has_claimed_foreign_run, f"ONE: {uid_of(item)} is claimed twice"
             world.cluster.edit(pod, world.kind.set_ready(ready=True))

@@ -47,7 +47,7 @@ def at_once(evaluation: Coroutine[Any, Any, Outcome]) -> Outcome:
 
 
 async def no_shapes(*_: object) -> None:
-    """Stub for `shapes_of` that makes an evaluation try every member in every domain."""
+    """Stub for `classes_of` that makes an evaluation try every member in every domain."""
 
 
 async def no_search(*_: object, **__: object) -> SearchEnd:

@@ -28,7 +28,7 @@ class RacingDrivers:
         while True:
             self._busy += 1
             count = await driver.step(wait=wait)
-            await driver.settle()
+            await driver.wait_for_attempts()
             self._busy -= 1
             total += count
             if not count and not self._busy:

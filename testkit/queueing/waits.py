@@ -3,8 +3,8 @@
 from berth_server.queue.wait import Wait, WaitReason
 
 
-def rejected(reasons: tuple[str, ...], message: str, *, shared: bool = True) -> Wait:
-    return Wait(WaitReason.UNSCHEDULABLE, message, reasons=reasons, shared=shared)
+def rejected(reasons: tuple[str, ...], message: str, *, applies_to_class: bool = True) -> Wait:
+    return Wait(WaitReason.UNSCHEDULABLE, message, reasons=reasons, applies_to_class=applies_to_class)
 
 
 def not_eligible(reason: str, message: str) -> Wait:

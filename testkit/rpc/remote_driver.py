@@ -17,7 +17,7 @@ async def drive(harness: Harness, *drivers: Driver) -> None:
         taken = 0
         for driver in drivers:
             taken += await driver.step(wait=0)
-            await driver.settle()
+            await driver.wait_for_attempts()
         await harness.service.drain()
         if not harness.pump() and not taken:
             return

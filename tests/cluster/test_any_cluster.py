@@ -68,7 +68,7 @@ async def test_a_crd_comes_and_goes(bare_cluster, tmp_path):
     """Each change is logged once, and the view stays fresh while the API is absent."""
     config = Config(groups=GroupsConfig("v1alpha2", "off"))
     async with admin(bare_cluster) as api, serving(bare_cluster.kubeconfig(), config=config) as berth:
-        views, namespace = berth.service.ingest.views, await api.new_namespace()
+        views, namespace = berth.service.ingest.watch_caches, await api.new_namespace()
         assert {kind for kind, view in views.items() if view.absent} == {"Run", "PersistentWorkspace", "PodGroup"}
         for _ in range(2):
             await asyncio.to_thread(install_released_crd, bare_cluster, tmp_path)
@@ -121,7 +121,7 @@ async def test_optional_rights(bare_cluster):
         await create_node(api, "n1", "4")
         await create_pod(api, namespace, "plain", "1")
         async with serving(bare_cluster.kubeconfig("nobody"), config=SCHEDULING) as berth:
-            views = berth.service.ingest.views
+            views = berth.service.ingest.watch_caches
             assert (views["Run"].absent, views["Namespace"].absent) == (Absence.NOT_SERVED, Absence.FORBIDDEN)
             await until(lambda: berth.scheduled == 1, "the Pod is bound")
             await grant({"apiGroups": [""], "resources": ["namespaces"], "verbs": ["list", "watch"]})

@@ -103,7 +103,7 @@ async def test_every_source(bare_cluster_of, release, has_status, tmp_path):
         await api.send("POST", f"{RBAC}/clusterrolebindings", binding)
         await api.send("POST", "/apis/scheduling.k8s.io/v1/priorityclasses", PRIORITY_CLASS)
         async with serving(cluster.kubeconfig("nobody"), config=PREEMPTING) as berth:
-            views = [berth.service.ingest.views[source.kind] for source in (COSCHEDULING, VOLCANO)]
+            views = [berth.service.ingest.watch_caches[source.kind] for source in (COSCHEDULING, VOLCANO)]
             for source in (COSCHEDULING, VOLCANO):
                 (tmp_path / "crd.json").write_text(json.dumps(crd_of(source, has_status=has_status)))
                 await asyncio.to_thread(install, cluster, tmp_path / "crd.json")

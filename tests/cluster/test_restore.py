@@ -41,7 +41,7 @@ async def test_an_etcd_that_is_restored(new_cluster: Callable[[], Cluster]) -> N
         await here.api.send("DELETE", path_of("Run", here.namespace, "deleted"))
         await until(lambda: len(berth.service.state.items) == 4, "one is gone")
         await berth.quiet()
-        seen = berth.service.ingest.views["Run"].version
+        seen = berth.service.ingest.watch_caches["Run"].version
         cluster.restore()
         await rest()
         assert cluster.revision() < seen

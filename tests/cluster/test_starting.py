@@ -148,7 +148,7 @@ async def test_of_nodes_only_the_metadata_is_asked_for(shared_cluster: Cluster) 
         proxy.on(lambda request: "/nodes?" in request.target, passing, times=2)
         async with serving(shared_cluster.kubeconfig(server=proxy.url)) as berth:
             version = int((await api.create(node))["metadata"]["resourceVersion"])
-            await until(lambda: berth.service.ingest.views["Node"].version >= version, "the Node is seen")
+            await until(lambda: berth.service.ingest.watch_caches["Node"].version >= version, "the Node is seen")
         assert [b"as=PartialObjectMetadata" in request.head for request in proxy.seen] == [True, True]
         async with Connection(Source(str(shared_cluster.kubeconfig())), "berth-tests") as connection:
             (found,) = (await listed(WritableKubernetesStore(connection), "Node")).resources

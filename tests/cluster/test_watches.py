@@ -150,12 +150,12 @@ async def test_a_deeply_nested_run(shared_cluster: Cluster) -> None:
         assert nested in body
         answer = await here.api.connection.request("POST", path_of("Run", here.namespace), body=body)
         assert answer.code == 201
-        view = berth.service.ingest.views["Run"]
+        view = berth.service.ingest.watch_caches["Run"]
         await until(lambda: (here.namespace, "deep") in view.known, "the deep one is seen")
         await here.create("c")
         await until(lambda: berth.scheduled == 3, "c is placed as a and b were")
         async with serving(shared_cluster.kubeconfig(), driven=False) as another:
-            assert another.service.ingest.views["Run"].undecodable == view.undecodable == 0
+            assert another.service.ingest.watch_caches["Run"].undecodable == view.undecodable == 0
             assert len(another.service.state.items) == len(berth.service.state.items)
         await here.api.send("DELETE", path_of("Run", here.namespace, "deep"))
         await until(lambda: (here.namespace, "deep") not in view.known, "the deep one is gone")
@@ -168,7 +168,7 @@ async def test_objects_that_cannot_be_decoded(shared_cluster: Cluster) -> None:
         await until(lambda: berth.scheduled == 4, "all are placed")
         await berth.quiet()
         a, b, c, d = [await here.api.get("Run", here.namespace, name) for name in "abcd"]
-        view, items = berth.service.ingest.views["Run"], berth.service.state.items
+        view, items = berth.service.ingest.watch_caches["Run"], berth.service.state.items
         runs_watch(here.proxy).rewrite = breaking_objects
         await here.api.send("DELETE", path_of("Run", here.namespace, "a"))
         await until(lambda: a["metadata"]["uid"] not in items, "a is gone")

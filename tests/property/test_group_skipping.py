@@ -78,7 +78,7 @@ def gang(rule, size=3):
 @pytest.mark.parametrize(("sizes", "placed"), [((2, 2, 3, 3, 2), 3), ((2,) * 5, 0)], ids=["fits", "hopeless"])
 async def test_the_driver_places_members_in_one_rack_only(rule, sizes, placed, monkeypatch):
     filled, fill = set(), greedy.fill_sharing
-    monkeypatch.setattr(greedy, "shapes_of", no_shapes)
+    monkeypatch.setattr(greedy, "classes_of", no_shapes)
     monkeypatch.setattr(greedy, "fill_sharing", lambda *given: filled.add(given[2]) or fill(*given))
     harness = await stage(*racks(*sizes), *gang(rule))
     await harness.drive()

@@ -67,7 +67,7 @@ def test_surveys_of_runs_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyP
         with monkeypatch.context() as patch:
             patch.setattr(batch_placer, "MIN_MERGED", 2 + number % 3)
             surveyed = evaluated(world.state, world.server)
-            patch.setattr(greedy, "shapes_of", no_shapes)
+            patch.setattr(greedy, "classes_of", no_shapes)
             assert evaluated(world.state, world.server) == surveyed, f"world {seed}/surveyed/{number}"
 
 
@@ -85,20 +85,20 @@ def test_surveys_of_pods_equal_one_by_one(seed: int, monkeypatch: pytest.MonkeyP
             patch.setattr(batch_placer, "_MAX_MERGED", rng.choice((9, 999)))
             patch.setattr(evaluators, "_MAX_CELLS", rng.choice((20, 999)))
             got = engines_evaluated(state, tree, strategy)
-            patch.setattr(greedy, "shapes_of", no_shapes)
+            patch.setattr(greedy, "classes_of", no_shapes)
             want = engines_evaluated(state, tree, strategy)
         if not alike:
-            got, want = _one_reason_a_shape(got), _one_reason_a_shape(want)
+            got, want = _one_reason_a_class(got), _one_reason_a_class(want)
         assert got == want, f"world {seed}/pods/{number}"
         count += got.fits
     assert count > 20
 
 
-def _one_reason_a_shape(outcome: Outcome) -> Outcome:
+def _one_reason_a_class(outcome: Outcome) -> Outcome:
     """Give each rejected member the reason of the first member with the same requests, as batch evaluation does."""
     whys: dict[object, object] = {}
-    refused = tuple(replace(each, why=whys.setdefault(each.item.requests, each.why)) for each in outcome.refused)
-    return replace(outcome, refused=refused, children=tuple(map(_one_reason_a_shape, outcome.children)))
+    rejected = tuple(replace(each, why=whys.setdefault(each.item.requests, each.why)) for each in outcome.rejected)
+    return replace(outcome, rejected=rejected, children=tuple(map(_one_reason_a_class, outcome.children)))
 
 
 @pytest.mark.costly

@@ -174,10 +174,10 @@ class Queue(RuleBasedStateMachine):
 
     @invariant()
     def tells_when_it_has_something(self) -> None:
-        """`next_due` and `ready` are those of the model."""
+        """`next_deadline` and `ready` are those of the model."""
         timers = [record.until for record in self.model.among(EntryState.BACKOFF)]
         timers += [record.retry_at for record in self.model.among(EntryState.RETRY_DELAY)]
-        assert self.queue.next_due() == min(timers, default=inf)
+        assert self.queue.next_deadline() == min(timers, default=inf)
         ready = (
             self.model.among(EntryState.ACTIVE) or self.model.earliest_backoff() or min(timers, default=inf) <= self.now
         )

@@ -7,8 +7,8 @@ import pytest
 
 from berth_server.groups.algorithm import batch_placer, greedy
 from berth_server.groups.algorithm.evaluation import evaluate
+from berth_server.groups.algorithm.member_classes import MemberClasses
 from berth_server.groups.algorithm.recheck import count_still_fitting
-from berth_server.groups.algorithm.shapes import Shapes
 from berth_server.groups.model.outcome import Placed
 from berth_server.groups.model.tree import Composite, Leaf, leaves
 from berth_server.placement.groups.nearest_miss import refusal_of
@@ -68,9 +68,9 @@ def explain(cycle, rows, codes, first):
     return (codes.tolist(), refusal_of(PODS["Pod"], cycle, rows, codes, first=True)) if first else None
 
 
-def first_refusals(outcome):
-    refused = (*outcome.refused[:1], *(replace(each, why=None) for each in outcome.refused[1:]))
-    return replace(outcome, refused=refused, children=tuple(map(first_refusals, outcome.children)))
+def first_rejections(outcome):
+    rejected = (*outcome.rejected[:1], *(replace(each, why=None) for each in outcome.rejected[1:]))
+    return replace(outcome, rejected=rejected, children=tuple(map(first_rejections, outcome.children)))
 
 
 @pytest.mark.costly
@@ -81,11 +81,11 @@ async def test_counting_equals_one_by_one(chunk, monkeypatch):
         with monkeypatch.context() as patch:
             patch.setattr(batch_placer, "MIN_MERGED", rng.choice((2, 8)))
             got = await evaluate(pods_context(state), tree, explain, search=False)
-            patch.setattr(greedy, "shapes_of", no_shapes)
+            patch.setattr(greedy, "classes_of", no_shapes)
             want = await evaluate(pods_context(state), tree, explain, search=False)
-        assert first_refusals(got) == first_refusals(want), f"world {number}"
+        assert first_rejections(got) == first_rejections(want), f"world {number}"
         members = next(iter(leaves(tree))).pending
-        counted += bool(members[0].effects) and all(map(Shapes(pods_context(state), members[0]).add, members))
+        counted += bool(members[0].effects) and all(map(MemberClasses(pods_context(state), members[0]).add, members))
     assert counted >= WORLDS // 5
 
 
@@ -98,7 +98,7 @@ def test_the_recheck_equals_one_by_one(chunk, monkeypatch):
         placed = [((), Placed(each, rng.choice(list(state.candidates)))) for each in members]
         got = count_still_fitting(pods_context(state), placed, lambda: False) == len(placed)
         with monkeypatch.context() as patch:
-            patch.setattr(Shapes, "add", lambda *_: False)
+            patch.setattr(MemberClasses, "add", lambda *_: False)
             assert got == (count_still_fitting(pods_context(state), placed, lambda: False) == len(placed)), (
                 f"world {number}"
             )

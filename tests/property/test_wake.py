@@ -150,7 +150,7 @@ async def one_world(seed: str) -> None:
                 harness.pump(count=rng.randrange(4))
             if rng.random() < 0.3:
                 await harness.driver.step(wait=0)
-                await harness.driver.settle()
+                await harness.driver.wait_for_attempts()
                 bounds.check(harness)
                 check_one(harness)
             if rng.random() < 0.1:

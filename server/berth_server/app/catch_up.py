@@ -18,7 +18,7 @@ Returns the version that the watch must reach to show all changes between those 
 """
 
 
-PATIENCE_SECONDS: Final = 1.0
+WATCH_WAIT_SECONDS: Final = 1.0
 """The longest that a new leader waits for a watch to catch up before it lists the resource again."""
 _LAST_CHANGE_SECONDS: Final = 1.0
 """About how long a call of `ReadLastChange` takes."""
@@ -65,7 +65,7 @@ class WatchCatchUp:
 
     async def _catch_up(self, service: PlacementService, kind: str) -> None:
         """Wait until the view of a kind has all changes up to now. If its watch is too slow, list the kind again."""
-        view = service.ingest.views[kind]
+        view = service.ingest.watch_caches[kind]
         version = await self._newest_version_with_retries(kind)
         object_count = len(view.known)
         list_seconds = _EMPTY_LIST_SECONDS + object_count / _LISTED_PER_SECOND
@@ -78,7 +78,7 @@ class WatchCatchUp:
             version = await self._request_last_change(kind, view.version, version)
 
         # A quiet watch never shows that it is up to date, so wait no longer than a new list would take.
-        await service.ingest.catch_up(kind, version, min(PATIENCE_SECONDS, list_seconds))
+        await service.ingest.catch_up(kind, version, min(WATCH_WAIT_SECONDS, list_seconds))
 
     async def _newest_version_with_retries(self, kind: str) -> int:
         """Return the API server's current resource version for a kind. Retry until the API server answers."""
@@ -95,4 +95,4 @@ class WatchCatchUp:
 
 def _has_watch(service: PlacementService, kind: str) -> bool:
     """Whether the kind is watched. It is not if the last list found the kind unavailable."""
-    return not service.ingest.views[kind].listed_absent
+    return not service.ingest.watch_caches[kind].listed_absent

@@ -33,16 +33,16 @@ class Verbs:
 
     async def _filter(self, body: bytes) -> object:
         await self._authorize(rights.READ, rights.CANDIDATES)
-        offer = wire.decode(body, wire.Offer)
-        names = offer.offered_names()
-        reason_by_rejected_node = self._extender.filter(bytes(offer.pod), names)
-        return offer.filter_result(names, reason_by_rejected_node)
+        args = wire.decode(body, wire.ExtenderArgs)
+        names = args.offered_names()
+        reason_by_rejected_node = self._extender.filter(bytes(args.pod), names)
+        return args.filter_result(names, reason_by_rejected_node)
 
     async def _prioritize(self, body: bytes) -> object:
         await self._authorize(rights.READ, rights.CANDIDATES)
-        offer = wire.decode(body, wire.Offer)
-        names = offer.offered_names()
-        scores = self._extender.prioritize(bytes(offer.pod), names)
+        args = wire.decode(body, wire.ExtenderArgs)
+        names = args.offered_names()
+        scores = self._extender.prioritize(bytes(args.pod), names)
         return list(map(wire.HostPriority, names, scores))
 
     async def _preempt(self, body: bytes) -> object:

@@ -31,7 +31,7 @@ class _NodeList(Struct):
     items: list[Raw] | None = None
 
 
-class Offer(Struct):
+class ExtenderArgs(Struct):
     """ExtenderArgs, the request of filter and prioritize. `nodeCacheCapable` selects `node_names` over `nodes`."""
 
     pod: Raw = field(name="Pod")

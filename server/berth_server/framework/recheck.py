@@ -33,10 +33,10 @@ Misfit = Ineligible | CandidateGone | Rejected
 
 def not_judged_reason(kind: Kind, item: Item, view: View, profile: Profile) -> Ineligible | None:
     """Return NOT_JUDGED if the item has a constraint that Berth cannot evaluate, so that it must not be placed."""
-    blockers = kind.eligibility.blockers(item, view, profile)
-    if not blockers:
+    blocking = kind.eligibility.blocking_caveats(item, view, profile)
+    if not blocking:
         return None
-    return Ineligible(IneligibleReason.NOT_JUDGED, detail=f"not evaluated: {', '.join(blockers)}")
+    return Ineligible(IneligibleReason.NOT_JUDGED, detail=f"not evaluated: {', '.join(blocking)}")
 
 
 def recheck(kind: Kind, cycle: Cycle, candidate_uid: str, waived: Container[int] = ()) -> Misfit | None:

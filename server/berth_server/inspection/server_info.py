@@ -25,7 +25,7 @@ _POD: Final = "Pod"
 def describe_views(service: PlacementService) -> list[ViewInfo]:
     """Describe the server's view of each watched kind."""
     views = []
-    for kind, view in service.ingest.views.items():
+    for kind, view in service.ingest.watch_caches.items():
         # `absent` says why the kind could not be listed, if so. If the cluster may have such objects all the same, as
         # when Berth lacks the right to list them, the limitation tells the user what Berth cannot do without them.
         limitation = ""
@@ -108,7 +108,7 @@ def _count_pending(service: PlacementService) -> dict[str, int]:
 
 def cluster_uid(service: PlacementService) -> str:
     """Return the UID of kube-system, which lives as long as its cluster. Empty if Namespaces are not watched."""
-    view = service.ingest.views.get(_NAMESPACE)
+    view = service.ingest.watch_caches.get(_NAMESPACE)
     if not view:
         return ""
     # `known` has the watched objects by (namespace, name). A Namespace is itself in no namespace.
@@ -121,7 +121,7 @@ def cluster_uid(service: PlacementService) -> str:
 
 def listed_kinds(service: PlacementService) -> list[str]:
     """Return the kinds of items that the server watches, and that the cluster has."""
-    return sorted(kind.name for kind in service.kinds if service.ingest.views[kind.name].absent is None)
+    return sorted(kind.name for kind in service.kinds if service.ingest.watch_caches[kind.name].absent is None)
 
 
 def blind_spots(service: PlacementService, namespace: str, workload: str, *, has_items: bool) -> Iterator[str]:
@@ -143,4 +143,4 @@ def _is_known_not_to_exist(service: PlacementService, namespace: str) -> bool:
     sees_kube_system = bool(cluster_uid(service))
     if not sees_kube_system:
         return False
-    return ("", namespace) not in service.ingest.views[_NAMESPACE].known
+    return ("", namespace) not in service.ingest.watch_caches[_NAMESPACE].known

@@ -4,8 +4,8 @@ Because an item's writes are serialized, each write carries the resource version
 if the watch has not shown that version yet.
 
 A *status message* is a patch that only says why an item is pending. Every other write, such as an assignment, is a
-*decision*. A status message must not undo a decision, so it is dropped in two cases: a decision arrives while the
-message waits to be sent, or the message was made for a version from before the last decision.
+state change. A status message must not undo a state change, so it is dropped in two cases: a state change arrives while
+the message waits to be sent, or the message was made for a version from before the last state change.
 
 For example, a Pod is at version 7, and a status message is in flight. A bind, decided on version 7 too, waits for
 the response, and then carries its version 8. The writer forgets the Pod once no write is active and the watch shows 8.
@@ -46,10 +46,10 @@ class _ItemWrites(Mutable):
     watched_version: int = 0
     """The newest version that the watch has shown."""
 
-    decision_count: int = 0
-    """How many decisions have arrived. A waiting status message is dropped if this count changes."""
+    change_count: int = 0
+    """How many state changes have arrived. A waiting status message is dropped if this count changes."""
     decided_version: int = 0
-    """The version after the last decision. A status message for an older version would undo that decision."""
+    """The version after the last state change. A status message for an older version would undo that state change."""
 
     def newest_version(self, item: Outgoing) -> int:
         """Return the version that the next write must carry."""
@@ -87,7 +87,7 @@ class StatusWriter(Writer):
     @override
     async def write(self, item: Outgoing, what: Write) -> int:
         """Bind, delete or patch the item after its earlier writes, and return its new version."""
-        writes = self._announce_decision(item)
+        writes = self._announce_change(item)
         async with self._exclusive_access(item, writes):
             match what:
                 case Binding():
@@ -104,7 +104,7 @@ class StatusWriter(Writer):
 
         Raises OutcomeUnknownError if the patch changes nothing, because the version then stays at `sent`.
         """
-        writes = self._announce_decision(item)
+        writes = self._announce_change(item)
         async with self._exclusive_access(item, writes):
             changed = self._status_body(item, writes, what)
             written = await self._store.patch_status(item.ref, changed, version=sent)
@@ -118,9 +118,9 @@ class StatusWriter(Writer):
     async def write_status_message(self, item: Outgoing, what: StatusPatch) -> int | None:
         """Send a status message, and return the item's new version. Return None if another write has outdated it."""
         writes = self._writes_of(item)
-        decision_count_at_arrival = writes.decision_count
+        change_count_at_arrival = writes.change_count
         async with self._exclusive_access(item, writes):
-            if writes.decision_count != decision_count_at_arrival:
+            if writes.change_count != change_count_at_arrival:
                 return None
             if item.version < writes.decided_version:
                 return None
@@ -147,10 +147,10 @@ class StatusWriter(Writer):
     def _writes_of(self, item: Outgoing) -> _ItemWrites:
         return self._writes_by_uid.setdefault(item.ref.uid, _ItemWrites())
 
-    def _announce_decision(self, item: Outgoing) -> _ItemWrites:
+    def _announce_change(self, item: Outgoing) -> _ItemWrites:
         """Return the item's writes, and make the status messages that wait among them give up."""
         writes = self._writes_of(item)
-        writes.decision_count += 1
+        writes.change_count += 1
         return writes
 
     @asynccontextmanager

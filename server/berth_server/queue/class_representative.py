@@ -308,7 +308,7 @@ class ClassRepresentatives:
 
     # --- time -----------------------------------------------------------------------------------------------------
 
-    def next_due(self) -> float:
+    def next_deadline(self) -> float:
         """Return when the next wait of a class, or for a driver, ends, in monotonic seconds, or infinity."""
         return min(self._next_driver_deadline(), self._next_wait_end())
 

@@ -467,7 +467,7 @@ class SchedulingQueue(QueueReads):
             self._activate(info, now, reset=info.must_reset_at_done)
         elif (
             has_missed_event
-            and wait.shared
+            and wait.applies_to_class
             and (info.entry.is_group or self._fit_search.has_woken_classes(info.entry.pool))
         ):
             self._requeue_to_wait(info, wait, hints, now)
@@ -498,7 +498,7 @@ class SchedulingQueue(QueueReads):
 
     def _requeue_to_wait(self, info: QueuedEntryInfo, wait: Wait, hints: frozenset[QueueingHint], now: float) -> None:
         """Requeue an entry whose result still holds. If it waits for an event, one that matches `hints` wakes it."""
-        if wait.shared:
+        if wait.applies_to_class:
             self._requeue_with_class(info, wait, now)
         else:
             self._requeue_alone(info, wait, now)
@@ -529,9 +529,9 @@ class SchedulingQueue(QueueReads):
         self._classes.run_expired_timers(now)
         self._queues.end_timers(now)
 
-    def next_due(self) -> float:
+    def next_deadline(self) -> float:
         """Return when the next timer expires, in monotonic seconds, or infinity if there is none."""
-        return min(self._queues.next_due(), self._classes.next_due())
+        return min(self._queues.next_deadline(), self._classes.next_deadline())
 
     @property
     def has_unreported(self) -> bool:

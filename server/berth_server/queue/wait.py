@@ -91,7 +91,7 @@ class Wait(Frozen):
     """In monotonic seconds. None if the wait has no time limit of its own."""
     reasons: tuple[str, ...] = ()
     """The filters' rejection reasons, which select the queueing hints. For NOT_ELIGIBLE, the reason for that."""
-    shared: bool = False
+    applies_to_class: bool = False
     """Whether the rejection also applies to every entry that looks the same to the filters."""
     size: int = 1
     """The number of items that the attempt tried to place. Large groups back off longer."""

@@ -34,8 +34,8 @@ from berth_server.rpc.codec import decode, decode_groups, decode_inspection, enc
 from berth_server.rpc.codec.manifest import POD, RUN
 from berth_server.rpc.codec.responses import encoded
 from berth_server.rpc.deadlines import CallDeadlines, time_remaining
+from berth_server.rpc.stream.driver_stream import DriverStream
 from berth_server.rpc.stream.rules import StreamRules
-from berth_server.rpc.stream.session import StreamSession
 
 
 class PlacementServicer(PlacementServiceServicer):
@@ -207,7 +207,7 @@ class QueueServicer(QueueServiceServicer):
         self, request_iterator: AsyncIterator[queue_pb.DriveRequest], context: Context
     ) -> AsyncGenerator[queue_pb.DriveResponse, None]:
         is_rate_limited = _caller_has_quotas()
-        session = StreamSession(
+        session = DriverStream(
             self._service, self._rules, caller_of(context), origin_of(context), is_rate_limited=is_rate_limited
         )
         return session.serve(request_iterator)

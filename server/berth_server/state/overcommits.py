@@ -15,7 +15,7 @@ class Overcommits:
     """The UIDs of the overcommitted candidates.
 
     During a relist, a candidate can look overcommitted because Berth has not yet seen that some of its work has
-    finished. A new overcommit is therefore counted only if it still exists when `settle` is called.
+    finished. A new overcommit is therefore counted only if it still exists when `confirm` is called.
     """
 
     __slots__ = ("_counted", "_current", "_new")
@@ -41,7 +41,7 @@ class Overcommits:
             self._current.pop(uid, None)
             self._new.discard(uid)
 
-    def settle(self) -> None:
+    def confirm(self) -> None:
         """Count the new overcommits. Call this when the state is consistent with the cluster."""
         if self._new:
             self._counted += len(self._new)

@@ -28,7 +28,7 @@ from testkit.pods import stage
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the wait for a lagging watch, because the watches in these tests never deliver events."""
-    monkeypatch.setattr("berth_server.app.catch_up.PATIENCE_SECONDS", 0.05)
+    monkeypatch.setattr("berth_server.app.catch_up.WATCH_WAIT_SECONDS", 0.05)
 
 
 class Silent:
@@ -137,7 +137,7 @@ async def test_a_large_resource_is_listed_again_only_if_it_has_changed(monkeypat
 )
 async def test_a_successor_leads_without_an_optional_resource(sick, want_led, want_absent):
     harness, healthy = await stage(), asyncio.Event()
-    store, view = Silent(harness), harness.service.ingest.views[sick]
+    store, view = Silent(harness), harness.service.ingest.watch_caches[sick]
 
     async def newest(kind):
         if kind == sick:

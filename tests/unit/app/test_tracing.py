@@ -43,7 +43,7 @@ async def test_the_tree_of_a_cycle(exporter: InMemorySpanExporter, tracer: OtelT
     """One driver cycle is one span tree, from the snapshot to the bind."""
     harness = await Harness(run("a"), runtime_pod("p1"), engine=TracedEngine(PROFILE, tracer), tracer=tracer).start()
     assert await harness.driver.step(wait=0) == 1
-    await harness.driver.settle()
+    await harness.driver.wait_for_attempts()
     phases: Tree = {name: {} for name in ("snapshot", "prefilter", "filter", "score", "reserve", "bind")}
     assert tree(exporter) == {"scheduling_cycle": phases}
     (cycle,) = [span for span in exporter.get_finished_spans() if span.name == "scheduling_cycle"]
@@ -121,7 +121,7 @@ async def test_a_plugin_that_fails_in_an_attempt_fails_its_span(exporter, tracer
     monkeypatch.setattr(Planner, "_filter_and_score", fail)
     harness = await Harness(run("a"), runtime_pod("p1"), tracer=tracer, driver=driver).start()
     await harness.driver.step(wait=0)
-    await harness.driver.settle()
+    await harness.driver.wait_for_attempts()
     assert failed_spans(exporter) == ["scheduling_cycle"]
 
 
@@ -135,7 +135,7 @@ async def test_decisions_are_the_same(tracer: OtelTracer) -> None:
     traced = await Harness(*world, engine=TracedEngine(PROFILE, tracer), tracer=tracer).start()
     for harness in (plain, traced):
         await harness.driver.step(wait=0)
-        await harness.driver.settle()
+        await harness.driver.wait_for_attempts()
     assert traced.placements() == plain.placements()
     assert len(plain.placements()) == 7
 

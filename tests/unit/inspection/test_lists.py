@@ -84,7 +84,7 @@ async def test_the_waiting_are_listed_by_state_across_steps() -> None:
     """Positions count from 1 within each state, across pages."""
     harness = await Harness(*(run(f"r{number:04}") for number in range(1200))).start()
     await harness.driver.step(wait=0)
-    await harness.driver.settle()
+    await harness.driver.wait_for_attempts()
     page = await harness.inspector.list_pending(ListQuery(page_size=1000))
     rest = await harness.inspector.list_pending(ListQuery(page_size=1000, page_token=page.next_page_token))
     rows = [*page.rows, *rest.rows]

@@ -98,7 +98,7 @@ def test_the_next_one_waits_for_no_bind() -> None:
         pytest.param(RESERVED_FOR_OTHER, id="reserved by a client"),
         pytest.param(delayed(LATER + 60), id="in its retry delay"),
         pytest.param(HELD, id="a member of a group"),
-        pytest.param(rejected(("Full",), "not judged", shared=False), id="judged by something else"),
+        pytest.param(rejected(("Full",), "not judged", applies_to_class=False), id="judged by something else"),
         pytest.param(None, id="gone"),
     ],
 )

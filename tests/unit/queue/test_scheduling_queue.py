@@ -75,7 +75,7 @@ def test_a_removed_entry_leaves_nothing(state: EntryState) -> None:
     assert queue.on_cluster_event(RELEASED, NOW + LONG) == 0
     assert not queue.done(number, FULL, NOW)
     assert drain(queue, NOW + LONG) == []
-    assert queue.next_due() == inf
+    assert queue.next_deadline() == inf
     queue.remove("a", NOW)
 
 
@@ -127,7 +127,7 @@ def test_attempts_have_numbers_of_their_own() -> None:
 def test_retry_delay_ends_at_its_time_and_never_early() -> None:
     """Unlike a backoff, the retry delay belongs to the item, so an idle queue does not shorten it."""
     queue, _ = queue_in(RETRY_DELAY)
-    assert queue.next_due() == NOW + LONG
+    assert queue.next_deadline() == NOW + LONG
     assert not queue.ready(NOW + LONG - 0.001)
     assert queue.pop(NOW + LONG - 0.001) == []
     assert queue.ready(NOW + LONG)
@@ -145,15 +145,15 @@ def test_due_timers_fall_in_line_by_priority() -> None:
 def test_next_due_is_the_earliest_timer_of_all() -> None:
     """One timer is enough to drive the queue."""
     queue = queue_of(entry("a", priority=3), entry("b", priority=2), entry("c", priority=1))
-    assert queue.next_due() == inf
+    assert queue.next_deadline() == inf
     queue.done(attempt(queue, NOW, "a"), delayed(NOW + 5), NOW)
-    assert queue.next_due() == NOW + 5
+    assert queue.next_deadline() == NOW + 5
     fail(queue, NOW, failed(until=NOW + 3))
-    assert queue.next_due() == NOW + 3
+    assert queue.next_deadline() == NOW + 3
     fail(queue, NOW)
-    assert queue.next_due() == NOW + 3
+    assert queue.next_deadline() == NOW + 3
     queue.activate("c", NOW)
-    assert queue.next_due() == NOW + 1
+    assert queue.next_deadline() == NOW + 1
 
 
 def test_rows_are_in_the_order_of_what_comes_next() -> None:

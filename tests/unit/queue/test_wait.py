@@ -49,7 +49,7 @@ def test_backoff_grows_across_jumps_of_the_clock(outcome: Wait | None, jitter: f
         queue.done(number, outcome, ended)
         queue.activate("a", ended)
         assert queue.state_of("a") is EntryState.BACKOFF
-        got.append(queue.next_due() - ended)
+        got.append(queue.next_deadline() - ended)
         now = ended + 2 * FIGURES[-1]
     assert got == pytest.approx([full * (1 - jitter / 10) for full in FIGURES])
 
@@ -63,7 +63,7 @@ def test_a_stream_of_wakeups_ends_no_backoff() -> None:
         queue.on_cluster_event(RELEASED, NOW + tick / 1000)
         queue.activate("a", NOW + tick / 1000)
     assert queue.state_of("a") is EntryState.BACKOFF
-    assert queue.next_due() == due
+    assert queue.next_deadline() == due
     assert only_row(queue).attempts == 1
 
 
@@ -84,7 +84,7 @@ def test_goes_early_when_nothing_else_is_active() -> None:
     number = attempt(queue, NOW)
     queue.done(number, FULL, NOW)
     queue.activate("a", NOW)
-    assert (only_row(queue).attempts, queue.next_due()) == (2, NOW + 2.0)
+    assert (only_row(queue).attempts, queue.next_deadline()) == (2, NOW + 2.0)
 
 
 def test_the_earliest_goes_early_and_only_after_the_active() -> None:
@@ -111,7 +111,7 @@ def test_a_failing_server_is_not_hurried() -> None:
     queue.activate("a", NOW)
     queue.on_cluster_event(RELEASED, NOW)
     assert queue.pop(NOW) == []
-    assert queue.next_due() == NOW + 1.0
+    assert queue.next_deadline() == NOW + 1.0
 
 
 def test_errors_and_verdicts_count_apart() -> None:
@@ -179,7 +179,7 @@ def test_a_new_spec_starts_anew(outcome: Wait | None, change: Callable[[Scheduli
     change(queue)
     row = only_row(queue)
     assert (row.state, row.attempts, row.errors) == (EntryState.ACTIVE, 0, 0)
-    assert queue.next_due() == inf
+    assert queue.next_deadline() == inf
 
 
 def test_success_starts_anew() -> None:
@@ -190,4 +190,4 @@ def test_success_starts_anew() -> None:
     assert only_row(queue).attempts == 0
     fail(queue, NOW)
     queue.activate("a", NOW)
-    assert queue.next_due() == NOW + 1.0
+    assert queue.next_deadline() == NOW + 1.0

@@ -61,7 +61,7 @@ async def test_a_driver_outside_waits_for_slow_binds(monkeypatch: pytest.MonkeyP
         monkeypatch.setattr(client, "bind_group", slow)
         driver = driver_on(harness, client)
         await driver.step(wait=0)
-        await driver.settle()
+        await driver.wait_for_attempts()
     assert len(harness.placements()) == size
 
 

@@ -59,7 +59,7 @@ async def test_two_share_one_queue(channel: type[berth.Client]) -> None:
         remote(harness, server, "driver-2", channel) as other,
     ):
         taken = await asyncio.gather(one.step(wait=0), other.step(wait=0))
-        await asyncio.gather(one.settle(), other.settle())
+        await asyncio.gather(one.wait_for_attempts(), other.wait_for_attempts())
         harness.pump()
         assert sorted(taken) == [8, 32]
         assert len(harness.placements()) == 40

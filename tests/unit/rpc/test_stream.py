@@ -19,7 +19,7 @@ from berth_server.api.results import PoppedItem
 from berth_server.auth.rate_limiter import BURST, CALLS_PER_SECOND
 from berth_server.objects.access import Right, User
 from berth_server.rpc.deadlines import CallDeadlines
-from berth_server.rpc.stream.session import MAX_CALLS, MAX_REFUSED, RATE_SHARE
+from berth_server.rpc.stream.driver_stream import MAX_CALLS, MAX_REFUSED, RATE_SHARE
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog
 from testkit.fakes.placement_service import make_reservation
@@ -218,7 +218,7 @@ async def test_a_quota_slows_a_stream_down(monkeypatch: pytest.MonkeyPatch) -> N
         clock.advance(seconds)
         await sleep(0)
 
-    monkeypatch.setattr("berth_server.rpc.stream.session.asyncio.sleep", asleep)
+    monkeypatch.setattr("berth_server.rpc.stream.driver_stream.asyncio.sleep", asleep)
     rights = {("me", Right("create", "reservations")), ("me", Right("list", "candidates"))}
     access = access_control(FakeReviewer({"me": User("me")}, rights), clock, NullLog())
     at_once = int((BURST - 1) / RATE_SHARE) // MAX_CALLS  # the stream itself is a call, too

@@ -15,7 +15,7 @@ from berth_server.auth import rights
 from berth_server.objects.access import User
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.read_throttle import ReadThrottle
-from berth_server.rpc.stream.session import RATE_SHARE
+from berth_server.rpc.stream.driver_stream import RATE_SHARE
 from testkit.builders import run, runtime_pod
 from testkit.fakes.clock import FakeClock
 from testkit.fakes.log import NullLog

@@ -261,7 +261,7 @@ class Writer(Protocol):
     async def invalidate(self, item: Outgoing, sent: int, what: StatusPatch) -> int:
         """Change one byte of the item at version `sent`, so that any other write based on that version conflicts.
 
-        This settles an earlier write of unknown outcome, which carried the version `sent` and could still land. `what`
+        This resolves an earlier write of unknown outcome, which carried the version `sent` and could still land. `what`
         is the patch that makes the change.
 
         Raises ConflictError or NotFoundError if another write was applied first. Read the item to find out which write

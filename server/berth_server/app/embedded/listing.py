@@ -72,7 +72,7 @@ async def _list_relevant_nodes(question: Question, store: SnapshotStore, service
 
 
 def _knows_any_node(service: PlacementService) -> bool:
-    return bool(service.ingest.views[NODE].known)
+    return bool(service.ingest.watch_caches[NODE].known)
 
 
 def _names_daemon_set(question: Question, state: ClusterState) -> bool:

@@ -14,13 +14,13 @@ The plain algorithm, which defines the result:
 Shortcuts for large gangs, which give the same result:
 
 - `likeness`: which members are interchangeable.
-- `shapes`: finds the members that the plugins treat alike. `sort_keys` orders the candidates for such members.
+- `member_classes`: finds the members that the plugins treat alike. `sort_keys` orders the candidates for such members.
 - `evaluators`, `batch_placer`: evaluate such members in all domains at once.
 - `member_rows`: the rows that one member may use.
 - `needs`, `bounds`: rule out domains, or the whole tree, by counting.
 
 After a decision, `recheck` checks that it still holds in the current cluster.
 
-A *shape* is a set of members that no plugin can distinguish. A *region* is the set of candidates with given topology
+Members are of one class if no plugin can distinguish them. A *region* is the set of candidates with given topology
 labels, such as (("zone", "b"), ("rack", "b1")).
 """

@@ -160,4 +160,4 @@ def merge_outcomes(minimum: Outcome, surplus: Outcome) -> Outcome:
         return minimum
     placed = minimum.placed + surplus.placed
     children = tuple(map(merge_outcomes, minimum.children, surplus.children))
-    return replace(minimum, found=len(placed), placed=placed, refused=surplus.refused, children=children)
+    return replace(minimum, found=len(placed), placed=placed, rejected=surplus.rejected, children=children)

@@ -1,13 +1,13 @@
 """Evaluates a PodGroup in all its topology domains at once, with arrays.
 
 The code calls the PodGroup a *leaf* of its tree, and each domain, such as a rack, a *region*. Members have the same
-*shape* if no plugin can tell them apart. A *refusal* is a member that fits nowhere in a region.
+class if no plugin can tell them apart. A region rejects a member that fits on none of its candidates.
 
 Placing 1,000 members one by one in each of 100 racks would be too slow. So an evaluator first only counts the members
 that fit in each region (`outcomes`). The caller chooses a region, and gets the list of placements for that region alone
 (`completed`). The result equals that of placing the members one by one.
 
-`CountingEvaluator` does this for a single shape, and `MixedEvaluator` for several, such as a launcher and its workers.
+`CountingEvaluator` does this for a single class, and `MixedEvaluator` for several, such as a launcher and its workers.
 """
 
 from collections.abc import Iterator, Sequence
@@ -24,10 +24,10 @@ from berth_server.groups.algorithm.batch_placer import BatchPlacer
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.groups.algorithm.feasibility import leaf_outcome
 from berth_server.groups.algorithm.filling import Explain
+from berth_server.groups.algorithm.member_classes import MemberClasses
 from berth_server.groups.algorithm.member_rows import count_copies_by_capacity
 from berth_server.groups.algorithm.scores import Load
-from berth_server.groups.algorithm.shapes import Shapes
-from berth_server.groups.model.outcome import Outcome, Placed, Refused, Region
+from berth_server.groups.model.outcome import Outcome, Placed, Region, RejectedMember
 from berth_server.groups.model.tree import Leaf
 from berth_server.objects.frozen import Frozen
 from berth_server.state.pool import Int64s
@@ -39,14 +39,14 @@ class LeafInRegions(Frozen):
 
     context: PlacementContext
     leaf: Leaf
-    shapes: Shapes
+    classes: MemberClasses
     regions: dict[Region, Rows]
-    """The rows of `shapes.view` in each region. Regions are in name order."""
+    """The rows of `classes.view` in each region. Regions are in name order."""
     explain: Explain
     """Says why a member fits none of some rows."""
 
     @property
-    def allowed_refusals(self) -> int:
+    def allowed_rejections(self) -> int:
         """The number of members that may fail to fit while the group still reaches its minimum.
 
         One more failure ends the evaluation of that region.
@@ -54,28 +54,28 @@ class LeafInRegions(Frozen):
         return len(self.leaf.pending) - self.leaf.needed
 
     async def complete_outcome(self, outcome: Outcome, rows: Sequence[int], explanations: dict[int, Any]) -> Outcome:
-        """Fill in an outcome's placements and refusals.
+        """Fill in an outcome's placements and rejections.
 
-        `rows` holds the row of each member that was tried, or NO_ROW. `explanations` says, by shape index, why members
-        of that shape were refused. The outcome already has its first refusal.
+        `rows` holds the row of each member that was tried, or NO_ROW. `explanations` says, by class index, why members
+        of that class were rejected. The outcome already has its first rejection.
         """
-        candidate_uids = self.shapes.view.columns.uids
+        candidate_uids = self.classes.view.columns.uids
         group_fits = outcome.fits
         placed: list[Placed] = []
-        refused: list[Refused] = []
+        rejected: list[RejectedMember] = []
         for chunk in chunks(range(len(rows))):
             await self.context.pause()
             for index in chunk:
                 member = self.leaf.pending[index]
                 row = rows[index]
                 if row == NO_ROW:
-                    shape = self.shapes.of_member[index]
-                    refused.append(Refused(member, explanations[shape]))
+                    member_class = self.classes.of_member[index]
+                    rejected.append(RejectedMember(member, explanations[member_class]))
                 elif group_fits:
                     placed.append(Placed(member, candidate_uids[row]))
 
-        later_refusals = refused[1:]
-        return replace(outcome, placed=tuple(placed), refused=(*outcome.refused, *later_refusals))
+        later_rejections = rejected[1:]
+        return replace(outcome, placed=tuple(placed), rejected=(*outcome.rejected, *later_rejections))
 
 
 class DomainEvaluator(Protocol):
@@ -85,43 +85,43 @@ class DomainEvaluator(Protocol):
     """
 
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
-        """Return each region's outcome and added load. An outcome lists no placements and only the first refusal."""
+        """Return each region's outcome and added load. An outcome lists no placements and only the first rejection."""
         ...
 
     async def completed(self, outcome: Outcome) -> Outcome:
-        """Return one of the `outcomes` with all its placements and refusals filled in."""
+        """Return one of the `outcomes` with all its placements and rejections filled in."""
         ...
 
 
 _COST_OF_INDEXING: Final = 8
 """Selecting one row by index costs as much as reading this many rows of a slice."""
-_ONLY_SHAPE: Final = 0
-"""The index of the members' single shape."""
+_ONLY_CLASS: Final = 0
+"""The index of the members' single class."""
 _ANY_ROW: Final = 0
 """Stands for a member's row if the group does not fit. Then only the number of members matters."""
 # The last argument of `LeafInRegions.explain` says whether the member is the first that does not fit in its region.
-_FIRST_REFUSAL: Final = True
-_LATER_REFUSAL: Final = False
+_FIRST_REJECTION: Final = True
+_LATER_REJECTION: Final = False
 
 
 class CountingEvaluator(DomainEvaluator):
     """Evaluates a PodGroup of identical members by counting how many fit.
 
-    Members are identical if they have the same shape, which means that no plugin can distinguish them. Each row
+    Members are identical if they have the same class, which means that no plugin can distinguish them. Each row
     (candidate) fits a fixed number of such members, independent of other rows, so a region fits the sum over
     its rows. A few passes over all candidates give that sum for every region. Members are placed only in the chosen
     region.
 
     For example, members of 4 cpu meet a rack whose Nodes have 10, 8 and 3 cpu free. The rack takes 2 + 2 + 0 members.
 
-    All this happens in the shapes' private view of the pool. `outcomes` fills every row of it, so that a refusal is
+    All this happens in the classes' private view of the pool. `outcomes` fills every row of it, so that a rejection is
     explained by a full region. `completed` then clears the rows, and places the members of the chosen region in order.
     """
 
     def __init__(self, subject: LeafInRegions) -> None:
-        """`subject` has the PodGroup (`leaf`), its shapes, and the rows of each region to try (`regions`)."""
+        """`subject` has the PodGroup (`leaf`), its classes, and the rows of each region to try (`regions`)."""
         self._subject = subject
-        (self._shape,) = subject.shapes.distinct
+        (self._class,) = subject.classes.distinct
 
     @override
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
@@ -134,21 +134,21 @@ class CountingEvaluator(DomainEvaluator):
             outcome = self._outcome_of_domain(region, fitting, codes_when_full)
             load = Load()
             if outcome.fits and fitting:
-                load.add(self._subject.context, self._shape.cycle.item, fitting)
+                load.add(self._subject.context, self._class.cycle.item, fitting)
             outcomes.append((outcome, load))
         return outcomes
 
     def _fill_all_rows(self) -> tuple[Int64s, Codes]:
         """Fill the rows of the view. Return for each row how many members it took, and why it rejects one more."""
-        shapes = self._subject.shapes
-        pool_size = len(self._shape.cycle.view.columns)
+        classes = self._subject.classes
+        pool_size = len(self._class.cycle.view.columns)
         rows = self._rows_to_evaluate(pool_size)
 
         members_per_row = np.zeros(pool_size, np.int64)
-        members_per_row[rows] = count_fitting_members(shapes, rows)
-        shapes.set_members_on_rows(rows, members_per_row[rows])
+        members_per_row[rows] = count_fitting_members(classes, rows)
+        classes.set_members_on_rows(rows, members_per_row[rows])
         codes_when_full = np.zeros(pool_size, np.uint8)
-        codes_when_full[rows] = self._shape.cycle.filter(rows)
+        codes_when_full[rows] = self._class.cycle.filter(rows)
         return members_per_row, codes_when_full
 
     def _rows_to_evaluate(self, pool_size: int) -> Rows | slice:
@@ -159,85 +159,85 @@ class CountingEvaluator(DomainEvaluator):
         return ALL
 
     def _outcome_of_domain(self, region: Region, fitting: int, codes_when_full: Codes) -> Outcome:
-        """Return the outcome of a region that takes `fitting` members, with the refusal of the first one left over."""
+        """Return the outcome of a region that takes `fitting` members, and rejects the first one left over."""
         leaf = self._subject.leaf
-        first_refusal: tuple[Refused, ...] = ()
+        first_rejection: tuple[RejectedMember, ...] = ()
         if fitting < len(leaf.pending):
             rows = self._subject.regions[region]
-            explanation = self._subject.explain(self._shape.cycle, rows, codes_when_full[rows], _FIRST_REFUSAL)
-            first_refusal = (Refused(leaf.pending[fitting], explanation),)
-        return leaf_outcome(leaf, region, fitting, self._count_refusals(fitting), first_refusal)
+            explanation = self._subject.explain(self._class.cycle, rows, codes_when_full[rows], _FIRST_REJECTION)
+            first_rejection = (RejectedMember(leaf.pending[fitting], explanation),)
+        return leaf_outcome(leaf, region, fitting, self._count_rejections(fitting), first_rejection)
 
     @override
     async def completed(self, outcome: Outcome) -> Outcome:
-        """Return the outcome of the chosen region with all its placements and refusals."""
+        """Return the outcome of the chosen region with all its placements and rejections."""
         subject = self._subject
-        cycle = self._shape.cycle
+        cycle = self._class.cycle
         rows = subject.regions[outcome.region]
-        refusals = self._count_refusals(outcome.found)
+        rejections = self._count_rejections(outcome.found)
 
-        # The first refusal already has its explanation. All later refusals share a second one. It needs the full rows
-        # that `outcomes` has left in the view, so it must be made before `_place` clears them.
+        # The first rejection already has its explanation. All later rejections share a second one. It needs the full
+        # rows that `outcomes` has left in the view, so it must be made before `_place` clears them.
         explanation = None
-        if refusals > 1:
-            explanation = subject.explain(cycle, rows, cycle.filter(rows), _LATER_REFUSAL)
+        if rejections > 1:
+            explanation = subject.explain(cycle, rows, cycle.filter(rows), _LATER_REJECTION)
 
         if outcome.fits:
             rows_of_placed = await self._place(rows, outcome.found)
         else:
             rows_of_placed = [_ANY_ROW] * outcome.found
-        row_of_member = rows_of_placed + [NO_ROW] * refusals
-        return await subject.complete_outcome(outcome, row_of_member, explanations={_ONLY_SHAPE: explanation})
+        row_of_member = rows_of_placed + [NO_ROW] * rejections
+        return await subject.complete_outcome(outcome, row_of_member, explanations={_ONLY_CLASS: explanation})
 
     async def _place(self, rows: Rows, count: int) -> list[int]:
         """Return the row of each of the first `count` members, if they are placed on these `rows` of one region."""
-        self._subject.shapes.clear_rows()
+        self._subject.classes.clear_rows()
         placer = BatchPlacer(self._subject.context, [rows])
         chosen: list[int] = []
-        for batch in placer.batches([_ONLY_SHAPE] * count):
-            (rows_in_region,) = await placer.place(self._shape, batch.stop - batch.start)
+        for batch in placer.batches([_ONLY_CLASS] * count):
+            (rows_in_region,) = await placer.place(self._class, batch.stop - batch.start)
             chosen += rows_in_region.tolist()
         return chosen
 
-    def _count_refusals(self, placed: int) -> int:
+    def _count_rejections(self, placed: int) -> int:
         """Count the members that are tried and rejected after `placed` members have fit.
 
         The evaluation stops at the rejection that makes the minimum unreachable.
         """
         left_over = len(self._subject.leaf.pending) - placed
-        return min(left_over, self._subject.allowed_refusals + 1)
+        return min(left_over, self._subject.allowed_rejections + 1)
 
 
-def count_fitting_members(shapes: Shapes, rows: Rows | slice) -> Int64s:
-    """Return how many members of the single shape fit on each of `rows`, up to the number of members.
+def count_fitting_members(classes: MemberClasses, rows: Rows | slice) -> Int64s:
+    """Return how many members of the single class fit on each of `rows`, up to the number of members.
 
     This is a bisection on all rows at once. Each probe puts members on the rows and asks the filters for one more.
     """
-    shapes.clear_rows()
-    member_count = len(shapes.of_member)
-    by_capacity = count_copies_by_capacity(shapes.distinct[0].cycle, member_count)[rows]
+    classes.clear_rows()
+    member_count = len(classes.of_member)
+    by_capacity = count_copies_by_capacity(classes.distinct[0].cycle, member_count)[rows]
     # `low` members are known to fit on each row, and more than `high` do not.
     low = np.zeros(len(by_capacity), np.int64)
     high = np.full(len(by_capacity), member_count, np.int64)
-    # Usually capacity alone decides, and the first two guesses settle the row. The third settles the rows that take one
+    # Usually capacity alone decides, and the first two guesses decide the row. The third decides the rows that take one
     # member, as with a host port. After these three, bisect.
     first_guesses: list[Int64s | int] = [by_capacity, by_capacity + 1, 2]
     while (low < high).any():
         guess = first_guesses.pop(0) if first_guesses else (low + high + 1) // 2
         probe = np.minimum(np.maximum(guess, low + 1), high)  # the guess, limited to the counts that are still open
-        fits = _do_members_fit(shapes, rows, probe)
+        fits = _do_members_fit(classes, rows, probe)
 
-        is_settled = low >= high
+        is_known = low >= high
         low = np.where(fits, probe, low)
-        high = np.where(fits | is_settled, high, probe - 1)
+        high = np.where(fits | is_known, high, probe - 1)
     return low
 
 
-def _do_members_fit(shapes: Shapes, rows: Rows | slice, counts: Int64s) -> NDArray[np.bool_]:
+def _do_members_fit(classes: MemberClasses, rows: Rows | slice, counts: Int64s) -> NDArray[np.bool_]:
     """Return for each row whether it takes its count of members: whether the last one passes beside the others."""
     all_but_last = np.maximum(counts - 1, 0)
-    shapes.set_members_on_rows(rows, all_but_last)
-    fits: NDArray[np.bool_] = shapes.distinct[0].cycle.filter(rows) == 0
+    classes.set_members_on_rows(rows, all_but_last)
+    fits: NDArray[np.bool_] = classes.distinct[0].cycle.filter(rows) == 0
     return fits
 
 
@@ -246,28 +246,28 @@ _MAX_CELLS: Final = 2**18
 
 
 class MixedEvaluator(DomainEvaluator):
-    """The DomainEvaluator for several shapes. It tries every member in every region.
+    """The DomainEvaluator for several classes. It tries every member in every region.
 
-    What is left for one shape depends on where the others went, so counting is not enough. The evaluator takes these
+    What is left for one class depends on where the others went, so counting is not enough. The evaluator takes these
     steps:
 
-    1. Place the members in order, in many regions at a time, with a BatchPlacer. It adds their usage to the shapes'
+    1. Place the members in order, in many regions at a time, with a BatchPlacer. It adds their usage to the classes'
        private view. No row is in two regions, so the regions do not disturb each other.
-    2. When a region first refuses a shape, explain that at once, before later members change the view.
+    2. When a region first rejects a class, explain that at once, before later members change the view.
     3. Turn each region's rows into an outcome. A BatchPlacer goes on in a region that can no longer reach the minimum,
-       so the members after the fatal refusal are cut off, as if they had never been tried.
+       so the members after the fatal rejection are cut off, as if they had never been tried.
 
-    Refused members of the same shape share one explanation.
+    Rejected members of the same class share one explanation.
     """
 
     def __init__(self, subject: LeafInRegions) -> None:
         self._subject = subject
-        self._shape_of_member = np.array(subject.shapes.of_member)
-        """The shape index of each member."""
+        self._class_of_member = np.array(subject.classes.of_member)
+        """The class index of each member."""
         self._member_rows: dict[Region, Rows] = {}
         """For each region, the row of each member, or NO_ROW if the member does not fit."""
         self._explanations: dict[Region, dict[int, Any]] = {region: {} for region in subject.regions}
-        """For each region: the index of a shape -> why its members were refused there."""
+        """For each region: the index of a class -> why its members were rejected there."""
 
     @override
     async def outcomes(self) -> list[tuple[Outcome, Load]]:
@@ -296,7 +296,7 @@ class MixedEvaluator(DomainEvaluator):
         largest_first = sorted(rows_by_region, key=lambda region: -len(rows_by_region[region]))
         while largest_first:
             most_rows = len(rows_by_region[largest_first[0]])
-            cells_per_region = max(most_rows, len(self._shape_of_member))
+            cells_per_region = max(most_rows, len(self._class_of_member))
             regions_per_grid = max(_MAX_CELLS // cells_per_region, 1)
             yield sorted(largest_first[:regions_per_grid])
             largest_first = largest_first[regions_per_grid:]
@@ -304,92 +304,92 @@ class MixedEvaluator(DomainEvaluator):
     async def _place_members(self, regions: Sequence[Region]) -> None:
         """Place the members in these regions, and record their rows. Stop once no region can reach the minimum."""
         subject = self._subject
-        shapes = subject.shapes
+        classes = subject.classes
         placer = BatchPlacer(subject.context, [subject.regions[region] for region in regions])
-        # A batch is some consecutive members of one shape. Its rows are an array [regions, members of the batch].
+        # A batch is some consecutive members of one class. Its rows are an array [regions, members of the batch].
         no_members = np.zeros((len(regions), 0), np.intp)  # lets `concatenate` work even without a batch
         rows_of_batches = [no_members]
-        refusals = _RefusalCounts(len(regions), len(shapes.distinct), allowed=subject.allowed_refusals)
+        rejections = _RejectionCounts(len(regions), len(classes.distinct), allowed=subject.allowed_rejections)
 
-        for batch in placer.batches(shapes.of_member):
-            shape = shapes.of_member[batch.start]
-            rows = await placer.place(shapes.distinct[shape], batch.stop - batch.start)
+        for batch in placer.batches(classes.of_member):
+            member_class = classes.of_member[batch.start]
+            rows = await placer.place(classes.distinct[member_class], batch.stop - batch.start)
             rows_of_batches.append(rows)
             fits_everywhere = rows.min() > NO_ROW  # NO_ROW is smaller than every row
             if fits_everywhere:
                 continue
-            for region_index in refusals.add_batch(shape, rows):
-                await self._explain_refusal(regions[region_index], shape)
-            if refusals.have_all_regions_failed():
+            for region_index in rejections.add_batch(member_class, rows):
+                await self._explain_rejection(regions[region_index], member_class)
+            if rejections.have_all_regions_failed():
                 break
 
         rows_of_all_members = np.concatenate(rows_of_batches, axis=1)
         self._member_rows.update(zip(regions, rows_of_all_members, strict=True))
 
-    async def _explain_refusal(self, region: Region, shape: int) -> None:
+    async def _explain_rejection(self, region: Region, member_class: int) -> None:
         subject = self._subject
         explanations = self._explanations[region]
         await subject.context.pause()
-        cycle = subject.shapes.distinct[shape].cycle
+        cycle = subject.classes.distinct[member_class].cycle
         rows = subject.regions[region]
-        is_first_refusal = not explanations
-        explanations[shape] = subject.explain(cycle, rows, cycle.filter(rows), is_first_refusal)
+        is_first_rejection = not explanations
+        explanations[member_class] = subject.explain(cycle, rows, cycle.filter(rows), is_first_rejection)
 
     def _rows_of_tried_members(self, region: Region) -> Rows:
-        """Return the row of each member, up to the refusal that makes the minimum unreachable."""
+        """Return the row of each member, up to the rejection that makes the minimum unreachable."""
         rows = self._member_rows[region]
-        allowed_refusals = self._subject.allowed_refusals
-        refused_members = np.flatnonzero(rows == NO_ROW)
-        if len(refused_members) <= allowed_refusals:
+        allowed_rejections = self._subject.allowed_rejections
+        rejected_members = np.flatnonzero(rows == NO_ROW)
+        if len(rejected_members) <= allowed_rejections:
             return rows
-        fatal_refusal = refused_members[allowed_refusals]
-        return rows[: fatal_refusal + 1]
+        fatal_rejection = rejected_members[allowed_rejections]
+        return rows[: fatal_rejection + 1]
 
     def _outcome_of(self, region: Region, member_fits: NDArray[np.bool_]) -> Outcome:
         """Return the outcome of a region without its placements. `member_fits` has an entry for each tried member."""
         leaf = self._subject.leaf
-        refused_members = np.flatnonzero(~member_fits)
-        found = len(member_fits) - len(refused_members)
-        if len(refused_members) == 0:
+        rejected_members = np.flatnonzero(~member_fits)
+        found = len(member_fits) - len(rejected_members)
+        if len(rejected_members) == 0:
             return leaf_outcome(leaf, region, found, unschedulable=0)
 
-        first_refused = int(refused_members[0])
-        explanation = self._explanations[region][self._shape_of_member[first_refused]]
-        first_refusal = Refused(leaf.pending[first_refused], explanation)
-        return leaf_outcome(leaf, region, found, unschedulable=len(refused_members), refused=(first_refusal,))
+        first_rejected = int(rejected_members[0])
+        explanation = self._explanations[region][self._class_of_member[first_rejected]]
+        first_rejection = RejectedMember(leaf.pending[first_rejected], explanation)
+        return leaf_outcome(leaf, region, found, unschedulable=len(rejected_members), rejected=(first_rejection,))
 
     def _load_of(self, member_fits: NDArray[np.bool_]) -> Load:
         """Return the resource usage of the members that fit."""
         subject = self._subject
-        shapes_of_tried = self._shape_of_member[: len(member_fits)]
-        fitting_by_shape = np.bincount(shapes_of_tried[member_fits]).tolist()
+        classes_of_tried = self._class_of_member[: len(member_fits)]
+        fitting_by_class = np.bincount(classes_of_tried[member_fits]).tolist()
         load = Load()
-        for shape, count in enumerate(fitting_by_shape):
+        for member_class, count in enumerate(fitting_by_class):
             if count:
-                load.add(subject.context, subject.shapes.distinct[shape].cycle.item, count)
+                load.add(subject.context, subject.classes.distinct[member_class].cycle.item, count)
         return load
 
 
-class _RefusalCounts:
-    """Counts the members that each region has refused. A region has failed once it has refused more than `allowed`."""
+class _RejectionCounts:
+    """Counts the members that each region has rejected. It has failed once it has rejected more than `allowed`."""
 
-    def __init__(self, region_count: int, shape_count: int, allowed: int) -> None:
+    def __init__(self, region_count: int, class_count: int, allowed: int) -> None:
         self._allowed = allowed
-        self._refused = np.zeros(region_count, np.int64)
-        self._is_unexplained = np.ones((shape_count, region_count), np.bool_)
+        self._rejected = np.zeros(region_count, np.int64)
+        self._is_unexplained = np.ones((class_count, region_count), np.bool_)
 
-    def add_batch(self, shape: int, rows: Rows) -> list[int]:
-        """Count the refusals in a batch, and return the indexes of the regions that need an explanation now.
+    def add_batch(self, member_class: int, rows: Rows) -> list[int]:
+        """Count the rejections in a batch, and return the indexes of the regions that need an explanation now.
 
-        These are the regions that refuse this shape for the first time, and that had not failed before.
+        These are the regions that reject this class for the first time, and that had not failed before.
         """
-        refused_in_batch = (rows == NO_ROW).sum(axis=1)
-        had_not_failed = self._refused <= self._allowed
-        needs_explanation = (refused_in_batch > 0) & had_not_failed & self._is_unexplained[shape]
-        self._is_unexplained[shape, needs_explanation] = False
-        self._refused += refused_in_batch
+        rejected_in_batch = (rows == NO_ROW).sum(axis=1)
+        had_not_failed = self._rejected <= self._allowed
+        needs_explanation = (rejected_in_batch > 0) & had_not_failed & self._is_unexplained[member_class]
+        self._is_unexplained[member_class, needs_explanation] = False
+        self._rejected += rejected_in_batch
         region_indexes: list[int] = np.flatnonzero(needs_explanation).tolist()
         return region_indexes
 
     def have_all_regions_failed(self) -> bool:
-        return bool(self._refused.min() > self._allowed)
+        return bool(self._rejected.min() > self._allowed)

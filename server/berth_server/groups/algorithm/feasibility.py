@@ -12,11 +12,11 @@ groups. A `region` is the topology domain in which the group was tried.
 from dataclasses import replace
 from enum import Enum, auto
 
-from berth_server.groups.model.outcome import EVERYWHERE, Outcome, OutcomeCode, Refused, Region
+from berth_server.groups.model.outcome import EVERYWHERE, Outcome, OutcomeCode, Region, RejectedMember
 from berth_server.groups.model.tree import Composite, Leaf, Tree, leaves
 
 
-class Prospect(Enum):
+class Feasibility(Enum):
     """Whether a group can reach its minimum, while its members or children are tried one after another."""
 
     HOPELESS = auto()
@@ -27,13 +27,13 @@ class Prospect(Enum):
     """The minimum is reached."""
 
 
-def prospect(minimum: int, scheduled: int, remaining: int) -> Prospect:
-    """Return the prospect of a group with `scheduled` members or children placed and `remaining` not yet tried."""
+def feasibility(minimum: int, scheduled: int, remaining: int) -> Feasibility:
+    """Return the feasibility of a group with `scheduled` members or children placed and `remaining` not yet tried."""
     if scheduled + remaining < minimum:
-        return Prospect.HOPELESS
+        return Feasibility.HOPELESS
     if scheduled < minimum:
-        return Prospect.OPEN
-    return Prospect.ENOUGH
+        return Feasibility.OPEN
+    return Feasibility.ENOUGH
 
 
 def is_finished(group: Tree) -> bool:
@@ -60,38 +60,38 @@ def is_unresolvable(tree: Tree) -> bool:
 
 
 def leaf_outcome(
-    leaf: Leaf, region: Region, found: int, unschedulable: int, refused: tuple[Refused, ...] = ()
+    leaf: Leaf, region: Region, found: int, unschedulable: int, rejected: tuple[RejectedMember, ...] = ()
 ) -> Outcome:
     """Return the outcome of a PodGroup in one region, where `found` members fit and `unschedulable` members did not.
 
-    The outcome does not list the placements. `refused` has the members that did not fit, or only the first of them.
+    The outcome does not list the placements. `rejected` has the members that did not fit, or only the first of them.
     """
-    if refused and refused[0].item.uid in leaf.required:
-        return _outcome_without_required_member(leaf, region, refused[0])
-    return _outcome_from_counts(leaf, region, found, unschedulable, refused)
+    if rejected and rejected[0].item.uid in leaf.required:
+        return _outcome_without_required_member(leaf, region, rejected[0])
+    return _outcome_from_counts(leaf, region, found, unschedulable, rejected)
 
 
-def _outcome_without_required_member(leaf: Leaf, region: Region, refusal: Refused) -> Outcome:
+def _outcome_without_required_member(leaf: Leaf, region: Region, rejection: RejectedMember) -> Outcome:
     """No other member can replace a required one, such as the master among workers. So the group stops there.
 
-    Only the members before the refused one count as found, however many later ones would fit.
+    Only the members before the rejected one count as found, however many later ones would fit.
     """
     # This search runs for each topology domain, but it is short, because required members come first in `pending`.
-    members_before_it = next(index for index, item in enumerate(leaf.pending) if item.uid == refusal.item.uid)
-    return _outcome_from_counts(leaf, region, found=members_before_it, unschedulable=1, refused=(refusal,))
+    members_before_it = next(index for index, item in enumerate(leaf.pending) if item.uid == rejection.item.uid)
+    return _outcome_from_counts(leaf, region, found=members_before_it, unschedulable=1, rejected=(rejection,))
 
 
 def _outcome_from_counts(
-    leaf: Leaf, region: Region, found: int, unschedulable: int, refused: tuple[Refused, ...]
+    leaf: Leaf, region: Region, found: int, unschedulable: int, rejected: tuple[RejectedMember, ...]
 ) -> Outcome:
     counted_already = leaf.minimum - leaf.needed  # the part of the minimum that needs no pending member
     scheduled = counted_already + found
     if scheduled >= leaf.minimum:
-        return Outcome(leaf, OutcomeCode.FITS, region, found=found, refused=refused)
+        return Outcome(leaf, OutcomeCode.FITS, region, found=found, rejected=rejected)
 
     untried = len(leaf.pending) - found - unschedulable
     message = _describe_shortfall(leaf.minimum, scheduled, unschedulable, untried)
-    return failed_outcome(leaf, message, region, found=found, refused=refused)
+    return failed_outcome(leaf, message, region, found=found, rejected=rejected)
 
 
 def composite_failure(group: Composite, region: Region, children: list[Outcome], untried: int) -> Outcome:
@@ -113,7 +113,7 @@ def composite_failure(group: Composite, region: Region, children: list[Outcome],
     first_failed = failed_children[0]
     # If that child is a composite itself, its `blocker` names the leaf below it that failed first.
     first_failed_leaf = first_failed.blocker or first_failed.group.name
-    return replace(outcome, refused=first_failed.refused, blocker=first_failed_leaf)
+    return replace(outcome, rejected=first_failed.rejected, blocker=first_failed_leaf)
 
 
 def turn_into_failure(outcome: Outcome, message: str) -> Outcome:
@@ -130,12 +130,12 @@ def failed_outcome(
     region: Region = EVERYWHERE,
     *,
     found: int = 0,
-    refused: tuple[Refused, ...] = (),
+    rejected: tuple[RejectedMember, ...] = (),
     children: tuple[Outcome, ...] = (),
 ) -> Outcome:
     """Return the outcome of a group that does not fit. It is UNRESOLVABLE if more capacity would not help."""
     verdict = OutcomeCode.UNRESOLVABLE if is_unresolvable(group) else OutcomeCode.UNSCHEDULABLE
-    return Outcome(group, verdict, region, message, found, refused=refused, children=children)
+    return Outcome(group, verdict, region, message, found, rejected=rejected, children=children)
 
 
 def _describe_shortfall(minimum: int, scheduled: int, unschedulable: int, untried: int) -> str:

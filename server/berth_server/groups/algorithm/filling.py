@@ -18,10 +18,10 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.extension_points import NO_ROW, Codes
 from berth_server.framework.score_overrides import choose_final_row
 from berth_server.groups.algorithm.context import PlacementContext
-from berth_server.groups.algorithm.feasibility import Prospect
+from berth_server.groups.algorithm.feasibility import Feasibility
 from berth_server.groups.algorithm.likeness import MemberLikeness
 from berth_server.groups.algorithm.members import choose_claims, feasible_among, uids_best_first
-from berth_server.groups.model.outcome import Placed, Refused, Region
+from berth_server.groups.model.outcome import Placed, Region, RejectedMember
 from berth_server.groups.model.tree import Leaf
 from berth_server.objects.assumptions import Assumptions, ClaimKey
 from berth_server.objects.frozen import Mutable
@@ -38,11 +38,11 @@ The last argument is True for the first member that does not fit in a region.
 class Filled(Mutable):
     """The result of `fill`."""
 
-    prospect: Prospect
+    feasibility: Feasibility
     """ENOUGH if the group has reached its minimum, and otherwise HOPELESS."""
     placed: list[Placed]
     """The members that fit. They are placed in the trial."""
-    refused: list[Refused]
+    rejected: list[RejectedMember]
 
 
 async def fill_sharing(context: PlacementContext, leaf: Leaf, region: Region, explain: Explain) -> Filled:
@@ -62,8 +62,8 @@ async def fill_sharing(context: PlacementContext, leaf: Leaf, region: Region, ex
         return first_try
     context.trial.undo(trial_before)
 
-    # A claim is shared if a member that was refused would use it too.
-    shared_claims = _claims_of(context, first_try.refused[0].item, region)
+    # A claim is shared if a member that was rejected would use it too.
+    shared_claims = _claims_of(context, first_try.rejected[0].item, region)
     chooser = _first_user_of(shared_claims, first_try.placed)
     if chooser is None:
         return first_try
@@ -84,14 +84,14 @@ async def fill(
     `first_candidate` is given, the first member may only go there. That forces another choice of its devices.
     """
     placed: list[Placed] = []
-    refused: list[Refused] = []
-    spare_members = len(leaf.pending) - leaf.needed  # so many may be refused without missing the minimum
-    like_refused: set[int] = set()
+    rejected: list[RejectedMember] = []
+    spare_members = len(leaf.pending) - leaf.needed  # so many may be rejected without missing the minimum
+    like_rejected: set[int] = set()
     for item in leaf.pending:
-        if len(refused) > spare_members:
+        if len(rejected) > spare_members:
             break
-        if id(item) in like_refused and item.uid not in leaf.required:
-            refused.append(Refused(item, None))
+        if id(item) in like_rejected and item.uid not in leaf.required:
+            rejected.append(RejectedMember(item, None))
             continue
         await context.pause()
         cycle = context.cycle(item)
@@ -102,18 +102,18 @@ async def fill(
         row = _choose_row(cycle, rows, codes)
         if row != NO_ROW:
             placed.append(_place_member(context, item, cycle, row))
-            like_refused.clear()
+            like_rejected.clear()
             continue
 
-        is_first_refusal = not refused
-        refused.append(Refused(item, explain(cycle, rows, codes, is_first_refusal)))
+        is_first_rejection = not rejected
+        rejected.append(RejectedMember(item, explain(cycle, rows, codes, is_first_rejection)))
         if item.uid in leaf.required:  # no other member can replace it, as with the master among workers
-            return Filled(Prospect.HOPELESS, placed, refused)
-        if is_first_refusal and spare_members > 1 and explain is unexplained and not first_candidate:
-            like_refused = _members_like(item, context, leaf)
+            return Filled(Feasibility.HOPELESS, placed, rejected)
+        if is_first_rejection and spare_members > 1 and explain is unexplained and not first_candidate:
+            like_rejected = _members_like(item, context, leaf)
 
     has_minimum = len(placed) >= leaf.needed
-    return Filled(Prospect.ENOUGH if has_minimum else Prospect.HOPELESS, placed, refused)
+    return Filled(Feasibility.ENOUGH if has_minimum else Feasibility.HOPELESS, placed, rejected)
 
 
 def _members_like(member: Item, context: PlacementContext, leaf: Leaf) -> set[int]:
@@ -136,7 +136,7 @@ def _choose_row(cycle: Cycle, rows: Rows, codes: Codes) -> int:
     feasible = rows[codes == 0]
     is_whole_pool = len(rows) == len(cycle.view.columns)  # `choose` has shortcuts, but needs a code for every row
     top_scoring = cycle.choose(codes) if is_whole_pool else cycle.score(feasible).best()
-    # A nomination, steering or an earlier refusal can override the scores.
+    # A nomination, steering or an earlier rejection can override the scores.
     return choose_final_row(cycle, top_scoring, feasible)
 
 
@@ -157,9 +157,9 @@ _NO_CHOICE: Final[Assumptions] = ()
 
 
 def _may_gain_from_retry(first_try: Filled) -> bool:
-    if first_try.prospect is Prospect.ENOUGH:
+    if first_try.feasibility is Feasibility.ENOUGH:
         return False  # the group has reached its minimum
-    if not first_try.refused:
+    if not first_try.rejected:
         return False  # the group has too few members, which no other choice can change
     return any(member.assumed for member in first_try.placed)  # whether a volume or a device was chosen at all
 
@@ -203,10 +203,10 @@ async def _try_other_choices(
         tried_choices.add(choice)
 
         retry = await fill(context, reordered, region, explain, first_candidate=candidate)
-        if retry.prospect is Prospect.ENOUGH:
+        if retry.feasibility is Feasibility.ENOUGH:
             return retry
         context.trial.undo(trial_before)
-        steps_left -= len(retry.placed) + len(retry.refused)
+        steps_left -= len(retry.placed) + len(retry.rejected)
         if steps_left < 0:
             break
     return None

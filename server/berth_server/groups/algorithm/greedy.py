@@ -22,16 +22,17 @@ from berth_server.groups.algorithm.bounds import regions_worth_trying
 from berth_server.groups.algorithm.context import CHUNK, PlacementContext
 from berth_server.groups.algorithm.evaluators import CountingEvaluator, DomainEvaluator, LeafInRegions, MixedEvaluator
 from berth_server.groups.algorithm.feasibility import (
-    Prospect,
+    Feasibility,
     composite_failure,
     failed_outcome,
+    feasibility,
     is_all_or_nothing,
     is_finished,
     is_unresolvable,
     leaf_outcome,
-    prospect,
 )
 from berth_server.groups.algorithm.filling import Explain, fill_sharing, unexplained
+from berth_server.groups.algorithm.member_classes import classes_of
 from berth_server.groups.algorithm.members import place_all
 from berth_server.groups.algorithm.scores import (
     RegionResult,
@@ -41,7 +42,6 @@ from berth_server.groups.algorithm.scores import (
     rank_regions,
     summarize_regions,
 )
-from berth_server.groups.algorithm.shapes import shapes_of
 from berth_server.groups.algorithm.sort_keys import IncomparableError
 from berth_server.groups.model.outcome import EVERYWHERE, Outcome, OutcomeCode, Region
 from berth_server.groups.model.tree import Composite, Leaf, Tree, pending_members
@@ -158,13 +158,13 @@ class GreedyPass:
             return None  # steering compares regions by each member's candidate, which counting does not give
         if is_unresolvable(leaf):
             return None  # the leaf has too few members, so it fails without any filter
-        shapes = await shapes_of(context, leaf.pending)  # the sets of members that the plugins treat alike
-        if shapes is None:
+        classes = await classes_of(context, leaf.pending)  # the sets of members that the plugins treat alike
+        if classes is None:
             return None
 
-        rows_by_region = {region: context.rows(shapes.view, region) for region in regions}
-        subject = LeafInRegions(context, leaf, shapes, rows_by_region, self._explain)
-        if len(shapes.distinct) == 1:
+        rows_by_region = {region: context.rows(classes.view, region) for region in regions}
+        subject = LeafInRegions(context, leaf, classes, rows_by_region, self._explain)
+        if len(classes.distinct) == 1:
             return CountingEvaluator(subject)
         return MixedEvaluator(subject)
 
@@ -233,7 +233,7 @@ class GreedyPass:
     async def _place_leaf(self, leaf: Leaf, region: Region) -> Outcome:
         filled = await fill_sharing(self._context, leaf, region, self._explain)
         outcome = leaf_outcome(
-            leaf, region, found=len(filled.placed), unschedulable=len(filled.refused), refused=tuple(filled.refused)
+            leaf, region, found=len(filled.placed), unschedulable=len(filled.rejected), rejected=tuple(filled.rejected)
         )
         if not outcome.fits:
             return outcome
@@ -245,7 +245,7 @@ class GreedyPass:
         untried = len(group.children)
         children: list[Outcome] = []
         for child in group.children:
-            if prospect(group.minimum, fitting, untried) is Prospect.HOPELESS:
+            if feasibility(group.minimum, fitting, untried) is Feasibility.HOPELESS:
                 break
             untried -= 1
             # Later siblings must see this child's placements. Those of the last child are not needed if the composite

@@ -24,8 +24,8 @@ import numpy as np
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.recheck import not_judged_reason, recheck
 from berth_server.groups.algorithm.context import PlacementContext
+from berth_server.groups.algorithm.member_classes import MemberClasses
 from berth_server.groups.algorithm.members import place_all
-from berth_server.groups.algorithm.shapes import Shapes
 from berth_server.groups.model.headcount import headcount
 from berth_server.groups.model.outcome import EVERYWHERE, Outcome, Placed, Region
 from berth_server.groups.model.seats import counted_seat
@@ -132,23 +132,23 @@ def count_still_fitting(
     """
     # Usually the plugins treat all members alike, and all are in one region. One pass then checks them together.
     region, first = members[0]
-    shapes = Shapes(context, first.item)  # a shape is a set of members that the plugins treat alike
-    alike = _collect_alike(shapes, region, members, must_pause)
+    classes = MemberClasses(context, first.item)  # a class is a set of members that the plugins treat alike
+    alike = _collect_alike(classes, region, members, must_pause)
     if alike is None:
         return _check_one_by_one(context, members, must_pause)
-    return len(alike) if _all_fit(context, shapes, region, alike) else _NO_LONGER_FITS
+    return len(alike) if _all_fit(context, classes, region, alike) else _NO_LONGER_FITS
 
 
 def _collect_alike(
-    shapes: Shapes, region: Region, members: Sequence[tuple[Region, Placed]], must_pause: Callable[[], bool]
+    classes: MemberClasses, region: Region, members: Sequence[tuple[Region, Placed]], must_pause: Callable[[], bool]
 ) -> list[Placed] | None:
-    """Add members to `shapes` until `must_pause()`, and return them. Return None if they differ or interact."""
+    """Add members to `classes` until `must_pause()`, and return them. Return None if they differ or interact."""
     alike = []
     for own_region, member in members:
         if own_region != region:
             return None
-        has_shape = shapes.add(member.item)  # False for a member that must be tried by itself
-        if not has_shape or len(shapes.distinct) > 1:
+        has_class = classes.add(member.item)  # False for a member that must be tried by itself
+        if not has_class or len(classes.distinct) > 1:
             return None
         alike.append(member)
         if len(alike) < len(members) and must_pause():
@@ -167,24 +167,24 @@ def _check_one_by_one(
     return len(members)
 
 
-def _all_fit(context: PlacementContext, shapes: Shapes, region: Region, alike: Sequence[Placed]) -> bool:
+def _all_fit(context: PlacementContext, classes: MemberClasses, region: Region, alike: Sequence[Placed]) -> bool:
     """Return True if all these members still fit their candidates. They must be alike and independent of each other."""
     kind = context.kinds.of(alike[0].item)
     view = context.trial.view(alike[0].item)
     if any(not_judged_reason(kind, member.item, view, context.profile_of(member.item)) for member in alike):
         return False  # a member has a constraint that Berth cannot evaluate
 
-    row_of_uid = shapes.view.columns.row_of_uid
+    row_of_uid = classes.view.columns.row_of_uid
     members_by_row = Counter(row_of_uid.get(member.candidate, _ROW_OF_GONE_CANDIDATE) for member in alike)
-    rows_of_region = set(context.rows(shapes.view, region).tolist())
+    rows_of_region = set(context.rows(classes.view, region).tolist())
     if not rows_of_region.issuperset(members_by_row):
         return False
 
     # Put all but one of its members on each row, and ask the filters whether the last one fits.
     rows = np.array(list(members_by_row))
     all_but_one = np.array(list(members_by_row.values())) - 1
-    shapes.set_members_on_rows(rows, all_but_one)
-    rejections = shapes.distinct[0].cycle.filter(rows)
+    classes.set_members_on_rows(rows, all_but_one)
+    rejections = classes.distinct[0].cycle.filter(rows)
     return not rejections.any()
 
 

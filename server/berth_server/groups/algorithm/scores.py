@@ -126,7 +126,7 @@ def _summarize(outcome: Outcome, score: int | None) -> Tried:
         verdict=outcome.verdict,
         placed=outcome.found,
         message=outcome.message,
-        first=outcome.refused[0] if outcome.refused else None,
+        first=outcome.rejected[0] if outcome.rejected else None,
         blocker=outcome.blocker,
         score=score,
         children=outcome.children,

@@ -1,4 +1,4 @@
-"""Turns the filters and scores of a shape (a set of equal members) into a sort key for each row (candidate).
+"""Turns the filters and scores of a class (a set of equal members) into a sort key for each row (candidate).
 
 `batch_placer` compares the keys of many rows, and computes a key again only when its row gets a member. So a key must
 depend on its own row alone. A key is a tuple of integers, and the smallest key is best. Its parts are:
@@ -61,7 +61,7 @@ class _DividedScores(NamedTuple):
 
 
 class SortKeys:
-    """Computes the keys for the next member of one shape, by the usage that the cycle's view shows at each call."""
+    """Computes the keys for the next member of one class, by the usage that the cycle's view shows at each call."""
 
     def __init__(self, cycle: Cycle, steering: Steering | None, predictable_plugins: Container[str]) -> None:
         """`predictable_plugins` names the plugins that have said that members do not change their scores."""
@@ -109,7 +109,7 @@ class SortKeys:
 
     def _keys_from_total_score(self, rows: Rows, rejected: NDArray[np.uint8]) -> Int64s:
         # A higher score gives a smaller key. Scores often tie, and adding the row breaks these ties, so that
-        # BatchPlacer sorts fewer offers.
+        # BatchPlacer sorts fewer bids.
         pool_size = len(self._cycle.view.columns)
         keys: Int64s = rows - self._total_score(rows, rejected) * pool_size
         return keys[np.newaxis]

@@ -7,7 +7,7 @@ Runs are usually told apart by their controllers. This module covers the two cas
 - `uids_of_finished_executions`: the Pods have no controller, or all have the same one, as the steps of a workflow do.
   The four succeeded Pods of one step must not let the first Pod of the next step start alone.
 
-The cases are in tests/unit/placement/context/test_gang_runs.py and test_operator_runs.py.
+The cases are in tests/unit/placement/context/test_gang_executions.py and test_operator_runs.py.
 """
 
 from collections.abc import Sequence

@@ -54,7 +54,7 @@ class Placed(Frozen):
     assumed: Assumptions = ()
 
 
-class Refused(Frozen):
+class RejectedMember(Frozen):
     """A member that fits no candidate."""
 
     item: Item
@@ -71,7 +71,7 @@ class Tried:
     placed: int
     """The number of members that fit."""
     message: str
-    first: Refused | None = None
+    first: RejectedMember | None = None
     """The first member that did not fit."""
     blocker: str = ""
     """For a composite that does not fit, the name of the first leaf that failed."""
@@ -94,7 +94,7 @@ class Outcome:
     """The number of members that fit in `region`, even if the group as a whole does not."""
     placed: tuple[Placed, ...] = ()
     """The placements of the whole subtree. Empty unless the group fits."""
-    refused: tuple[Refused, ...] = ()
+    rejected: tuple[RejectedMember, ...] = ()
     """The members that did not fit in `region`. For a composite, these are members of `blocker`."""
     blocker: str = ""
     """For a composite that does not fit, the name of the first leaf that failed."""
@@ -105,7 +105,7 @@ class Outcome:
     search: SearchEnd = SearchEnd.NOT_NEEDED
     """Whether it is proven that the tree does not fit. Set only on a root that does not fit."""
     skipped: bool = False
-    """Set on a root if domains were skipped or not explained. `tried` and the refusals are then incomplete."""
+    """Set on a root if domains were skipped or not explained. `tried` and the rejections are then incomplete."""
 
     @property
     def fits(self) -> bool:

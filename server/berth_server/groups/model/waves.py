@@ -12,7 +12,8 @@ execution needs the minimum by itself. `waves_of` does this:
 A PodGroup records its succeeded members beyond their deletion (see `succeeded`). Last night's four successes must not
 let tonight's first Pod start, so the record counts only for the execution that it is about (`owns_record`).
 
-The cases are in tests/unit/placement/context: test_gang_runs.py, test_operator_runs.py and test_run_identity.py.
+The cases are in tests/unit/placement/context: test_gang_executions.py, test_operator_runs.py and
+test_execution_identity.py.
 """
 
 from collections import Counter

@@ -4,7 +4,7 @@ A sync first gives each Node the Pods that it should have. Only then does a roll
 surge it starts new Pods beside old ones, and without one it deletes old Pods, which a later sync replaces.
 
 An *old* Pod has another revision than the target revision. It is *working* if it is available, and otherwise *broken*.
-A sync must look at a Node whose Pod is missing, unavailable or unwanted, or that has two Pods (`_unsettled_indexes`).
+A sync must look at a Node whose Pod is missing, unavailable or unwanted, or that has two Pods (`_changing_indexes`).
 It must also look at a Node whose only Pod is a working old one (`_outdated_indexes`). `IndexedModel` keeps both sets up
 to date, and a sync looks at no other Node.
 
@@ -20,7 +20,7 @@ from berth_server.inspection.controllers.chance import Chance
 from berth_server.objects.updates import Strategy
 
 _PodsByNode = dict[int, list[OwnedPod]]
-"""The Pods that are not terminating, oldest first, for the index of each unsettled Node."""
+"""The Pods that are not terminating, oldest first, for the index of each changing Node."""
 
 
 class DaemonSetModel(IndexedModel):
@@ -58,14 +58,14 @@ class DaemonSetModel(IndexedModel):
         has_working_old_pods = bool(self._outdated_indexes)
         if has_working_old_pods:
             return False
-        # The status describes the oldest Pod of each Node, even while it terminates, so no unsettled Node is done.
-        return self._indexes_that_get_a_pod.isdisjoint(self._unsettled_indexes)
+        # The status describes the oldest Pod of each Node, even while it terminates, so no changing Node is done.
+        return self._indexes_that_get_a_pod.isdisjoint(self._changing_indexes)
 
     @override
     def sync(self, chance: Chance) -> NextStep:
         """Follows `updateDaemonSet`."""
-        unsettled = {pod_index: self._active_pods_on(pod_index) for pod_index in sorted(self._unsettled_indexes)}
-        step = self._fix_pod_counts(unsettled, chance)
+        changing = {pod_index: self._active_pods_on(pod_index) for pod_index in sorted(self._changing_indexes)}
+        step = self._fix_pod_counts(changing, chance)
         if step.create or step.delete:
             return step
         if self.policy.strategy is not Strategy.ROLLING:
@@ -73,26 +73,26 @@ class DaemonSetModel(IndexedModel):
 
         max_surge, max_unavailable = self.limits
         if max_surge:
-            return self._start_beside_old(unsettled, max_surge, chance)
-        return self._delete_old(unsettled, max_unavailable, chance)
+            return self._start_beside_old(changing, max_surge, chance)
+        return self._delete_old(changing, max_unavailable, chance)
 
     def _active_pods_on(self, pod_index: int) -> list[OwnedPod]:
         return [pod for pod in self._pods_by_index[pod_index] if not pod.is_terminating]
 
-    def _fix_pod_counts(self, unsettled: _PodsByNode, chance: Chance) -> NextStep:
+    def _fix_pod_counts(self, changing: _PodsByNode, chance: Chance) -> NextStep:
         """Create the missing Pods, and delete the superfluous ones. Follows `manage`."""
         # The Pods are created at about the same time, so some rehearsals shuffle them.
-        empty_indexes = chance.raced(self._empty_indexes(unsettled))
+        empty_indexes = chance.raced(self._empty_indexes(changing))
         create = [NewPod(self.target_revision, pod_index) for pod_index in empty_indexes if self._is_wanted(pod_index)]
 
         delete = []
-        for pod_index, pods in unsettled.items():
+        for pod_index, pods in changing.items():
             delete += self._superfluous_pods(pod_index, pods)
         return NextStep(create, delete)
 
-    def _empty_indexes(self, unsettled: _PodsByNode) -> list[int]:
+    def _empty_indexes(self, changing: _PodsByNode) -> list[int]:
         """Return the indexes that can get a new Pod now."""
-        without_active_pod = [pod_index for pod_index, pods in unsettled.items() if not pods]
+        without_active_pod = [pod_index for pod_index, pods in changing.items() if not pods]
         if self.limits.max_surge:
             return without_active_pod
         # Without a surge, a new Pod waits until the terminating one is gone.
@@ -116,19 +116,19 @@ class DaemonSetModel(IndexedModel):
                 return new[1:] + old
         return new[1:] + old[1:]
 
-    def _delete_old(self, unsettled: _PodsByNode, max_unavailable: int, chance: Chance) -> NextStep:
+    def _delete_old(self, changing: _PodsByNode, max_unavailable: int, chance: Chance) -> NextStep:
         """Delete all broken old Pods, and working ones up to the limit. Follows `rollingUpdate` without a surge."""
         # A Node counts as unavailable while it has a terminating Pod, even if it is to get no new one.
-        unavailable = [pod_index for pod_index, pods in unsettled.items() if not pods or not pods[0].is_available]
-        old = self._lone_old_pods(unsettled)
+        unavailable = [pod_index for pod_index, pods in changing.items() if not pods or not pods[0].is_available]
+        old = self._lone_old_pods(changing)
         broken = [pod for pod in old if not pod.is_available]
         working = self._pick_working_pods(old, max_unavailable - len(unavailable), chance)
         return NextStep(delete=broken + working)
 
-    def _start_beside_old(self, unsettled: _PodsByNode, max_surge: int, chance: Chance) -> NextStep:
+    def _start_beside_old(self, changing: _PodsByNode, max_surge: int, chance: Chance) -> NextStep:
         """Give successors to all broken old Pods, and to working ones up to the limit. Follows `rollingUpdate`."""
-        surging = [pod_index for pod_index, pods in unsettled.items() if len(pods) > 1]
-        old = self._lone_old_pods(unsettled)
+        surging = [pod_index for pod_index, pods in changing.items() if len(pods) > 1]
+        old = self._lone_old_pods(changing)
         wanted = [pod for pod in old if self._is_wanted(pod.pod_index)]
         unwanted = [pod for pod in old if not self._is_wanted(pod.pod_index)]
         broken = [pod for pod in wanted if not pod.is_available]
@@ -136,9 +136,9 @@ class DaemonSetModel(IndexedModel):
         successors = [NewPod(self.target_revision, pod.pod_index) for pod in broken + working]
         return NextStep(create=successors, delete=unwanted)
 
-    def _lone_old_pods(self, unsettled: _PodsByNode) -> list[OwnedPod]:
+    def _lone_old_pods(self, changing: _PodsByNode) -> list[OwnedPod]:
         """Return the old Pods that have no successor yet. Follows `findUpdatedPodsOnNode`."""
-        lone = [pods[0] for pods in unsettled.values() if len(pods) == 1]
+        lone = [pods[0] for pods in changing.values() if len(pods) == 1]
         return [pod for pod in lone if pod.revision != self.target_revision]
 
     def _pick_working_pods(self, old: list[OwnedPod], count: int, chance: Chance) -> list[OwnedPod]:

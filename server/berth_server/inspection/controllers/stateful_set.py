@@ -11,7 +11,7 @@ There are two special cases:
   Parallel, the real controller deletes that Pod at once and creates it again, without end. The model does not create
   such a Pod, and `is_looping` reports the case.
 
-A sync looks at the ordinals whose Pod is missing, unavailable or surplus (`_unsettled_indexes`), and at those whose Pod
+A sync looks at the ordinals whose Pod is missing, unavailable or surplus (`_changing_indexes`), and at those whose Pod
 is available but is to be replaced (`_outdated_indexes`). `IndexedModel._classify` fills these two sets.
 
 "Follows" names the function of Kubernetes that a rule follows.
@@ -63,7 +63,7 @@ class StatefulSetModel(IndexedModel):
     @property
     @override
     def is_complete(self) -> bool:
-        return not self._unsettled_indexes and not self._outdated_indexes
+        return not self._changing_indexes and not self._outdated_indexes
 
     @override
     def awaited(self) -> OwnedPod | None:
@@ -85,13 +85,13 @@ class StatefulSetModel(IndexedModel):
             return NextStep(delete=[pod for pod in self.active if pod.revision != self.target_revision])
         if self.policy.is_parallel:
             return self._sync_in_parallel()
-        if self._unsettled_indexes:
+        if self._changing_indexes:
             return self._scale_in_order()
         return self._delete_outdated()
 
     def _sync_in_parallel(self) -> NextStep:
         """Delete all surplus Pods, or else create all missing ones, or else go on with the update."""
-        indexes = sorted(self._unsettled_indexes)
+        indexes = sorted(self._changing_indexes)
         unwanted_indexes = [pod_index for pod_index in indexes if not self._is_wanted(pod_index)]
         surplus_pods = self._active_pods_in(unwanted_indexes)
         if surplus_pods:
@@ -108,7 +108,7 @@ class StatefulSetModel(IndexedModel):
 
         Follows `processReplica` and `processCondemned`.
         """
-        for pod_index in sorted(self._unsettled_indexes):
+        for pod_index in sorted(self._changing_indexes):
             if not self._is_wanted(pod_index):
                 continue
             if self._pods_by_index[pod_index]:
@@ -116,7 +116,7 @@ class StatefulSetModel(IndexedModel):
             return NextStep(create=[self._new_pod(pod_index)])
 
         # Only surplus Pods are left.
-        highest_index = max(self._unsettled_indexes)
+        highest_index = max(self._changing_indexes)
         pod = self._pods_by_index[highest_index][0]
         if pod.is_terminating:
             return NextStep()
@@ -136,7 +136,7 @@ class StatefulSetModel(IndexedModel):
 
     def _indexes_to_update_now(self) -> list[int]:
         unavailable_indexes = sorted(
-            pod_index for pod_index in self._unsettled_indexes if pod_index in self._ordinals_to_update
+            pod_index for pod_index in self._changing_indexes if pod_index in self._ordinals_to_update
         )
         if self._is_serial:
             indexes = [*unavailable_indexes, *self._outdated_indexes]
@@ -206,5 +206,5 @@ class StatefulSetModel(IndexedModel):
     @property
     def is_looping(self) -> bool:
         """Whether the controller creates a Pod from the old template and deletes it as outdated, without end."""
-        empty_indexes = [pod_index for pod_index in self._unsettled_indexes if not self._pods_by_index[pod_index]]
+        empty_indexes = [pod_index for pod_index in self._changing_indexes if not self._pods_by_index[pod_index]]
         return any(self._is_deleted_at_once(self._new_pod(pod_index)) for pod_index in empty_indexes)

@@ -1,4 +1,4 @@
-"""Tells the Pending Runs that wait for a Runtime Pod from the *blocked* ones, which no further Pod would help.
+"""Tells the Pending Runs that wait for a Runtime Pod from those that no further Pod would help.
 
 An autoscaler must not add Pods for a Run whose workspace is lost, or whose request exceeds every Pod. This module looks
 at every Pending Run each few seconds, so it starts no cycle.
@@ -19,7 +19,7 @@ _REASONS_OF_TIES: Final = ("WorkspacePinned", "UnsatisfiedRunAffinity", _REJECTE
 
 
 class PoolDemand:
-    """The Pending Runs of one pool. `sort` fills `waiting` and `blocked`."""
+    """The Pending Runs of one pool. `sort` fills `waiting` and `unhelped`."""
 
     def __init__(self, reader: Reader, pool: PoolKey, pending: Sequence[Item]) -> None:
         growth = reader.kinds[pool.kind].advice.growth(reader.state, pool, pending)
@@ -28,10 +28,10 @@ class PoolDemand:
         self.pods = list(reader.state.pools[pool].candidates()) if pool in reader.state.pools else []
         self.has_available_pod = any(not reader.state.availability(pod) for pod in self.pods)
         self.waiting: list[Item] = []
-        self.blocked: list[tuple[Item, str]] = []
+        self.unhelped: list[tuple[Item, str]] = []
         """Each Run with its reason."""
         self.tied: list[Item] = []
-        """The blocked Runs that wait for a slot on the Pod of their workspace or affinity."""
+        """The `unhelped` Runs that wait for a slot on the Pod of their workspace or affinity."""
         self._reader = reader
         self._pending = pending
         self._largest_requests: dict[str, int] = {}
@@ -39,7 +39,7 @@ class PoolDemand:
         """Why a group is not tried, or ""."""
 
     async def sort(self, backlogs: Backlogs, pause: ShortSteps) -> None:
-        """Decide for each Run whether it waits or is blocked."""
+        """Decide for each Run whether a further Pod would help it."""
         if not self._pending:
             return
         profile = self._reader.profile_of(self._pending[0])  # a Run cannot choose one
@@ -49,7 +49,7 @@ class PoolDemand:
             if run.group and run.group not in self._reason_of_group:
                 self._reason_of_group[run.group] = await _why_group_is_not_tried(backlogs, run)
             if reason := self._why_not_tried(run) or self.growth.why_no_help(run, profile):
-                self.blocked.append((run, reason))
+                self.unhelped.append((run, reason))
                 continue
             self.waiting.append(run)
             for resource, units in run.requests:
@@ -57,7 +57,7 @@ class PoolDemand:
                     self._largest_requests[resource] = units
 
     def block(self, uids: set[str]) -> None:
-        """Count as blocked the Runs that a simulation could not start on any number of new Pods."""
+        """Count as `unhelped` the Runs that a simulation could not start on any number of new Pods."""
         started = [run for run in self.waiting if run.uid not in uids]
         left_over = [run for run in self.waiting if run.uid in uids]
         self.waiting = started.copy()
@@ -66,11 +66,11 @@ class PoolDemand:
             if self.growth.follows(run, started):
                 self.waiting.append(run)
             else:
-                self.blocked.append((run, _REJECTED_BY_NEW_PODS))
+                self.unhelped.append((run, _REJECTED_BY_NEW_PODS))
 
     async def find_tied(self, pause: ShortSteps) -> None:
-        """Fill `tied`, once `blocked` is complete."""
-        runs = [run for run, reason in self.blocked if reason in _REASONS_OF_TIES]
+        """Fill `tied`, once `unhelped` is complete."""
+        runs = [run for run, reason in self.unhelped if reason in _REASONS_OF_TIES]
         self.tied = [run async for run in pause.each(runs) if self.growth.waits_for_own_candidate(run)]
 
     def new_pod(self) -> Candidate:

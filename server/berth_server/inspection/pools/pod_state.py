@@ -9,7 +9,7 @@ from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
 from berth_server.objects.plural import counted
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.recovery.rescue import PATIENCE_SECONDS
+from berth_server.placement.recovery.rescue import GRACE_SECONDS
 from berth_server.state.pauses import Pauses
 
 _LOGS: Final = "kubectl logs {} -n {} -c runtimed"
@@ -67,7 +67,7 @@ def is_long_unclaimed(reader: Reader, run: Item, now: int) -> bool:
         return False
     eligibility = reader.kind(run).eligibility
     assigned_at = eligibility.assigned_at(run)
-    long_ago = now - PATIENCE_SECONDS * SECOND
+    long_ago = now - GRACE_SECONDS * SECOND
     if assigned_at is None or assigned_at > long_ago:
         return False
     neighbours = reader.state.items_placed_on(reader.state.occupancy.assigned_to(run) or "")

@@ -127,7 +127,7 @@ class PendingSetFinder:
         eligibility = self._reader.kind(item).eligibility
         members = [item]
         for replica in self._replicas.get((item.namespace, revision), ()):
-            # A settled replica cannot be scheduled as it is, for example because it is invalid.
+            # A replica with an early result cannot be scheduled as it is, for example because it is invalid.
             is_held_back = (
                 eligibility.lasting_ineligibility(replica)
                 or replica.gates

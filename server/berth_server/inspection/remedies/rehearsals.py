@@ -111,7 +111,7 @@ async def _rehearse_once(rehearsal: Rehearsal, rollout: CurrentRollout, proposal
     bound_before = {pod for pod in owner.model.active if pod.node}
 
     _apply_proposal(owner, rollout, proposal)
-    await rehearsal.settle()
+    await rehearsal.run_until_idle()
     steps = await _unblock_rollout(rehearsal, owner, rollout, proposal)
 
     nodes = [pod.node for pod in owner.model.active if pod not in bound_before]
@@ -211,14 +211,14 @@ async def _delete_outdated_pods(rehearsal: Rehearsal, owner: Participant) -> lis
     real_pods = [pod for pod in model.active if pod.item.uid]
     stuck_pods = [pod for pod in real_pods if not pod.node and model.must_be_deleted(pod)]
     await rehearsal.force_delete(stuck_pods)
-    await rehearsal.settle()
+    await rehearsal.run_until_idle()
     return [pod.item.name for pod in stuck_pods]
 
 
 async def _set_policy(rehearsal: Rehearsal, owner: Participant, policy: UpdatePolicy) -> None:
     owner.model.apply(policy, owner.model.wanted, owner.model.target_revision)
     rehearsal.queue_sync(owner)
-    await rehearsal.settle()
+    await rehearsal.run_until_idle()
 
 
 def _helps_although_unfinished(rehearsal: Rehearsal, proposal: Proposal, outcome: _Outcome) -> bool:

@@ -1,17 +1,17 @@
 """Finds a Pod's *caveats*: the constraints that Berth cannot evaluate.
 
-Berth either does not implement such a constraint, or may not list the objects that it depends on. A *blocker* is a
-caveat that keeps Berth from binding the Pod.
+Berth either does not implement such a constraint, or may not list the objects that it depends on. A blocking caveat is
+a caveat that keeps Berth from binding the Pod.
 """
 
 from typing import Final
 
-from berth_server.kinds.pod.devices.caveats import device_blockers, device_caveats
+from berth_server.kinds.pod.devices.caveats import blocking_device_caveats, device_caveats
 from berth_server.kinds.pod.model.affinity import PlacedTerm, Term, TermRole
 from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.kinds.pod.related import NAMESPACE
 from berth_server.kinds.pod.volumes.claims import binding_caveats
-from berth_server.kinds.pod.volumes.limits import limit_blockers, limit_caveats
+from berth_server.kinds.pod.volumes.limits import blocking_limit_caveats, limit_caveats
 from berth_server.objects.item import Item
 from berth_server.objects.related import CANDIDATES
 from berth_server.objects.selectors import EVERYTHING, NOTHING
@@ -23,8 +23,8 @@ _NO_NAMESPACES_FOR_SCORES: Final = "InterPodAffinity (cannot list namespaces; af
 
 
 def caveats(item: Item, view: View) -> tuple[str, ...]:
-    """Return all caveats of a Pod: the blockers, and those that do not keep Berth from binding the Pod."""
-    found = (*blockers(item, view), *limit_caveats(item, view), *device_caveats(item, view))
+    """Return all caveats of a Pod: the blocking ones, and those that do not keep Berth from binding the Pod."""
+    found = (*blocking_caveats(item, view), *limit_caveats(item, view), *device_caveats(item, view))
     if _NO_NAMESPACES in found:
         return found  # that says more than the caveat about scores
     if view.is_forbidden(NAMESPACE) and _scores_need_namespaces(item, view):
@@ -32,7 +32,7 @@ def caveats(item: Item, view: View) -> tuple[str, ...]:
     return found
 
 
-def blockers(item: Item, view: View) -> tuple[str, ...]:
+def blocking_caveats(item: Item, view: View) -> tuple[str, ...]:
     """Return the caveats that could make a Node look feasible when it is not. Berth does not bind a Pod with any.
 
     For example, Berth may not list Namespaces, and the Pod's required anti-affinity selects namespaces by label. The
@@ -46,9 +46,9 @@ def blockers(item: Item, view: View) -> tuple[str, ...]:
     has_volumes = needs.claims or needs.disks or needs.claim_templates
     if has_volumes:
         found += binding_caveats(item, view)
-        found += limit_blockers(item, view)
+        found += blocking_limit_caveats(item, view)
     if needs.resource_claims:
-        found += device_blockers(item, view)
+        found += blocking_device_caveats(item, view)
     if view.is_forbidden(NAMESPACE) and _filters_need_namespaces(item, view):
         found.append(_NO_NAMESPACES)
     return tuple(found)

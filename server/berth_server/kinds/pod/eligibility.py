@@ -31,7 +31,7 @@ from berth_server.framework.eligibility import (
 )
 from berth_server.framework.kind import DomainUsage, Kind, KindEligibility
 from berth_server.framework.profile import Profile
-from berth_server.kinds.pod.caveats import blockers, caveats
+from berth_server.kinds.pod.caveats import blocking_caveats, caveats
 from berth_server.kinds.pod.model.pod import routing_of
 from berth_server.kinds.pod.model.requests import ASSUMED_CPU, ASSUMED_MEMORY, CPU, MEMORY
 from berth_server.kinds.pod.model.spec import needs_of
@@ -183,8 +183,8 @@ class PodEligibility(KindEligibility):
         return [f"{part} (of {scheduler})" for part in parts]
 
     @override
-    def blockers(self, item: Item, view: View, profile: Profile) -> Sequence[str]:
-        return blockers(profile.with_defaults(item, view), view)
+    def blocking_caveats(self, item: Item, view: View, profile: Profile) -> Sequence[str]:
+        return blocking_caveats(profile.with_defaults(item, view), view)
 
     @override
     def is_unstarted(self, item: Item) -> bool:

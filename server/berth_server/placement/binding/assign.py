@@ -160,21 +160,21 @@ class UnconfirmedBindResolver:
         async with asyncio.TaskGroup() as tasks:
             while True:
                 reservation, sent_version = await self._taken.get()
-                tasks.create_task(self._resolve(reservation, sent_version), name=f"settle {reservation.item.uid}")
+                tasks.create_task(self._resolve(reservation, sent_version), name=f"resolve {reservation.item.uid}")
 
     async def _resolve(self, reservation: Reservation, sent_version: int) -> None:
         """Try with backoff until the outcome is known."""
         failure_count = 0
-        while self._is_unsettled(reservation, sent_version):
+        while self._is_unresolved(reservation, sent_version):
             least_pause = 0.0
             try:
-                await self._try_to_settle(reservation, sent_version)
+                await self._try_to_resolve(reservation, sent_version)
             except KubeError as error:
                 failure_count += 1
                 if isinstance(error, ThrottledError):
                     least_pause = error.retry_after
                 if failure_count == 1:
-                    self._log_unsettled(reservation, str(error))
+                    self._log_unresolved(reservation, str(error))
             except Exception as bug:
                 failure_count = _BUG_PAUSE_FAILURES
                 item = reservation.item
@@ -185,10 +185,10 @@ class UnconfirmedBindResolver:
                 return
             await self._sleep(max(backoff(failure_count, self._jitter), least_pause))
 
-    async def _try_to_settle(self, reservation: Reservation, sent_version: int) -> None:
+    async def _try_to_resolve(self, reservation: Reservation, sent_version: int) -> None:
         """Try once to learn the outcome. Raises KubeError if the outcome is still unknown."""
         assigned_version = await self._invalidate_or_read(reservation, sent_version)
-        if not self._is_unsettled(reservation, sent_version):
+        if not self._is_unresolved(reservation, sent_version):
             return  # a watch event has shown the outcome meanwhile
 
         if assigned_version:
@@ -211,12 +211,12 @@ class UnconfirmedBindResolver:
             return await read_assigned_version(self._dispatcher, kind, reservation)
         return None
 
-    def _is_unsettled(self, reservation: Reservation, sent_version: int) -> bool:
-        """Whether the bind that was sent at this version is unsettled. A caller may have sent another since."""
+    def _is_unresolved(self, reservation: Reservation, sent_version: int) -> bool:
+        """Whether the bind that was sent at this version is unresolved. A caller may have sent another since."""
         is_unconfirmed = self._reservations.get(reservation.id) is not None and reservation.state is State.UNCONFIRMED
         return is_unconfirmed and reservation.version == sent_version
 
-    def _log_unsettled(self, reservation: Reservation, why: str) -> None:
+    def _log_unresolved(self, reservation: Reservation, why: str) -> None:
         item = reservation.item
         self._telemetry.log.warning(
             "outcome of a bind is still unknown; retrying",

@@ -75,10 +75,10 @@ class BindBrake:
         self._failures: dict[str, ItemFailures] = {}
         """By the UID of the item."""
         self._records = ScopeRecords(on_brake_released=self._resume_entries)
-        self._backlogs = PausedEntries(self._records, queue, reader.clock, timers)
+        self._paused = PausedEntries(self._records, queue, reader.clock, timers)
 
     def _resume_entries(self) -> None:
-        self._backlogs.schedule_round(delay=0.0)
+        self._paused.schedule_round(delay=0.0)
 
     # --- recording outcomes ---------------------------------------------------------------------------------------
 
@@ -93,7 +93,7 @@ class BindBrake:
         if self._was_failing(item, workload):
             cause = self._records.get(workload.tenant).cause
             if cause is not None:
-                self._backlogs.note_fixed_cause(cause)
+                self._paused.note_fixed_cause(cause)
             for scope in scopes_of(workload):
                 self._records.clear_refusals(scope)
         else:
@@ -137,7 +137,7 @@ class BindBrake:
         failures.refused_in_workload = workload
         failures.status = cause.status
         failures.is_final = cause.is_final
-        self._backlogs.end_probe(workload)
+        self._paused.end_probe(workload)
 
         tenant_record = self._records.add_refusal(workload.tenant, item.uid)
         kind_record = self._records.add_refusal(item.kind, item.uid)
@@ -215,7 +215,7 @@ class BindBrake:
         workload = workload_of(item)
         if self._may_be_tried(uid, item, workload):
             return None
-        self._backlogs.add(workload, uid, was_refused=self._was_refused(item.uid))
+        self._paused.add(workload, uid, was_refused=self._was_refused(item.uid))
         # `PausedEntries` activates the entry when the pause ends. This deadline only serves to refresh its status
         # message, so it follows NOTE_PAUSE_SECONDS, the least time between two messages of an item.
         until = self._clock.monotonic() + NOTE_PAUSE_SECONDS
@@ -224,7 +224,7 @@ class BindBrake:
     def _may_be_tried(self, entry_uid: str, item: Item, workload: Workload) -> bool:
         if self._records.has_too_many_stalls(workload):
             return False
-        return self._backlogs.is_probe(workload, entry_uid) or self.brake_cause_for(item) is None
+        return self._paused.is_probe(workload, entry_uid) or self.brake_cause_for(item) is None
 
     def failures(self, uid: str) -> ItemFailures:
         """Return the recent failures of an item."""
@@ -271,13 +271,13 @@ _ROUND_SECONDS: Final = STALL_SECONDS
 _ENTRIES_A_ROUND: Final = 512
 """The most entries that one round activates after stalls.
 
-A whole backlog might only be put back again, and an API server binds fewer than this in a round.
+All paused entries might only be put back again, and an API server binds fewer than this in a round.
 """
 _NEXT_ROUND: Final = ""
 """The key of the only deadline that this module sets."""
 
 
-class _Backlog(Mutable):
+class _PausedWorkload(Mutable):
     """The UIDs of one workload's entries that are held back. The dicts serve as ordered sets, oldest first."""
 
     untried: dict[str, None] = msgspec.field(default_factory=dict)
@@ -299,8 +299,8 @@ class _Backlog(Mutable):
 class PausedEntries:
     """Keeps the queue entries that are held back because binds keep failing, and activates them again.
 
-    Each paused workload has a backlog of entries. While there is a backlog or a probe, a timer goes through the
-    backlogs again and again. Each round treats a backlog in the first of these ways that applies:
+    Each paused workload has a list of entries. While there is such a list or a probe, a timer goes through the
+    lists again and again. Each round treats a list in the first of these ways that applies:
 
     1. Too many binds are still stalled: no entry is activated.
     2. The tenant's brake is not engaged: the pause is over, and the entries are activated.
@@ -316,7 +316,7 @@ class PausedEntries:
         self._records = records
         self._queue = queue
         self._clock = clock
-        self._by_workload: dict[Workload, _Backlog] = {}
+        self._by_workload: dict[Workload, _PausedWorkload] = {}
         """In the order in which the workloads get probes."""
         self._probes: dict[Workload, str] = {}
         """Workload -> the UID of the entry that may pass as its probe, until that entry's attempt has ended."""
@@ -327,13 +327,13 @@ class PausedEntries:
         self._round_timer: Deadlines[str] = timers.deadlines(lambda _: self._run_round())
 
     def add(self, workload: Workload, uid: str, *, was_refused: bool) -> None:
-        """Put an entry into the backlog of its workload."""
-        backlog = self._by_workload.setdefault(workload, _Backlog())
-        backlog.waits_for_stalls = self._records.has_too_many_stalls(workload)
+        """Put an entry into the list of its workload."""
+        paused = self._by_workload.setdefault(workload, _PausedWorkload())
+        paused.waits_for_stalls = self._records.has_too_many_stalls(workload)
         if was_refused:
-            backlog.refused[uid] = None
+            paused.refused[uid] = None
         else:
-            backlog.untried[uid] = None
+            paused.untried[uid] = None
         self.schedule_round(_ROUND_SECONDS)
 
     def is_probe(self, workload: Workload, uid: str) -> bool:
@@ -359,13 +359,13 @@ class PausedEntries:
         self._end_unused_probes()
 
         entries_left = _ENTRIES_A_ROUND
-        for workload, backlog in list(self._by_workload.items()):
-            released_count = self._release_entries(workload, backlog, entries_left)
+        for workload, paused in list(self._by_workload.items()):
+            released_count = self._release_entries(workload, paused, entries_left)
             entries_left -= released_count
-            if backlog.is_empty:
+            if paused.is_empty:
                 del self._by_workload[workload]
             elif released_count > 0:
-                # Move the backlog to the end, so that the other workloads come first in the next round.
+                # Move the list to the end, so that the other workloads come first in the next round.
                 self._by_workload[workload] = self._by_workload.pop(workload)
 
         self._fixed_cause = None
@@ -381,32 +381,32 @@ class PausedEntries:
                 del self._probes[workload]
                 self._records.get(workload.tenant).next_probe_at = -inf
 
-    def _release_entries(self, workload: Workload, backlog: _Backlog, entries_left: int) -> int:
-        """Take the entries that may be tried out of a backlog, and activate them. Return their number."""
+    def _release_entries(self, workload: Workload, paused: _PausedWorkload, entries_left: int) -> int:
+        """Take the entries that may be tried out of the list, and activate them. Return their number."""
         if self._records.has_too_many_stalls(workload):
             return 0
 
         now = self._clock.monotonic()
-        uids = self._choose_entries(workload, backlog, entries_left, now)
+        uids = self._choose_entries(workload, paused, entries_left, now)
         for uid in uids:
-            backlog.remove(uid)
+            paused.remove(uid)
             if self._queue.waits_for(uid, WaitReason.BRAKE):
                 self._queue.activate(uid, now)
         return len(uids)
 
-    def _choose_entries(self, workload: Workload, backlog: _Backlog, entries_left: int, now: float) -> list[str]:
-        """Return the entries that leave the backlog now. If that is a probe, it counts as begun."""
+    def _choose_entries(self, workload: Workload, paused: _PausedWorkload, entries_left: int, now: float) -> list[str]:
+        """Return the entries that leave the list now. If that is a probe, it counts as begun."""
         tenant = self._records.get(workload.tenant)
         if tenant.cause is None:  # the brake is not engaged
-            return _within_limit(chain(backlog.refused, backlog.untried), backlog, entries_left)
-        if backlog.untried and not self._records.get(workload).refused:
+            return _within_limit(chain(paused.refused, paused.untried), paused, entries_left)
+        if paused.untried and not self._records.get(workload).refused:
             # The tenant's brake is engaged, but this workload has had no refusal since its last success.
-            return _within_limit(backlog.untried, backlog, entries_left)
+            return _within_limit(paused.untried, paused, entries_left)
         if not self._is_probe_due(tenant, now):
             return []
 
-        self._drop_entries_that_left_the_queue(backlog)
-        probe = self._choose_probe(backlog)
+        self._drop_entries_that_left_the_queue(paused)
+        probe = self._choose_probe(paused)
         if probe is None:
             return []
         self._begin_probe(workload, probe, tenant, now)
@@ -425,20 +425,20 @@ class PausedEntries:
             return True  # the same cause has just ended for another tenant, so the limit for all tenants is lifted
         return now >= self._shared_next_probe_at
 
-    def _drop_entries_that_left_the_queue(self, backlog: _Backlog) -> None:
-        backlog.untried = {uid: None for uid in backlog.untried if uid in self._queue}
-        backlog.refused = {uid: None for uid in backlog.refused if uid in self._queue}
+    def _drop_entries_that_left_the_queue(self, paused: _PausedWorkload) -> None:
+        paused.untried = {uid: None for uid in paused.untried if uid in self._queue}
+        paused.refused = {uid: None for uid in paused.refused if uid in self._queue}
 
-    def _choose_probe(self, backlog: _Backlog) -> str | None:
+    def _choose_probe(self, paused: _PausedWorkload) -> str | None:
         """Return the entry that is most likely to be bound: the newest untried one, or else the oldest refused one."""
-        for uid in chain(reversed(backlog.untried), backlog.refused):
+        for uid in chain(reversed(paused.untried), paused.refused):
             if self._queue.waits_for(uid, WaitReason.BRAKE):
                 return uid
         return None
 
 
-def _within_limit(uids: Iterable[str], backlog: _Backlog, entries_left: int) -> list[str]:
+def _within_limit(uids: Iterable[str], paused: _PausedWorkload, entries_left: int) -> list[str]:
     """Return all UIDs. After stalls, return only as many as this round may still activate."""
-    if not backlog.waits_for_stalls:
+    if not paused.waits_for_stalls:
         return list(uids)
     return list(islice(uids, max(entries_left, 0)))

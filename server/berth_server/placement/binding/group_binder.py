@@ -125,9 +125,10 @@ class GroupBinder:
         return None
 
     def _require_same_execution(self, root: Group, request: BindGroupRequest, held: Sequence[Reservation]) -> None:
-        """Raise PlacementError if the reservations are for another gang run than the request means.
+        """Raise PlacementError if the reservations are for another gang execution than the request means.
 
-        Gang runs may overlap in one PodGroup. A request that names the tree by a member means that member's run.
+        Gang executions may overlap in one PodGroup. A request that names the tree by a member means that member's
+        execution.
         """
         if self._holds.is_of_other_execution(held, self._trees.member(request.what)):
             raise taken_by_other_execution(root)
@@ -145,7 +146,7 @@ class GroupBinder:
         return binding
 
     def _add_unbound_members(self, root: Group, result: BindGroupResult, owner: str) -> BindGroupResult:
-        """Add the members whose write an earlier call left unsettled. Without them, the gang would look complete."""
+        """Add the members whose write an earlier call left unresolved. Without them, the gang would look complete."""
         # KEPT in the metadata says that the member's reservation stays.
         not_bound_yet = Failure(Reason.BIND_IN_PROGRESS, "it is not bound yet: call BindGroup again.", {KEPT: "true"})
         listed_uids = {member.item.uid for member in result.members}
@@ -169,7 +170,7 @@ class GroupBinder:
         uids_of_other_executions = self._trees.members_of_other_executions(self._trees.member(request.what))
         members_of_execution = [item for item in self._holds.members(root) if item.uid not in uids_of_other_executions]
         results = await self._report_or_bind(members_of_execution)
-        # The headcount includes all gang runs of the tree, so the requested run may have had no part in it.
+        # The headcount includes all gang executions of the tree, so the requested one may have had no part in it.
         is_only_other_run_placed = bool(uids_of_other_executions) and not results
         if is_only_other_run_placed:
             raise nothing_held(request)

@@ -156,7 +156,7 @@ class RecheckMarks:
         neighbours |= self._watched.depending_on(item.namespace, item.claim_names)
 
         for reservation in neighbours:
-            self._note_newcomer(reservation, item, end_if_blamed)
+            self._note_arrival(reservation, item, end_if_blamed)
         _mark(neighbours)
 
     def _conflicting_by_anti_affinity(self, item: Item) -> set[Reservation]:
@@ -176,7 +176,7 @@ class RecheckMarks:
         reservations = map(self._reservations.of_item, item_uids)
         return self._watched.inputs_of.keys() & reservations
 
-    def _note_newcomer(self, reservation: Reservation, item: Item, end_if_blamed: End) -> None:
+    def _note_arrival(self, reservation: Reservation, item: Item, end_if_blamed: End) -> None:
         """Add an item to those that have arrived since the reservation's last check. They explain a later loss."""
         conflicting_items = self._reader.conflicting_items
         if reservation.checked_generation != UNCHECKED:

@@ -5,7 +5,7 @@ From the API server into the state:
 - `ingest`: lists and watches each kind. Start here.
 - `appliers`: apply the pages of a list, and each single object, to the state.
 - `updates`: tells the subscribers about each change.
-- `kind_view`: which objects of each kind are known, and how far its list and watch have got.
+- `watch_cache`: which objects of each kind are known, and how far its list and watch have got.
 - `priorities`: gives each Run the priority of its PriorityClass.
 - `absence`: tells the plugins about the kinds whose objects Berth cannot know.
 - `declared_groups`: makes groups for the gangs that Pods declare outside the Workload API.

@@ -34,8 +34,8 @@ from berth_server.objects.related import RelatedKey
 from berth_server.objects.resources import BaseNode, BasePod
 from berth_server.objects.workload import direct_owner, owner_of
 from berth_server.placement.context.execution_groups import ExecutionGroups, GangMembers
-from berth_server.placement.context.kind_view import Named
 from berth_server.placement.context.updates import UpdatePublisher
+from berth_server.placement.context.watch_cache import Named
 from berth_server.state.cluster import ClusterState
 
 

@@ -1,8 +1,8 @@
 """Applies lists and watch events to the state. This is the only path from the cluster into the state.
 
-A kind's *view* is the set of its objects that has been applied so far, with the resourceVersion reached. One task for
-each kind lists it, watches it, and lists it again if the watch cannot go on. This module runs those tasks, and passes
-on what they receive:
+A kind's watch cache is the set of its objects that has been applied so far, with the resourceVersion reached. One task
+for each kind lists it, watches it, and lists it again if the watch cannot go on. This module runs those tasks, and
+passes on what they receive:
 
 - `ListApplier` applies the pages of a list.
 - `ObjectApplier` applies one object, from a page or from a watch event.
@@ -13,9 +13,9 @@ Four things can disturb that course:
 - A list finds the API missing or forbidden. The kind is then absent.
 - The list of an *optional* kind hangs. After OPTIONAL_SECONDS without progress it is *overdue*: the server goes on, and
   the kind is absent too until the list succeeds.
-- A view has to reach a version, but its watch is silent. `catch_up` then aborts the watch, which causes a new list.
-- A list is older than the view. Usually the API server lags, so the list is ignored and repeated. If that happens
-  RESTORED_LISTS times in a row, etcd must have been restored from a backup, and all views start over.
+- A cache has to reach a version, but its watch is silent. `catch_up` then aborts the watch, which causes a new list.
+- A list is older than the cache. Usually the API server lags, so the list is ignored and repeated. If that happens
+  RESTORED_LISTS times in a row, etcd must have been restored from a backup, and all caches start over.
 
 The state also changes without an event: heartbeats and related objects expire (`run_expired_timers`), and this process
 stores decisions of its own, such as holds (`put_own`).
@@ -38,16 +38,16 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.observability.logging import Log
 from berth_server.placement.context.appliers import ListApplier, ObjectApplier, RelatedObjects, assigned_first
 from berth_server.placement.context.declared_groups import DeclaredGroups
-from berth_server.placement.context.kind_view import Freshness, KindView
 from berth_server.placement.context.timers import Timed
 from berth_server.placement.context.updates import Subscriber, UpdatePublisher
+from berth_server.placement.context.watch_cache import Freshness, WatchCache
 from berth_server.state.cluster import ClusterState
 
 RELIST_PAUSE_SECONDS: Final = 1.0
 OPTIONAL_SECONDS: Final = 10.0
 """The server goes on without the optional kinds that have made no progress for this long."""
 RESTORED_LISTS: Final = 10
-"""After this many consecutive lists older than the view, assume that etcd was restored from a backup."""
+"""After this many consecutive lists older than the cache, assume that etcd was restored from a backup."""
 
 
 class Ingest(Timed):
@@ -63,8 +63,8 @@ class Ingest(Timed):
         schedule_wakeup: ScheduleWakeup = lambda _: None,
     ) -> None:
         self.state = state
-        self.views: dict[str, KindView] = {resource: KindView() for resource in kinds.followed}
-        self.freshness = Freshness(store, clock, self.views, self.age, self.wait_for)
+        self.watch_caches: dict[str, WatchCache] = {resource: WatchCache() for resource in kinds.followed}
+        self.freshness = Freshness(store, clock, self.watch_caches, self.age, self.wait_for)
         self._kinds = kinds
         self._store = store
         self._clock = clock
@@ -74,7 +74,7 @@ class Ingest(Timed):
         self._watch_timeouts: dict[str, asyncio.Timeout] = {}
         """The timeout around the open watch of each kind. It has no deadline, and only serves `_abort_watch`."""
         self._version_advanced = asyncio.Event()
-        """Set whenever the version of a view may have advanced."""
+        """Set whenever the version of a cache may have advanced."""
         self._etcd_restore_callbacks: list[Callable[[], None]] = []
         self._open_lists: set[str] = set()
         """The required kinds whose list has begun and not ended. `ListApplier` writes this."""
@@ -85,7 +85,7 @@ class Ingest(Timed):
         self._objects = ObjectApplier(
             state,
             kinds,
-            self.views,
+            self.watch_caches,
             self._open_lists,
             self._related,
             self.declared,
@@ -95,7 +95,7 @@ class Ingest(Timed):
             schedule_wakeup,
         )
         self._lists = ListApplier(
-            kinds, self.views, self._open_lists, self._objects, self.declared, self._publisher, self._advance_to
+            kinds, self.watch_caches, self._open_lists, self._objects, self.declared, self._publisher, self._advance_to
         )
 
     # --- starting and stopping ------------------------------------------------------------------------------------
@@ -103,7 +103,7 @@ class Ingest(Timed):
     async def start(self, *, needs_all: bool = True) -> None:
         """List every kind and start watching it. Unless `needs_all`, an optional kind that fails is not waited for."""
         optional_kinds = []
-        for kind in self.views:
+        for kind in self.watch_caches:
             if self._kinds.followed[kind].optional and not needs_all:
                 optional_kinds.append(kind)
             else:
@@ -136,7 +136,7 @@ class Ingest(Timed):
 
     async def _wait_while_progressing(self, updates: Mapping[str, asyncio.Task[object]]) -> None:
         # The server has already given up waiting for an overdue kind, and does not wait for it again.
-        awaited = [task for kind, task in updates.items() if self.views[kind].overdue == 0]
+        awaited = [task for kind, task in updates.items() if self.watch_caches[kind].overdue == 0]
         all_finished = asyncio.gather(*awaited, return_exceptions=True)
         while not all_finished.done():
             progress_before = self._first_list_progress(updates)
@@ -153,8 +153,8 @@ class Ingest(Timed):
 
         The count rises when a list gets to a page that no earlier try has reached, and falls when a list ends.
         """
-        unfinished = [self.views[kind] for kind in kinds if not self.views[kind].listed]
-        return sum(view.most_pages for view in unfinished)
+        unfinished = [self.watch_caches[kind] for kind in kinds if not self.watch_caches[kind].listed]
+        return sum(cache.most_pages for cache in unfinished)
 
     def _go_on_without(self, kind: str, overdue_task: asyncio.Task[object]) -> None:
         resource = self._kinds.followed[kind].api.resource
@@ -166,7 +166,7 @@ class Ingest(Timed):
         if task.cancelled() or task.exception() is not None:
             return  # the server is stopping
         self._count_overdue_tasks(kind, change=-1)
-        if not self.views[kind].absent:
+        if not self.watch_caches[kind].absent:
             self._log.info(f"{self._kinds.followed[kind].api.resource} is available now", kind=kind)
 
     def _count_overdue_tasks(self, kind: str, *, change: int) -> None:
@@ -174,7 +174,7 @@ class Ingest(Timed):
 
         A kind can have several overdue tasks, such as its first list and a `catch_up`.
         """
-        self.views[kind].overdue += change
+        self.watch_caches[kind].overdue += change
         self._objects.publish_absence(kind)
 
     async def follow(self) -> None:
@@ -187,11 +187,11 @@ class Ingest(Timed):
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    # --- how current the views are --------------------------------------------------------------------------------
+    # --- how current the caches are --------------------------------------------------------------------------------
 
     async def wait_for(self, kind: str, version: int, deadline: float) -> bool:
-        """Wait until the view of `kind` reaches `version`. Return False if monotonic `deadline` comes first."""
-        while self.views[kind].version < version:
+        """Wait until the cache of `kind` reaches `version`. Return False if monotonic `deadline` comes first."""
+        while self.watch_caches[kind].version < version:
             left = deadline - self._clock.monotonic()
             if left <= 0:
                 return False
@@ -203,33 +203,33 @@ class Ingest(Timed):
         return True
 
     async def catch_up(self, kind: str, version: int, wait_limit: float) -> None:
-        """Wait until the view of `kind` reaches `version`. Relist if that takes more than `wait_limit` seconds.
+        """Wait until the cache of `kind` reaches `version`. Relist if that takes more than `wait_limit` seconds.
 
         Waiting alone might never end, because a healthy watch with no events looks the same as a watch that lags.
         """
-        view = self.views[kind]
-        absent_lists_before = view.absent_lists
+        cache = self.watch_caches[kind]
+        absent_lists_before = cache.absent_lists
         while not await self.wait_for(kind, version, self._clock.monotonic() + wait_limit):
-            was_found_absent = view.absent_lists > absent_lists_before
+            was_found_absent = cache.absent_lists > absent_lists_before
             if was_found_absent:
-                return  # the API is missing or forbidden, so the view will never reach that version
+                return  # the API is missing or forbidden, so the cache will never reach that version
             self._abort_watch(kind)
 
     @property
     def synced(self) -> bool:
         """Whether every kind has been listed, or is overdue."""
-        return all(view.listed or view.overdue > 0 for view in self.views.values())
+        return all(cache.listed or cache.overdue > 0 for cache in self.watch_caches.values())
 
     def age(self, kind: str) -> float:
-        """Return the seconds since the view of `kind` was last known to be up to date."""
-        # No decision relies on an overdue kind, so it must not make the whole view look stale.
-        view = self.views[kind]
-        if view.overdue > 0:
+        """Return the seconds since the cache of `kind` was last known to be up to date."""
+        # No decision relies on an overdue kind, so it must not make the whole cache look stale.
+        cache = self.watch_caches[kind]
+        if cache.overdue > 0:
             return 0.0
         watch_age = self._store.age(kind)
-        if view.confirmed_at is None:
+        if cache.confirmed_at is None:
             return watch_age
-        return min(watch_age, self._clock.monotonic() - view.confirmed_at)
+        return min(watch_age, self._clock.monotonic() - cache.confirmed_at)
 
     # --- subscribers ----------------------------------------------------------------------------------------------
 
@@ -259,7 +259,7 @@ class Ingest(Timed):
         while True:
             try:
                 if must_relist and not await self.relist(kind):
-                    # The list is older than the view. The API server lags, and would refuse a watch as well.
+                    # The list is older than the cache. The API server lags, and would refuse a watch as well.
                     outdated_lists_in_a_row += 1
                     if outdated_lists_in_a_row == RESTORED_LISTS:
                         self._start_over_after_restore(kind)
@@ -269,7 +269,7 @@ class Ingest(Timed):
                 outdated_lists_in_a_row = 0
                 await self._watch(kind)
             except (GoneError, TimeoutError):
-                # The API server no longer has the view's version, or `_abort_watch` has asked for a list.
+                # The API server no longer has the cache's version, or `_abort_watch` has asked for a list.
                 must_relist = True
             except KubeError as error:
                 self._log.warning("watch ended", kind=kind, reason=str(error))
@@ -280,7 +280,7 @@ class Ingest(Timed):
         async with asyncio.timeout(None) as timeout:
             self._watch_timeouts[kind] = timeout
             try:
-                async for event in self._store.watch(kind, self.views[kind].version):
+                async for event in self._store.watch(kind, self.watch_caches[kind].version):
                     self.apply(event)
             finally:
                 self._watch_timeouts.pop(kind, None)
@@ -292,9 +292,9 @@ class Ingest(Timed):
             timeout.reschedule(0.0)  # a deadline in the past
 
     async def relist(self, kind: str) -> bool:
-        """List a kind. Return False if the list is older than the view. Do not run two lists of a kind at once."""
+        """List a kind. Return False if the list is older than the cache. Do not run two lists of a kind at once."""
         pages = self._store.list(kind)
-        if self.views[kind].absent and self._kinds.followed[kind].role is Role.ITEM:
+        if self.watch_caches[kind].absent and self._kinds.followed[kind].role is Role.ITEM:
             # The driver may be running already. It must not place an item before it knows all capacity in use.
             pages = assigned_first(pages, self._kinds[kind])
         pause = ShortSteps(self._clock)
@@ -308,17 +308,17 @@ class Ingest(Timed):
         return True
 
     def _start_over_after_restore(self, kind: str) -> None:
-        """Reset the versions of all views and relist every kind, because a restore of etcd affects all kinds.
+        """Reset the versions of all caches and relist every kind, because a restore of etcd affects all kinds.
 
-        Objects stay in the view until the new list arrives. A write that is based on a stale object gets a conflict.
+        Objects stay in the cache until the new list arrives. A write that is based on a stale object gets a conflict.
         """
         self._log.warning(
             "the API server's resource versions went backwards, as after a restore of etcd: relisting everything",
             kind=kind,
-            seen=self.views[kind].version,
+            seen=self.watch_caches[kind].version,
         )
-        for view in self.views.values():
-            view.reset_versions()
+        for cache in self.watch_caches.values():
+            cache.reset_versions()
         for callback in self._etcd_restore_callbacks:
             callback()
         for watched_kind in list(self._watch_timeouts):
@@ -327,12 +327,12 @@ class Ingest(Timed):
     # --- time -----------------------------------------------------------------------------------------------------
 
     @override
-    def next_due(self) -> float:
+    def next_deadline(self) -> float:
         """Return when the next heartbeat or related object expires, which no watch event would report."""
         return min(
             self.state.heartbeats.next_change(),
-            self._related.deadlines.next_due(),
-            self._objects.priorities.next_step.next_due(),
+            self._related.deadlines.next_deadline(),
+            self._objects.priorities.next_step.next_deadline(),
         )
 
     @override
@@ -373,9 +373,9 @@ class Ingest(Timed):
             self._related.deadlines.set(related.key, self._clock.monotonic() + seconds)
 
     def _advance_to(self, kind: str, version: int) -> None:
-        view = self.views[kind]
-        view.version = max(view.version, version)
+        cache = self.watch_caches[kind]
+        cache.version = max(cache.version, version)
         # Halfway through a list, the state mixes old and new objects, and may show an overcommit that is not real.
         if not self._open_lists:
-            self.state.overcommits.settle()
+            self.state.overcommits.confirm()
         self._version_advanced.set()

@@ -28,10 +28,10 @@ from berth_server.objects.steps import ShortSteps
 from berth_server.objects.timestamps import instant
 from berth_server.placement.context.arrivals import Arrivals
 from berth_server.placement.context.ingest import Ingest
-from berth_server.placement.context.kind_view import CONFIRM_SECONDS
 from berth_server.placement.context.manifests import ManifestItemBuilder
 from berth_server.placement.context.replica import Replica
 from berth_server.placement.context.waiters import Waiters
+from berth_server.placement.context.watch_cache import CONFIRM_SECONDS
 from berth_server.queue.entry import QueueEntry
 from berth_server.state.cluster import ClusterState
 from berth_server.state.trial import Trial
@@ -154,7 +154,7 @@ class Reader:
             raise PlacementError(
                 Reason.VIEW_BEHIND,
                 f"the view of {kind}s has not reached version {version} within the deadline: try again.",
-                metadata={"version": str(version), "have": str(self._ingest.views[kind].version)},
+                metadata={"version": str(version), "have": str(self._ingest.watch_caches[kind].version)},
             )
 
     def find(self, ref: ExistingItem) -> Item:
@@ -328,7 +328,7 @@ class Reader:
 
     def view_age(self) -> float:
         """Return the seconds since the stalest view was last known to be up to date."""
-        return max(self._ingest.age(kind) for kind in self._ingest.views)
+        return max(self._ingest.age(kind) for kind in self._ingest.watch_caches)
 
     async def require_view(self, read: ReadOptions) -> None:
         """Like `check_view`, but first find out whether a view that seems too old is only quiet."""

@@ -26,12 +26,12 @@ KeyT = TypeVar("KeyT", bound=Hashable)
 class Timed(Protocol):
     """A component that computes its next deadline. When that moves closer, it calls `Timers.schedule_wakeup`."""
 
-    def next_due(self) -> float:
+    def next_deadline(self) -> float:
         """Return the monotonic time of the next timer, or infinity if none is set."""
         ...
 
     def run_expired_timers(self, now: float) -> None:
-        """Run all timers that are due by `now`. Afterwards `next_due` must be later than `now`."""
+        """Run all timers that are due by `now`. Afterwards `next_deadline` must be later than `now`."""
         ...
 
 
@@ -50,7 +50,7 @@ class Timers:
         """Register sources of timers. Add each source once."""
         for source in sources:
             self._sources.append(source)
-            self.schedule_wakeup(source.next_due())
+            self.schedule_wakeup(source.next_deadline())
 
     def deadlines(self, action: Callable[[KeyT], None]) -> "Deadlines[KeyT]":
         """Return a new, empty set of deadlines. `action` is called with each key whose deadline has passed."""
@@ -73,7 +73,7 @@ class Timers:
             for source in self._sources:
                 source.run_expired_timers(now)
             # One source may have set another's deadline through `schedule_wakeup`.
-            self._due = min([self._due, *(source.next_due() for source in self._sources)])
+            self._due = min([self._due, *(source.next_deadline() for source in self._sources)])
 
     async def keep(self) -> None:
         """Run timers as they become due, until cancelled. Start this task only once."""
@@ -114,7 +114,7 @@ class Deadlines(Timed, Generic[KeyT]):
         self._heap.discard(key)
 
     @override
-    def next_due(self) -> float:
+    def next_deadline(self) -> float:
         head = self._heap.head()
         if head is None:
             return inf

@@ -33,7 +33,7 @@ class PostFilterResult(Frozen):
 
     suffix: str = ""
     """The text to append to the message."""
-    shared: bool = True
+    applies_to_class: bool = True
     """Whether the result also applies to the entries that have the same signature and `PostFilter.class_key`."""
     reason: WaitReason = WaitReason.UNSCHEDULABLE
     until: float | None = None
@@ -42,7 +42,11 @@ class PostFilterResult(Frozen):
     def applied_to(self, wait: Wait) -> Wait:
         """Return the wait after a rejection, with what PostFilter adds to it."""
         return replace(
-            wait, reason=self.reason, message=wait.message + self.suffix, until=self.until, shared=self.shared
+            wait,
+            reason=self.reason,
+            message=wait.message + self.suffix,
+            until=self.until,
+            applies_to_class=self.applies_to_class,
         )
 
 

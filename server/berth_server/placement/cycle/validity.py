@@ -80,10 +80,10 @@ def revalidate(reader: Reader, reservations: Reservations, reservation: Reservat
         return invalid  # ending other reservations would not help
     if not reservation.is_callers:
         return invalid  # a driver's item simply goes back to the queue
-    return _settle_contest(reader, reservations, reservation)
+    return _resolve_conflict(reader, reservations, reservation)
 
 
-def _settle_contest(reader: Reader, reservations: Reservations, own: Reservation) -> Invalidity | None:
+def _resolve_conflict(reader: Reader, reservations: Reservations, own: Reservation) -> Invalidity | None:
     """End the holds that do not fit beside those that go first. If `own` is one of them, return why instead."""
     conflicting_holds = _find_conflicting_holds(reader, reservations, own)
 

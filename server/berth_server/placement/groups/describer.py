@@ -171,9 +171,9 @@ class GroupDescriber:
     def _describe_pending(self, leaf: Leaf, outcome: Outcome) -> Iterator[MemberResult]:
         """Describe each pending member: its candidate, or why it has none."""
         candidate_of_member = {member.item.uid: member.candidate for member in outcome.placed}
-        refusal_of_member = {refused.item.uid: refused.why for refused in outcome.refused}
+        refusal_of_member = {refused.item.uid: refused.why for refused in outcome.rejected}
         # The members are tried in order, and each either has found a place or was refused.
-        tried_count = outcome.found + len(outcome.refused)
+        tried_count = outcome.found + len(outcome.rejected)
         views: dict[PoolKey, View] = {}
 
         for position, item in enumerate(leaf.pending):

@@ -200,8 +200,8 @@ async def find_not_judged_verdict_of_items(
         if item.pool not in views:
             views[item.pool] = reader.state.view(item)
         eligibility = reader.kind(item).eligibility
-        if blockers := eligibility.blockers(item, views[item.pool], reader.profile_of(item, profile)):
-            message = f"{item.title} has constraints that Berth does not evaluate: {', '.join(blockers)}"
+        if blocking := eligibility.blocking_caveats(item, views[item.pool], reader.profile_of(item, profile)):
+            message = f"{item.title} has constraints that Berth does not evaluate: {', '.join(blocking)}"
             return Verdict(VerdictCode.NOT_JUDGED, IneligibleReason.NOT_JUDGED.value, message)
     return None
 

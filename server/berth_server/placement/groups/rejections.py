@@ -143,7 +143,7 @@ async def with_blocked_member(reader: Reader, tree: Tree, profile: str, wait: Wa
     reasons_of_members = [refusal.reason for refusal in refusals.values()]
     distinct_reasons = dict.fromkeys([*wait.reasons, *reasons_of_members, MEMBER_BLOCKED])
     # The message may name a member, so the queue must not share this wait with equal trees.
-    return replace(wait, message=message, reasons=tuple(distinct_reasons), shared=False)
+    return replace(wait, message=message, reasons=tuple(distinct_reasons), applies_to_class=False)
 
 
 async def blocking_refusals(reader: Reader, tree: Tree, profile: str, pause: Pause) -> dict[str, PreFilterRejection]:

@@ -125,7 +125,7 @@ class PlanWriter:
         self._request_review()
 
     async def _wait_for_lower_priorities(self, ongoing: Ongoing) -> str:
-        """Settle the preemptions of lower priority whose victims this plan awaits. Return an objection, or "".
+        """Deal with the preemptions of lower priority whose victims this plan awaits. Return an objection, or "".
 
         If this plan takes the place of one of them, that one is called off and spares its victims. This plan then no
         longer holds either, so it is checked again afterwards.

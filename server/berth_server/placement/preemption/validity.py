@@ -218,7 +218,7 @@ class Validator(Frozen):
         """Whether the tree's groups are unchanged, and the plan brings each as close to its minimum as it did."""
         placed_uids = {member.item.uid for member in plan.placed}
         root = planned_tree.objects[planned_tree.tree.uid]
-        # If several gang runs overlap in the tree, assemble it again for the run that the plan places.
+        # If several gang executions overlap in the tree, assemble it again for the one that the plan places.
         member_of_run = _first_placed_in_runs(planned_tree, placed_uids)
         current_tree = await Trees(self.reader).assembled_in_steps(root, pause, member_of_run)
         if not isinstance(current_tree, ReadyTree):
@@ -294,7 +294,7 @@ class Validator(Frozen):
 
 
 def _first_placed_in_runs(ready: ReadyTree, placed_uids: set[str]) -> str:
-    """Return the UID of the first member of the tree's gang runs that is placed, or "" if there is none."""
+    """Return the UID of the first member of the tree's gang executions that is placed, or "" if there is none."""
     for run in ready.executions:
         for uid in run:
             if uid in placed_uids:

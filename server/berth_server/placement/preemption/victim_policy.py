@@ -186,4 +186,4 @@ def has_unreadable_group(state: ClusterState, ingest: Ingest, item: Item) -> boo
 
 
 def _is_watched(ingest: Ingest, kind: str) -> bool:
-    return kind in ingest.views and ingest.views[kind].absent is None
+    return kind in ingest.watch_caches and ingest.watch_caches[kind].absent is None

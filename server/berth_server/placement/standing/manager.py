@@ -279,7 +279,7 @@ class PartialFitPostFilter(PostFilter):
     async def run(self, request: PostFilterRequest) -> PostFilterResult:
         if isinstance(request.preemptor, ReadyTree):
             if self._manager.conflicts.make_way_for(request.preemptor):
-                return PostFilterResult(shared=False)  # the gang may fit now, without any eviction
+                return PostFilterResult(applies_to_class=False)  # the gang may fit now, without any eviction
             await self._manager.gang_failed(request.preemptor, request.pause)
         return await self._then.run(request)
 

@@ -149,9 +149,9 @@ class GroupReporter:
             # If a hundred children ask at once, they share one reconcile under the UID of their top.
             self._reconcile_later(top.uid, 0.0)
         elif self._is_ours(top):
-            self._offer_conditions(top)
+            self._report_conditions(top)
 
-    def _offer_conditions(self, top: Group) -> None:
+    def _report_conditions(self, top: Group) -> None:
         """Give `GroupConditions` the conditions that each group of a tree should have."""
         for group, conditions in list(self._wanted_conditions(top)):
             record = self._updated_record(group)

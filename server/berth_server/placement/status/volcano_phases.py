@@ -60,7 +60,7 @@ class VolcanoPhases:
             return
 
         now = self._reader.clock.monotonic()
-        watched_names = self._ingest.views[followed.kind].known.keys()
+        watched_names = self._ingest.watch_caches[followed.kind].known.keys()
         groups = self._stored_groups(watched_names)
         self._track(groups, now)
 

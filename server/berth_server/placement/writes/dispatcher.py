@@ -3,8 +3,8 @@
 The sender chooses a *lane* by the purpose of the write. Each lane allows a number of writes in flight, its slots. So
 when 10,000 Pods need a new status message, a bind does not wait behind them.
 
-Within a lane, `WriteSlots` also limits each *tenant*: the objects of one kind in one namespace. A sender of many writes
-uses `for_each`, which leaves slots to others.
+Within a lane, `ConcurrencyLimit` also limits each *tenant*: the objects of one kind in one namespace. A sender of many
+writes uses `for_each`, which leaves slots to others.
 """
 
 import asyncio
@@ -73,7 +73,9 @@ class Dispatcher:
         self._writer = writer
         self._state = ingest.state
         self._log = log
-        self._slots = {lane: WriteSlots(STATUS_SLOTS if lane.is_for_status else 2 * AT_ONCE, clock) for lane in Lane}
+        self._slots = {
+            lane: ConcurrencyLimit(STATUS_SLOTS if lane.is_for_status else 2 * AT_ONCE, clock) for lane in Lane
+        }
         self.tasks = Tasks(self._log_bug)
         """The tasks that a shutdown waits for. None of them may sleep: work that must be retried later sets a timer."""
         ingest.subscribe(self._note_watched_version)
@@ -185,7 +187,7 @@ class _WriteInFlight(Mutable):
     has_shared_slot: bool = True
 
 
-class WriteSlots:
+class ConcurrencyLimit:
     """Limits one lane's writes in flight, without letting those that hang in an admission webhook block the others.
 
     A write needs one of `size` shared slots. If it has no answer after STALL_SECONDS, the stalled write stays in

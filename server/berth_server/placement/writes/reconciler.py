@@ -183,7 +183,7 @@ class Reconciler(Timed):
             self.forget(key)
 
     @override
-    def next_due(self) -> float:
+    def next_deadline(self) -> float:
         if not self._work:
             return inf
         return min(self._next_start_in(lane) for lane in self._heaps)

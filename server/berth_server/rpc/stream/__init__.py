@@ -1,6 +1,6 @@
 """The Drive RPC, which multiplexes a scheduling client's calls (pop, plan, bind and others) on one stream.
 
-- `session`: serves one stream. It reads the calls, runs them, and sends their answers.
+- `driver_stream`: serves one stream. It reads the calls, runs them, and sends their answers.
 - `verbs`: the types of call, each with its decoder, service method and encoder.
 - `call`: the state of one call.
 - `rules`: the limits and metrics that all streams share.

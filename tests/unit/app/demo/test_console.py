@@ -39,7 +39,7 @@ async def placed() -> AsyncIterator[Parts]:
     await parts.service.start()
     driver = Driver(parts.service, NullLog())
     while await driver.step(wait=0):
-        await driver.settle()
+        await driver.wait_for_attempts()
     yield parts
     await parts.service.drain()
     await parts.service.stop()

@@ -180,7 +180,7 @@ def test_a_child_that_fits_below_a_parent_that_does_not() -> None:
     assert big.message == (
         "scheduling policy's minimum threshold (4) cannot be satisfied: 1 scheduled, 1 unschedulable, 2 not-evaluated"
     )
-    assert (outcome.blocker, [each.item.name for each in outcome.refused]) == ("big", ["b1"])
+    assert (outcome.blocker, [each.item.name for each in outcome.rejected]) == ("big", ["b1"])
 
 
 def test_a_failed_child_leaves_its_room_to_the_next() -> None:
@@ -234,7 +234,7 @@ def test_members_that_are_not_alike_go_one_by_one() -> None:
     mixed = (*members(2, "s", requests={"gpu": 2}), *members(1, "l", requests={"gpu": 4}))
     outcome = evaluated(state, Leaf("g", 2, mixed))
     assert where(outcome) == {"s0": "p1", "s1": "p2"}
-    assert [each.item.name for each in outcome.refused] == ["l0"]
+    assert [each.item.name for each in outcome.rejected] == ["l0"]
 
 
 def test_members_of_two_runtimes() -> None:

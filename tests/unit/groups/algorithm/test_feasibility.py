@@ -2,7 +2,7 @@
 
 import pytest
 
-from berth_server.groups.algorithm.feasibility import Prospect, is_unresolvable, prospect
+from berth_server.groups.algorithm.feasibility import Feasibility, feasibility, is_unresolvable
 from berth_server.groups.model.tree import Composite, Leaf, Tree
 from testkit.builders import item
 
@@ -12,17 +12,17 @@ TWO = (item("a"), item("b"))
 @pytest.mark.parametrize(
     ("minimum", "scheduled", "remaining", "want"),
     [
-        pytest.param(4, 0, 4, Prospect.OPEN, id="all are needed and left"),
-        pytest.param(4, 0, 3, Prospect.HOPELESS, id="one too few"),
-        pytest.param(4, 3, 1, Prospect.OPEN, id="three run and one is left"),
-        pytest.param(4, 4, 0, Prospect.ENOUGH, id="just enough"),
-        pytest.param(1, 0, 0, Prospect.HOPELESS, id="an empty basic group"),
-        pytest.param(2, 3, 5, Prospect.ENOUGH, id="more than enough, and more left"),
+        pytest.param(4, 0, 4, Feasibility.OPEN, id="all are needed and left"),
+        pytest.param(4, 0, 3, Feasibility.HOPELESS, id="one too few"),
+        pytest.param(4, 3, 1, Feasibility.OPEN, id="three run and one is left"),
+        pytest.param(4, 4, 0, Feasibility.ENOUGH, id="just enough"),
+        pytest.param(1, 0, 0, Feasibility.HOPELESS, id="an empty basic group"),
+        pytest.param(2, 3, 5, Feasibility.ENOUGH, id="more than enough, and more left"),
     ],
 )
-def test_prospect(minimum: int, scheduled: int, remaining: int, want: Prospect) -> None:
+def test_feasibility(minimum: int, scheduled: int, remaining: int, want: Feasibility) -> None:
     """The same rule applies to members and to child groups."""
-    assert prospect(minimum, scheduled, remaining) is want
+    assert feasibility(minimum, scheduled, remaining) is want
 
 
 @pytest.mark.parametrize(

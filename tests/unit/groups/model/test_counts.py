@@ -6,7 +6,7 @@ import pytest
 
 from berth_server.groups.model.assembly import assemble
 from berth_server.groups.model.draft_execution import drafted_group
-from berth_server.groups.model.executions import runs_of
+from berth_server.groups.model.executions import executions_of
 from berth_server.groups.model.headcount import Headcount, headcount
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.declarations import VOLCANO
@@ -195,7 +195,7 @@ def test_controllers_that_run_in_different_domains_are_different_runs(node, own_
     state = world(*running("a"), *running("b", assigned_name=node))
     members = [membership(owner, declares(4, key=own_key), phase="Running") for owner in owners.values()]
     placed = {controller(owner): [name] for name, owner in owners.items()}
-    runs = runs_of(state, "ns", "g", members, 0, live_pods={}, placed=placed, key=key)
+    runs = executions_of(state, "ns", "g", members, 0, live_pods={}, placed=placed, key=key)
     assert [run.domains for run in runs] == want_domains
     assert set().union(*(run.nodes for run in runs)) == ({"n1", node} if own_key or key else set())
 

@@ -4,7 +4,13 @@ import uuid
 
 import pytest
 
-from berth_server.groups.model.declared import declared_group, earlier_run_name, field_of_minimum, run_uid, uid_of
+from berth_server.groups.model.declared import (
+    declared_group,
+    earlier_execution_name,
+    execution_uid,
+    field_of_minimum,
+    uid_of,
+)
 from berth_server.groups.model.foreign_groups import is_unreadable, stored_key, stored_minimum
 from berth_server.groups.model.gang_execution import GangExecution
 from berth_server.objects.clock import SECOND
@@ -286,6 +292,6 @@ def test_names_and_uids_are_the_same_in_every_release():
         return str(uuid.uuid5(uuid.NAMESPACE_URL, f"berth.dev/pod-group-name/{path}"))
 
     founder = WorkloadStart("Job/j", "token")
-    assert uid_of("ns", "g") == run_uid("ns", "g", WorkloadStart("", "")) == hashed("ns/g")
-    assert run_uid("ns", "g", founder) == hashed("ns/g/Job/j/token")
-    assert earlier_run_name("g" * 253, founder) == f"{'g' * 240}-run-{hashed('Job/j/token')[:8]}"
+    assert uid_of("ns", "g") == execution_uid("ns", "g", WorkloadStart("", "")) == hashed("ns/g")
+    assert execution_uid("ns", "g", founder) == hashed("ns/g/Job/j/token")
+    assert earlier_execution_name("g" * 253, founder) == f"{'g' * 240}-run-{hashed('Job/j/token')[:8]}"

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from berth_server.groups.model.forgone import count_forgone
-from berth_server.groups.model.leftovers import gone_owners, uids_of_finished_runs
+from berth_server.groups.model.leftovers import gone_owners, uids_of_finished_executions
 from berth_server.groups.model.succeeded import MAX_NAMES_LENGTH, condition_for, count_succeeded, record_of
 from berth_server.groups.model.waves import most_done, waves_of
 from berth_server.objects.clock import SECOND
@@ -62,7 +62,7 @@ FINISHED = {
 
 @pytest.mark.parametrize(("pods", "want"), FINISHED.values(), ids=FINISHED)
 def test_the_pods_of_a_run_that_had_finished_count_for_no_later_one(pods, want):
-    assert uids_of_finished_runs(pods, 2) == set(want)
+    assert uids_of_finished_executions(pods, 2) == set(want)
 
 
 def child(title, kind, uid):

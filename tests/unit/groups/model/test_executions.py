@@ -5,7 +5,7 @@ from collections import Counter
 import msgspec
 import pytest
 
-from berth_server.groups.model.executions import by_founder, runs_of
+from berth_server.groups.model.executions import by_founder, executions_of
 from berth_server.groups.model.gang_execution import GangExecution, Likeness
 from berth_server.objects.clock import SECOND
 from berth_server.objects.gang_owners import WorkloadStart
@@ -31,7 +31,7 @@ def divided(*parts, minimum=0):
     members = [thing for thing in things if hasattr(thing, "likeness")]
     state = state_of(*(thing for thing in things if thing not in members))
     live = Counter(member.owner for member in members if member.is_live)
-    return runs_of(state, "ns", "g", members, minimum, live_pods=live, placed={})
+    return executions_of(state, "ns", "g", members, minimum, live_pods=live, placed={})
 
 
 def names(runs):

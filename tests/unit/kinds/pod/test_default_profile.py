@@ -15,7 +15,7 @@ from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluators import count_fitting_members
-from berth_server.groups.algorithm.shapes import Shapes
+from berth_server.groups.algorithm.member_classes import MemberClasses
 from berth_server.groups.algorithm.sort_keys import IncomparableError
 from berth_server.kinds.pod.model.features import required_features
 from berth_server.kinds.pod.model.objects import PodSpec
@@ -128,7 +128,7 @@ def test_bad_default_constraints_are_named(bad):
 def test_members_of_a_service_are_counted_at_once_and_placed_one_by_one():
     state = state_of(node("a", room={"cpu": "500m"}), node("b", room={"cpu": "250m"}), selecting(ServiceResource, WEB))
     members = [replace(replica(name), labels=WEB | {"index": name}) for name in "0123"]
-    shapes = Shapes(PlacementContext(state, {"Pod": Engine(profile())}, PODS, Trial(state)), members[0])
+    shapes = MemberClasses(PlacementContext(state, {"Pod": Engine(profile())}, PODS, Trial(state)), members[0])
     assert all(map(shapes.add, members))
     assert count_fitting_members(shapes, slice(None)).tolist() == [2, 1]
     with pytest.raises(IncomparableError):

@@ -13,7 +13,7 @@ from berth_server.api.requests import ExistingItem, PlanRequest
 from berth_server.app.dump_records import RECORDS
 from berth_server.inspection.replay.encoding import Encoder, decode
 from berth_server.inspection.replay.old_values import migrate
-from berth_server.kinds.pod.caveats import blockers, caveats
+from berth_server.kinds.pod.caveats import blocking_caveats, caveats
 from berth_server.kinds.pod.model.objects import Node
 from berth_server.kube.memory.edits import merge_patch
 from berth_server.objects.followed import Absence
@@ -280,7 +280,7 @@ async def test_an_older_cluster_role_keeps_binding_pods_with_csi_volumes():
     item = subject(harness)
     view = harness.service.state.view(item)
     assert caveats(item, view) == ("NodeVolumeLimits (cannot list csidrivers or volumeattachments)",)
-    assert blockers(item, view) == ()
+    assert blocking_caveats(item, view) == ()
     await harness.drive()
     assert node_of(harness, "a") == "n1"
 

@@ -61,7 +61,7 @@ async def test_ghost_while_binding_makes_room_once() -> None:
         await harness.rest()
         bounds.check(harness)
         check_one(harness)
-    await harness.driver.settle()
+    await harness.driver.wait_for_attempts()
     assert harness.placements() == {"u2": "ns/p1"}
 
 

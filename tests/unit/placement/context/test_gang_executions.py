@@ -238,7 +238,7 @@ async def test_each_run_has_its_own_domain_and_is_evicted_alone(tmp_path):
 
 async def test_neither_a_list_nor_equal_members_cost_a_pass_each():
     jobs = [thing for name in "abcdefgh" for thing in (job_json(name, 2, 2), *pods_of(name, 2, 2, **RUNNING))]
-    with patch.object(execution_groups, "runs_of", wraps=execution_groups.runs_of) as passes:
+    with patch.object(execution_groups, "executions_of", wraps=execution_groups.executions_of) as passes:
         harness = await start(node_json("a", cpu="20"), job_json("z", 20, 20), *jobs)
         await add(harness, *pods_of("z", 20, 20))
     assert (started(harness), len(harness.service.state.groups)) == (20, 9)

@@ -84,7 +84,7 @@ def test_a_relist_is_all_that_there_is() -> None:
     assert sorted(feed.state.items) == ["ns/changed", "ns/new", "ns/same"]
     assert feed.version_of("changed") == 5
     assert feed.told() == [("ns/changed", "ns/changed"), (None, "ns/new"), ("ns/gone", None)]
-    assert feed.ingest.views["Run"].version == 7
+    assert feed.ingest.watch_caches["Run"].version == 7
 
 
 def page(*names: str, first: bool = False, last: bool = False, version: int = 7) -> Listing:
@@ -109,7 +109,7 @@ def test_a_list_in_pages(pages: list[Listing], want: str) -> None:
     for each in pages:
         feed.ingest.replace(each)
     assert "".join(sorted(item.name for item in feed.state.items.values())) == want
-    assert feed.ingest.views["Run"].version == (7 if pages[-1].last and pages[-1].version == 7 else 3)
+    assert feed.ingest.watch_caches["Run"].version == (7 if pages[-1].last and pages[-1].version == 7 else 3)
 
 
 @pytest.mark.parametrize(("before", "after"), [(0, 50), (50, 0)], ids=["new objects", "vanished objects"])
@@ -147,7 +147,7 @@ def test_the_first_list_counts_whatever_its_version() -> None:
     feed.sees(run("a", version=9))
     feed.lists(run("a", version=9), run("b", version=2), version=5)
     assert sorted(feed.state.items) == ["ns/a", "ns/b"]
-    assert feed.ingest.views["Run"].version == 9
+    assert feed.ingest.watch_caches["Run"].version == 9
 
 
 def test_an_object_in_a_list_that_is_older_than_the_one_held_is_ignored() -> None:
@@ -247,7 +247,7 @@ def test_deletions() -> None:
         feed.sees(thing, DELETED)
     state = feed.state
     assert (state.items, state.candidates, state.related, use(feed)) == ({}, {}, {}, {})
-    assert all(not view.known for view in feed.ingest.views.values())
+    assert all(not view.known for view in feed.ingest.watch_caches.values())
 
 
 def test_a_pod_that_is_no_runtime_pod_for_a_while() -> None:
@@ -271,7 +271,7 @@ def test_a_bookmark_moves_the_version_alone() -> None:
     feed.sees(run(version=3))
     for version, want in ((9, 9), (5, 9)):
         feed.ingest.apply(WatchEvent(EventType.BOOKMARK, "Run", version))
-        assert feed.ingest.views["Run"].version == want
+        assert feed.ingest.watch_caches["Run"].version == want
     assert (list(feed.state.items), feed.log.lines) == (["ns/a"], [])
 
 
@@ -462,7 +462,7 @@ async def test_a_store_that_was_restored(
     store = ScriptedStore([as_before, *[backup] * older, as_before], [[GoneError("older")], []])
     feed = Feed(store)
     told: list[int] = []
-    feed.ingest.subscribe_etcd_restore(lambda: told.append(feed.ingest.views["Run"].version))
+    feed.ingest.subscribe_etcd_restore(lambda: told.append(feed.ingest.watch_caches["Run"].version))
     with without_pauses(monkeypatch):
         await feed.ingest.start()
         await asyncio.wait_for(store.at_end.wait(), 5)

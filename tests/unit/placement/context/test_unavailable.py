@@ -69,7 +69,7 @@ async def starting(monkeypatch, kinds, pages, delay):
 
 
 def absences(ingest):
-    return {kind: view.absent for kind, view in ingest.views.items() if view.absent}
+    return {kind: view.absent for kind, view in ingest.watch_caches.items() if view.absent}
 
 
 @pytest.mark.one_in(3)
@@ -120,7 +120,7 @@ async def without(kinds, things):
     ingest, healthy = harness.service.ingest, asyncio.Event()
 
     async def update(kind):
-        ingest.replace(Listing(kind, ingest.views[kind].version, ()))
+        ingest.replace(Listing(kind, ingest.watch_caches[kind].version, ()))
         await healthy.wait()
         await harness.relist(kind)
 

@@ -57,7 +57,7 @@ class Told:
         self.log = NullLog()
         self.state = ClusterState(NOW)
         self.ingest = Ingest(DeafStore(), self.state, KINDS, FakeClock(), self.log)
-        self.view = self.ingest.views["Run"]
+        self.view = self.ingest.watch_caches["Run"]
         self.changes: list[Update] = []
         self.ingest.subscribe(self.changes.append)
         self.take(*observations)
@@ -170,7 +170,7 @@ def test_deletions_of_the_others_are_concluded_from_a_list() -> None:
         kind = thing()["kind"]
         told = Told(Listing(kind, 2, [decoded(thing(name)) for name in ("gone", "odd", "same")]))
         told.take(Listing(kind, 9, [decoded(thing("same"))], [undecodable(broken(thing("odd", version=7)))]))
-        assert sorted(name for _, name in told.ingest.views[kind].known) == ["odd", "same"]
+        assert sorted(name for _, name in told.ingest.watch_caches[kind].known) == ["odd", "same"]
         assert told.said == [STAYS]
 
 

@@ -210,7 +210,7 @@ async def test_a_recreated_group() -> None:
 
 async def test_others_have_their_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     """Members tried one by one see the current state after each pause, so none is placed on a deleted Node."""
-    monkeypatch.setattr("berth_server.groups.algorithm.shapes.MAX_SHAPES", 1)
+    monkeypatch.setattr("berth_server.groups.algorithm.member_classes.MAX_CLASSES", 1)
     members = [member_pod(f"m{number}", cpu=f"{number + 1}") for number in range(4)]
     harness = await stage(node_json("n1", cpu="99"), node_json("n2", cpu="99"), pod_group("g", 4), *members)
     paused = 0

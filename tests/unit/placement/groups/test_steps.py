@@ -124,5 +124,5 @@ async def test_binds_that_outlast_their_lease(monkeypatch: pytest.MonkeyPatch) -
         assert len(harness.reservations) == 8
         for write in list(harness.store.writes):
             await harness.store.answer(write)
-    await harness.driver.settle()
+    await harness.driver.wait_for_attempts()
     assert len(harness.placements()) == 8

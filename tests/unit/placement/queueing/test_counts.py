@@ -41,7 +41,7 @@ async def test_results(item: dict[str, Any], failure: Exception | None, want: di
     harness = await Harness(item, P1).start()
     harness.store.failures = [failure] if failure else []
     await harness.driver.step(wait=0)
-    await harness.driver.settle()
+    await harness.driver.wait_for_attempts()
     assert counted(harness) == want
     assert harness.metric("kruntimes_scheduler_no_pods_total") == want.get("no_pods", 0)
 
@@ -50,7 +50,7 @@ async def test_a_plugin_that_fails() -> None:
     """A plugin failure counts as `selection_error`, separately from API errors."""
     harness = await Harness(run("a"), P1, engine=Engine(profile_of(FakeScore(failing="score")))).start()
     await harness.driver.step(wait=0)
-    await harness.driver.settle()
+    await harness.driver.wait_for_attempts()
     assert counted(harness) == {"selection_error": 1}
 
 

@@ -54,9 +54,9 @@ async def test_after_bind(failure: Exception | None, want_state: EntryState | No
     harness = await Harness(run("a"), P1).start()
     harness.store.failures = [failure] if failure else []
     await harness.driver.step(wait=0)
-    await harness.driver.settle()
+    await harness.driver.wait_for_attempts()
     assert state(harness) is want_state
-    due = harness.service.queue.next_due()
+    due = harness.service.queue.next_deadline()
     assert due == harness.clock.monotonic() + want_wait if want_wait else due == float("inf")
     assert not len(harness.service.attempts)
 
@@ -68,7 +68,7 @@ async def test_conflict_on_an_old_view_does_not_spin() -> None:
     attempts = 0
     for _ in range(50):
         attempts += await harness.driver.step(wait=0)
-        await harness.driver.settle()
+        await harness.driver.wait_for_attempts()
     assert attempts == 1
     assert harness.metric("kruntimes_scheduler_reservation_conflicts_total", stage="bind") == 1
     assert harness.pump() == 1
@@ -86,7 +86,7 @@ async def test_conflict_on_a_view_that_never_moves() -> None:
     for _ in range(3600):
         await harness.advance(1.0)
         attempts += await harness.driver.step(wait=0)
-        await harness.driver.settle()
+        await harness.driver.wait_for_attempts()
     assert 300 < attempts < 400
 
 
@@ -197,7 +197,7 @@ class TestLease:
         (write,) = harness.store.writes
         await harness.store.answer(write)
         await first
-        await harness.driver.settle()
+        await harness.driver.wait_for_attempts()
         assert state(harness) is None
         assert harness.store.written == 1
 
@@ -242,7 +242,7 @@ class TestLease:
         harness = await Harness(run("a"), P1).start()
         harness.store.failures = [OutcomeUnknownError("lost")]
         await harness.driver.step(wait=0)
-        await harness.driver.settle()
+        await harness.driver.wait_for_attempts()
         taken = 0
         for _ in range(600):
             await harness.advance(1.0)

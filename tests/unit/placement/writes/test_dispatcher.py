@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from berth_server.api.ports import STALL_SECONDS
-from berth_server.placement.writes.dispatcher import STALLED_TENANTS, WriteSlots
+from berth_server.placement.writes.dispatcher import STALLED_TENANTS, ConcurrencyLimit
 from testkit.fakes.clock import FakeClock
 
 
@@ -22,7 +22,7 @@ from testkit.fakes.clock import FakeClock
 async def test_writes_in_flight(tenants, seconds, want_writing):
     """Each tenant has five writes of 10 s, and there are two slots."""
     clock, writing = FakeClock(), Counter()
-    slots = WriteSlots(2, clock)
+    slots = ConcurrencyLimit(2, clock)
 
     async def write(tenant):
         async with slots.take(tenant):

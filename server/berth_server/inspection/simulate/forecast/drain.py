@@ -154,7 +154,7 @@ class DrainRehearsal:
         rehearsal = self._rehearsal
         leaving_pods = self._budgets_of.keys()
         rehearsal.queue_evictions(leaving_pods, lambda pod: may_evict(pod, self._budgets_of[pod]))
-        await rehearsal.settle()
+        await rehearsal.run_until_idle()
         async for workload in self._survey.limits.pause.each(self._workloads):
             workload.forecast = self._forecast(workload)
             self._unblock_stateful_set(workload)
@@ -162,7 +162,7 @@ class DrainRehearsal:
         # Delete the remaining Pods by force, to find out whether they would fit elsewhere. That tells a drain which
         # only a budget blocks from one that also lacks capacity.
         await rehearsal.force_delete(leaving_pods)
-        await rehearsal.settle()
+        await rehearsal.run_until_idle()
 
     def _unblock_stateful_set(self, workload: _DrainedWorkload) -> None:
         """Let a stuck StatefulSet create all Pods at once. Otherwise one stuck Pod would hide whether the rest fit."""

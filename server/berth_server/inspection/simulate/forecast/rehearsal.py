@@ -1,7 +1,7 @@
 """Plays what controllers, schedulers and kubelets would do on a fork, which is a private copy of the cluster state.
 
-`drain`, `upgrade` and `remedies/rehearsals.py` make a change, call `Rehearsal.settle`, and look at the Pods afterwards.
-There is no clock. Each actor has a to-do list, and the actors alternate until all lists are empty:
+`drain`, `upgrade` and `remedies/rehearsals.py` make a change, call `Rehearsal.run_until_idle`, and look at the Pods
+afterwards. There is no clock. Each actor has a to-do list, and the actors alternate until all lists are empty:
 
 - evict: asks the Eviction API to delete a Pod.
 - sync: a controller creates and deletes Pods.
@@ -166,7 +166,7 @@ class Rehearsal:
 
     # --- the actors -----------------------------------------------------------------------------------------------
 
-    async def settle(self) -> None:
+    async def run_until_idle(self) -> None:
         """Let the actors work until nothing changes any more."""
         await self._run_actors()
         if self.dead_nodes:

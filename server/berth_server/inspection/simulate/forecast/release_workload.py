@@ -115,7 +115,7 @@ class ReleaseWorkload:
 
 
 def apply_manifest(rehearsal: Rehearsal, workload: ReleaseWorkload) -> None:
-    """Give the controller its new spec. Its Pods change only when the rehearsal next settles.
+    """Give the controller its new spec. Its Pods change only when the rehearsal next runs.
 
     The main question is whether the manifest brings a new Pod template, because only then are the Pods replaced. The
     revision NEW stands for a template that the cluster has not seen.

@@ -9,8 +9,9 @@ A release is the set of manifests in a request, and each of its workloads is one
 For example, a release has a migration Job of 2 cpu as a pre-upgrade hook, and a Deployment whose surge Pod needs 2 cpu.
 With 2 cpu free it completes, because the Job has ended before the Deployment starts.
 
-Two calls recur below. `Rehearsal.settle` lets the controllers, schedulers and kubelets work until nothing changes any
-more. `Chance.assumes` answers a question that Berth cannot decide, with True in some rehearsals and False in others.
+Two calls recur below. `Rehearsal.run_until_idle` lets the controllers, schedulers and kubelets work until nothing
+changes any more. `Chance.assumes` answers a question that Berth cannot decide, with True in some rehearsals and False
+in others.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -67,7 +68,7 @@ class UpgradeRehearsal:
         await self._roll_out(workloads, place_others)
         if forces_stuck_rollouts:
             await self._force_stuck_rollouts(workloads)
-        await self._rehearsal.settle()
+        await self._rehearsal.run_until_idle()
 
         await self._run_post_upgrade_hooks()
         await self._run_cron_jobs()
@@ -108,7 +109,7 @@ class UpgradeRehearsal:
         A later hook may wait for it all the same, as for a DaemonSet that pulls images. So if the hook cannot complete
         now, chance decides whether that blocks the release.
         """
-        await self._apply_and_settle(hook)
+        await self._apply_and_run(hook)
         if hook.owner.model.is_complete:
             return
         question = f"whether a later hook waits for the Pods of {hook.manifest.source}, which cannot start that early"
@@ -131,7 +132,7 @@ class UpgradeRehearsal:
         pause = self._survey.limits.pause  # lets the event loop run during a long loop
         async for workload in pause.each(workloads):
             apply_manifest(self._rehearsal, workload)
-        await self._rehearsal.settle()
+        await self._rehearsal.run_until_idle()
         await place_others()
         await self._maybe_end_jobs(workloads)
 
@@ -147,7 +148,7 @@ class UpgradeRehearsal:
         if self._rehearsal.chance.assumes("whether the Jobs of the release end"):
             for job in jobs:
                 await self._finish(job)
-            await self._rehearsal.settle()
+            await self._rehearsal.run_until_idle()
 
     async def _force_stuck_rollouts(self, workloads: list[ReleaseWorkload]) -> None:
         """Remove all outdated Pods of each stuck workload, and let its controller create the new ones at once."""
@@ -206,19 +207,19 @@ class UpgradeRehearsal:
 
         workload.policy = replace(workload.policy, strategy=Strategy.ROLLING, max_unavailable=IntOrPercent(1))
         workload.forecast = None
-        await self._apply_and_settle(workload)
+        await self._apply_and_run(workload)
         workload.record_forecast(self._rehearsal)
 
     def _workloads_in_phase(self, phase: ReleasePhase) -> list[ReleaseWorkload]:
         return [workload for workload in self._workloads if workload.policy.phase is phase]
 
     async def _run_to_end(self, job: ReleaseWorkload) -> None:
-        await self._apply_and_settle(job)
+        await self._apply_and_run(job)
         await self._finish(job)
 
-    async def _apply_and_settle(self, workload: ReleaseWorkload) -> None:
+    async def _apply_and_run(self, workload: ReleaseWorkload) -> None:
         apply_manifest(self._rehearsal, workload)
-        await self._rehearsal.settle()
+        await self._rehearsal.run_until_idle()
 
     async def _finish(self, job: ReleaseWorkload) -> None:
         """Record the result of a Job or a hook, and then free its capacity."""

@@ -38,7 +38,7 @@ def find_unevaluable_claims(index: DeviceIndex, claims: Iterable[Claim]) -> dict
     return reasons
 
 
-def device_blockers(item: Item, view: View) -> Iterator[str]:
+def blocking_device_caveats(item: Item, view: View) -> Iterator[str]:
     """Yield the caveat that keeps a Pod with resource claims from being bound, if there is one."""
     if reason := _blocking_reason(item, view):
         yield f"{DYNAMIC_RESOURCES} ({reason})"

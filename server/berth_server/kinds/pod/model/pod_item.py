@@ -97,7 +97,7 @@ def item_of(
         ended=_end_time_outside_job(status, stage, owners),
         owners=owners,
         owner_uid=owner_uid,
-        had_its_turn=is_admitted_by_kueue(labels),  # it has waited in Kueue's queue already
+        is_admitted_by_other_queue=is_admitted_by_kueue(labels),  # it has waited in Kueue's queue already
         gone_by=micros(metadata.deletion_timestamp),  # that time is the end of the grace period
         grace_seconds=_grace_seconds(metadata, spec),
         resizing_from=resizing_from,

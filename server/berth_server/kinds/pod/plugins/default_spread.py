@@ -70,8 +70,8 @@ def with_required_defaults(item: Item, view: View, required: Sequence[Spread]) -
         selector = NOTHING  # no Pod counts toward the skew, but a Node still needs the topology labels
     spreads = tuple(replace(spread, selector=selector) for spread in required)
 
-    blockers = [f"PodTopologySpread (cannot list {resource})" for resource in _forbidden_resources(item, view)]
-    needs_with_defaults = replace(needs, spreads=spreads, caveats=(*needs.caveats, *blockers))
+    blocking_caveats = [f"PodTopologySpread (cannot list {resource})" for resource in _forbidden_resources(item, view)]
+    needs_with_defaults = replace(needs, spreads=spreads, caveats=(*needs.caveats, *blocking_caveats))
     return replace(item, spec=needs_with_defaults)
 
 

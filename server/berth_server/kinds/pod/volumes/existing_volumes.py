@@ -4,7 +4,7 @@ The answer differs between Nodes, because a volume's node affinity may select on
 A class's free volumes are sorted by size, so the smallest of several volumes is the one with the lowest position.
 
 The volumes are grouped by affinity. Each affinity offers its smallest suitable volume to each row that it selects, and
-a row takes its smallest offer. For example, affinity "zone a" has the positions 1 and 4, and affinity "Node n" has
+a row takes the smallest of them. For example, affinity "zone a" has the positions 1 and 4, and affinity "Node n" has
 position 2. On Node n in zone a, a Pod's first claim is offered 1 and 2, and takes 1. Its second claim is offered 4 and
 2, and takes 2.
 

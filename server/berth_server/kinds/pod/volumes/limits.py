@@ -204,7 +204,7 @@ def _attach_limit(csi_node: NodeDrivers, driver: str) -> int:
 _PLUGIN: Final = "NodeVolumeLimits"
 
 
-def limit_blockers(item: Item, view: View) -> Iterator[str]:
+def blocking_limit_caveats(item: Item, view: View) -> Iterator[str]:
     """Yield a caveat that keeps the Pod from being bound, if it has CSI volumes and the attach limits are unknown."""
     kind = _kind_that_hides_limits(view)
     if kind is not None and _has_csi_volumes(item, view):

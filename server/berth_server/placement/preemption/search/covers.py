@@ -16,7 +16,7 @@ from berth_server.placement.preemption.search.units import Unit
 
 Amounts = Sequence[float]
 Cover = tuple[Unit, ...]
-_UnitOffer = tuple[Unit, Amounts]
+_Evictable = tuple[Unit, Amounts]
 """A unit, and what its eviction frees on the candidate."""
 MAX_STEPS: Final = 150
 """How many partial sets are tried once a cover is known. Seven units have 127, so they are always listed in full."""
@@ -28,27 +28,27 @@ class Covers:
     """Finds the covers of one deficit when it is created, and keeps them in `minimal`.
 
     `complete` is false if there were too many to list. Of units that are interchangeable, such as the replicas of one
-    Deployment, only the first ones in `offers` are used.
+    Deployment, only the first ones in `evictable` are used.
     """
 
     def __init__(
-        self, deficit: Amounts, offers: Sequence[_UnitOffer], max_units: float = inf, max_steps: int = MAX_STEPS
+        self, deficit: Amounts, evictable: Sequence[_Evictable], max_units: float = inf, max_steps: int = MAX_STEPS
     ) -> None:
-        """`offers` has the least important unit first. Covers of more than `max_units` units are left out."""
+        """`evictable` has the least important unit first. Covers of more than `max_units` units are left out."""
         self.minimal: list[Cover] = []
         self.steps = 0
         self._deficit = deficit
         self._max_units = max_units
         self._max_steps = max_steps
 
-        useful = [(unit, frees) for unit, frees in offers if _frees_any_of(deficit, frees)]
+        useful = [(unit, frees) for unit, frees in evictable if _frees_any_of(deficit, frees)]
         # The most useful units come first, so that the first covers are the cheapest.
-        self._offers = sorted(useful, key=self._offer_sort_key)
-        self._classes = [_interchangeable_class(unit) for unit, _ in self._offers]
+        self._evictable = sorted(useful, key=self._sort_key)
+        self._classes = [_interchangeable_class(unit) for unit, _ in self._evictable]
 
-        amounts = [frees for _, frees in self._offers]
+        amounts = [frees for _, frees in self._evictable]
         self._freed_from = _sums_from_each_position(amounts, len(deficit))
-        """For each position, what the offers from there on free together."""
+        """For each position, what the units from there on free together."""
         self._largest = [max(of_resource) for of_resource in zip(*amounts, strict=True)]
         """For each resource, the most that any one unit frees."""
 
@@ -59,15 +59,15 @@ class Covers:
         """Whether `minimal` has every cover."""
         return self.steps < self._max_steps
 
-    def _offer_sort_key(self, offer: _UnitOffer) -> tuple[bool, float]:
+    def _sort_key(self, choice: _Evictable) -> tuple[bool, float]:
         """Put the units without a budget first, and then those that free most for each item."""
-        unit, frees = offer
+        unit, frees = choice
         return bool(unit.budgets), -worth_per_item(unit, frees, self._deficit)
 
-    def _extend(self, chosen: list[_UnitOffer], start: int, lacking: Amounts) -> None:
-        """Record the covers that consist of the `chosen` offers and of offers from position `start` on.
+    def _extend(self, chosen: list[_Evictable], start: int, lacking: Amounts) -> None:
+        """Record the covers that consist of the `chosen` units and of units from position `start` on.
 
-        `lacking` is what the chosen offers leave of the deficit. It is negative where they free more than enough.
+        `lacking` is what the chosen units leave of the deficit. It is negative where they free more than enough.
         """
         if max(lacking, default=0) <= 0:
             self._record_if_minimal(chosen, lacking)
@@ -76,14 +76,14 @@ class Covers:
             return
 
         tried_classes = set()
-        for position in range(start, len(self._offers)):
+        for position in range(start, len(self._evictable)):
             if self.minimal and not self.complete:
                 return  # the steps are used up, and a cover is known
             rest_frees_enough = all(map(ge, self._freed_from[position], lacking))
             if not rest_frees_enough:
                 return
-            offer = self._offers[position]
-            _, frees = offer
+            choice = self._evictable[position]
+            _, frees = choice
             if self._classes[position] in tried_classes or not _frees_any_of(lacking, frees):
                 continue
             tried_classes.add(self._classes[position])
@@ -91,10 +91,10 @@ class Covers:
             if self.steps > max(self._max_steps, _MAX_STEPS_WITHOUT_COVER):
                 return
             still_lacking = list(map(sub, lacking, frees))
-            self._extend([*chosen, offer], position + 1, still_lacking)
+            self._extend([*chosen, choice], position + 1, still_lacking)
 
-    def _record_if_minimal(self, chosen: list[_UnitOffer], lacking: Amounts) -> None:
-        """Record offers that meet the deficit, unless one of them is not needed."""
+    def _record_if_minimal(self, chosen: list[_Evictable], lacking: Amounts) -> None:
+        """Record units that meet the deficit, unless one of them is not needed."""
         if all(self._is_needed(frees, lacking) for _, frees in chosen):
             self.minimal.append(tuple(unit for unit, _ in chosen))
 
@@ -110,7 +110,7 @@ class Covers:
         if self._max_units == inf:
             return False
         units_left = self._max_units - chosen_count
-        # `_largest` is empty if there is no offer.
+        # `_largest` is empty if there is no unit.
         return any(amount > largest * units_left for amount, largest in zip(lacking, self._largest, strict=False))
 
 

@@ -17,7 +17,7 @@ Pod, and in rack b four Pods, all of priority 0. The bounds are 2 and 8 victims.
 victims in rack a, so rack b is never entered.
 
 The bounds cannot show that six members must stop two gangs of four. Where such gangs decide the cost in a large pool, a
-full pass would use up its work in vain, so the search *settles* for the greedy result.
+full pass would use up its work in vain, so the search accepts the greedy result.
 
 A *round* allows victims up to one priority. *Work* counts the effort in place of time, so that results are repeatable.
 """
@@ -59,7 +59,7 @@ if TYPE_CHECKING:
 _Choices = AsyncGenerator[bool, None]
 """The choices of one step. Advancing the generator takes its last choice back, makes the next one, and yields True."""
 MAX_ROWS_FOR_PROOF: Final = 32
-"""In a pool up to this size the search never settles, because a full pass can try most combinations of gangs."""
+"""In a pool up to this size the search never stops early, because a full pass can try most combinations of gangs."""
 _OTHER_OPENINGS: Final = 2
 """With how many further sizes of gang the greedy pass starts again."""
 
@@ -73,7 +73,7 @@ class VictimSearch:
         A subset of victims never stops more work, so that search only has to make the set smaller.
         """
         self.exact = problem.only_capacity_matters  # only then do the bounds prove an optimum
-        self.has_settled = False
+        self.accepts_greedy = False
         """Whether the result is optimal in budgets and priority, and no further search should look for other gangs."""
         self._is_out_of_work = False
         self._problem = problem
@@ -109,8 +109,8 @@ class VictimSearch:
                 work = max(self._problem.greedy_work, (end_of_work - scenario.work) // 3)
                 await self._place_greedily(self._new_round(max_priority, work))
 
-        if priorities and self._should_settle(priorities[0]):
-            self.has_settled = self._problem.only_capacity_matters
+        if priorities and self._should_accept_greedy(priorities[0]):
+            self.accepts_greedy = self._problem.only_capacity_matters
             # What is left is to compare ties, unless that work is too little for a single placement.
             placement_work = len(self._problem.steps) * (STEP_WORK + self._problem.ranking_work)
             end_of_work = scenario.work + (MAX_TIE_WORK if placement_work < MAX_TIE_WORK else 0)
@@ -140,7 +140,7 @@ class VictimSearch:
         first = bisect_left(priorities, True, key=could_be_enough)
         return priorities[first:]
 
-    def _should_settle(self, lowest_priority: int) -> bool:
+    def _should_accept_greedy(self, lowest_priority: int) -> bool:
         """Whether only gangs of the mode `single` keep the bounds from proving the greedy result in a large pool."""
         capacity = self._problem.capacity
         if not capacity.has_gangs or len(capacity.columns) <= MAX_ROWS_FOR_PROOF:
@@ -189,7 +189,7 @@ class _SearchPass(ABC):
         """How often the pass has placed all members."""
 
     async def walk(self) -> None:
-        """Walk the tree of choices, and offer each complete placement as a solution.
+        """Walk the tree of choices, and propose each complete placement as a solution.
 
         The stack has one generator for each step that is being decided. That replaces recursion, because a group can
         have thousands of members.
@@ -207,7 +207,7 @@ class _SearchPass(ABC):
                     stack.append(self._start_step(next_step))
                 else:
                     self._complete_placements += 1
-                    await self._offer_branch()
+                    await self._propose_branch()
         finally:
             for choices in reversed(stack):
                 await choices.aclose()
@@ -248,7 +248,7 @@ class _SearchPass(ABC):
     def _is_worth_trying(self, bound: Cost) -> bool:
         return self._round.is_promising(bound) and not self._round.stop_if_out_of_work()
 
-    async def _offer_branch(self) -> None:
+    async def _propose_branch(self) -> None:
         """Make the current branch, which has all members, the best solution if it is valid and better."""
         solution = await self._confirm_branch()
         best = self._round.best

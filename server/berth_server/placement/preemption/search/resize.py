@@ -76,15 +76,15 @@ def _kept_for_nominees(units: Units, candidate: str) -> Counter[str]:
 def _list_covers(units: Units, candidate: str, resources: Sequence[str], deficit: Sequence[float]) -> list[Cover]:
     """Return the sets of victims that free the deficit, which has an amount for each of `resources`."""
     least_important_first = reversed(units.on(candidate))
-    offers = [(unit, _freed_on(candidate, unit, resources)) for unit in least_important_first]
-    priorities = sorted({unit.priority for unit, _ in offers})
+    evictable = [(unit, _freed_on(candidate, unit, resources)) for unit in least_important_first]
+    priorities = sorted({unit.priority for unit, _ in evictable})
     if not priorities:
         priorities = [units.priority]  # one round is still needed, which finds the empty cover if nothing is lacking
 
     # The list of covers is bounded, so each priority gets its own: the cheap ones must not be crowded out.
     covers: list[Cover] = []
     for max_priority in priorities:
-        admitted = [(unit, freed) for unit, freed in offers if unit.priority <= max_priority]
+        admitted = [(unit, freed) for unit, freed in evictable if unit.priority <= max_priority]
         covers += Covers(deficit, admitted).minimal
     if units.rules.hard_budgets:
         return [cover for cover in covers if not units.budgets.count_violations(cover)]

@@ -120,8 +120,8 @@ class CoverFinder:
         if key in self._cached_covers:
             return self._cached_covers[key]
         least_important_first = reversed(units)
-        offers = [(unit, self._capacity.freed_by(unit)[row]) for unit in least_important_first]
-        covers = Covers(deficit, offers)
+        evictable = [(unit, self._capacity.freed_by(unit)[row]) for unit in least_important_first]
+        covers = Covers(deficit, evictable)
         self._cached_covers[key] = RowCovers(covers.minimal, covers.complete)
         self._scenario.work += len(units) + covers.steps
         return self._cached_covers[key]

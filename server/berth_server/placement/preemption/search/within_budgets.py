@@ -3,11 +3,11 @@
 That search spends its work on the number of victims, and its bounds ignore budgets. This one only asks whether there is
 a way. So the units without a budget count as gone, and it goes row by row instead of member by member:
 
-1. List the *offers* of each row: how many members it can take, and which units with a budget must go for that.
-2. Choose one offer for each row, depth first. A branch ends once the offers that the budgets still allow are too few.
+1. List the options of each row: how many members it can take, and which units with a budget must go for that.
+2. Choose one option for each row, depth first. A branch ends once the options that the budgets still allow are too few.
 
 For example, Node a takes a member if a replica of `web` or `db` goes, and Node b only if one of `web` goes. Each budget
-allows one eviction. Choosing `web` on a leaves b without an offer, so the search takes `db` there.
+allows one eviction. Choosing `web` on a leaves b without an option, so the search takes `db` there.
 """
 
 from collections import Counter, defaultdict
@@ -29,16 +29,16 @@ from berth_server.placement.preemption.search.units import Unit
 from berth_server.placement.preemption.search.work import BUDGET_WORK, STEP_WORK
 
 MAX_ROWS: Final = 64
-"""With more rows to choose from, listing the offers alone would use up the work."""
+"""With more rows to choose from, listing the options alone would use up the work."""
 _STEPS_FOR_COVERS: Final = 2**11
 """Enough to list all covers among eleven different units with budgets."""
-_OFFERS_PER_WORK: Final = 8
+_OPTIONS_PER_WORK: Final = 8
 
 _Counts = tuple[int, ...]
 """A number of members for each class of interchangeable members."""
 
 
-class _Offer(NamedTuple):
+class _Option(NamedTuple):
     row: int
     members: _Counts
     cover: Cover
@@ -94,9 +94,9 @@ class _BudgetSearch:
             rows = sorted(set[int]().union(*rows_by_class))
             if len(rows) > MAX_ROWS:
                 continue
-            offers = [await self._list_offers(row, rows_by_class) for row in rows]
+            options = [await self._list_options(row, rows_by_class) for row in rows]
             self._dead_ends.clear()
-            if found := await self._complete([], offers, lacking=tuple(map(len, self._classes))):
+            if found := await self._complete([], options, lacking=tuple(map(len, self._classes))):
                 return found
         return None
 
@@ -109,27 +109,27 @@ class _BudgetSearch:
             scopes[0].region = region
             yield from self._choose_domains(scopes[1:])
 
-    # --- the offers of one row ------------------------------------------------------------------------------------
+    # --- the options of one row ------------------------------------------------------------------------------------
 
-    async def _list_offers(self, row: int, rows_by_class: Sequence[set[int]]) -> list[_Offer]:
-        """Return a row's offers, those with the most members first."""
+    async def _list_options(self, row: int, rows_by_class: Sequence[set[int]]) -> list[_Option]:
+        """Return a row's options, those with the most members first."""
         capacity = self._problem.capacity
         units = self._evictable_on(row)
         with_budget = [(unit, capacity.freed_by(unit)[row]) for unit in reversed(units) if unit.budgets]
         free = capacity.free_without(row, [unit for unit in units if not unit.budgets])
 
-        offers = []
+        options = []
         for members in await self._list_counts(row, rows_by_class, capacity.free_without(row, units)):
             if not self._problem.only_capacity_matters:
-                placed = self._place([_Offer(row, members, (), Counter())])
+                placed = self._place([_Option(row, members, (), Counter())])
                 if not await self._scenario.all_fit(units, placed):
                     continue
             covers = Covers(self._deficit(members, free).tolist(), with_budget, max_steps=_STEPS_FOR_COVERS)
             await self._spend(1 + covers.steps // 2)
             for cover in covers.minimal:
                 single_items = [unit for unit in cover if len(unit.items) == 1]
-                offers.append(_Offer(row, members, cover, _charges_of(single_items)))
-        return sorted(offers, key=lambda offer: (-sum(offer.members), len(offer.cover)))
+                options.append(_Option(row, members, cover, _charges_of(single_items)))
+        return sorted(options, key=lambda option: (-sum(option.members), len(option.cover)))
 
     def _evictable_on(self, row: int) -> list[Unit]:
         units = self._scenario.units.on(self._problem.capacity.columns.uids[row])
@@ -155,11 +155,11 @@ class _BudgetSearch:
         requested = np.dot(members, self._requests)
         return np.where(requested > 0, np.maximum(requested - free, 0.0), 0.0)
 
-    # --- one offer for each row -----------------------------------------------------------------------------------
+    # --- one option for each row -----------------------------------------------------------------------------------
 
-    async def _complete(self, chosen: list[_Offer], rows: list[list[_Offer]], lacking: _Counts) -> Solution | None:
-        """Add to the `chosen` offers at most one for each of the other `rows`, until no member is `lacking`."""
-        victims = {unit for offer in chosen for unit in offer.cover}
+    async def _complete(self, chosen: list[_Option], rows: list[list[_Option]], lacking: _Counts) -> Solution | None:
+        """Add to the `chosen` options at most one for each of the other `rows`, until no member is `lacking`."""
+        victims = {unit for option in chosen for unit in option.cover}
         charged = _charges_of(list(victims))
         allowed = self._budgets.allowed
         if any(count > allowed[key] for key, count in charged.items()):
@@ -169,45 +169,50 @@ class _BudgetSearch:
 
         await self._spend(1)
         groups = frozenset(unit for unit in victims if len(unit.items) > 1)
-        situation = (frozenset(offers[0].row for offers in rows if offers), lacking, frozenset(charged.items()), groups)
+        situation = (
+            frozenset(options[0].row for options in rows if options),
+            lacking,
+            frozenset(charged.items()),
+            groups,
+        )
         if situation in self._dead_ends:
             return None
         self._dead_ends.add(situation)  # a success ends the whole search
 
-        def is_open(offer: _Offer) -> bool:
-            is_needed = all(map(le, offer.members, lacking))
-            return is_needed and all(charged[key] + count <= allowed[key] for key, count in offer.charges.items())
+        def is_open(option: _Option) -> bool:
+            is_needed = all(map(le, option.members, lacking))
+            return is_needed and all(charged[key] + count <= allowed[key] for key, count in option.charges.items())
 
-        await self._spend(sum(map(len, rows)) // _OFFERS_PER_WORK)
-        open_rows = [still_open for offers in rows if (still_open := list(filter(is_open, offers)))]
+        await self._spend(sum(map(len, rows)) // _OPTIONS_PER_WORK)
+        open_rows = [still_open for options in rows if (still_open := list(filter(is_open, options)))]
         if not _may_be_enough(open_rows, lacking):
             return None
 
-        first, *others = sorted(open_rows, key=len)  # the row with the fewest offers fails soonest
-        for offer in first:
-            if found := await self._complete([*chosen, offer], others, tuple(map(sub, lacking, offer.members))):
+        first, *others = sorted(open_rows, key=len)  # the row with the fewest options fails soonest
+        for option in first:
+            if found := await self._complete([*chosen, option], others, tuple(map(sub, lacking, option.members))):
                 return found
         return await self._complete(chosen, others, lacking)
 
-    async def _confirm(self, chosen: Sequence[_Offer]) -> Solution | None:
+    async def _confirm(self, chosen: Sequence[_Option]) -> Solution | None:
         """Return the solution with only the victims that it needs, or None if the filters reject it."""
         scenario = self._scenario
         placed = self._place(chosen)
-        victims = {unit for offer in chosen for unit in offer.cover}
-        for offer in chosen:
-            victims.update(unit for unit in self._evictable_on(offer.row) if not unit.budgets)
+        victims = {unit for option in chosen for unit in option.cover}
+        for option in chosen:
+            victims.update(unit for unit in self._evictable_on(option.row) if not unit.budgets)
         if not await scenario.all_fit(victims, placed):
             await self._spend(1)
             return None
         needed = await scenario.spare(scenario.units.reprieve_order(victims), placed)
         return Solution(placed, tuple(needed), cost_of(scenario.units, needed))
 
-    def _place(self, offers: Sequence[_Offer]) -> tuple[Placed, ...]:
-        """Return the members on the rows of these offers, in the order of an ordinary evaluation."""
+    def _place(self, options: Sequence[_Option]) -> tuple[Placed, ...]:
+        """Return the members on the rows of these options, in the order of an ordinary evaluation."""
         uids = self._problem.capacity.columns.uids
         candidate_of: dict[str, str] = {}
         for index, members in enumerate(self._classes):
-            candidates = [uids[offer.row] for offer in offers for _ in range(offer.members[index])]
+            candidates = [uids[option.row] for option in options for _ in range(option.members[index])]
             candidate_of.update(zip((member.item.uid for member in members), candidates, strict=False))
         items = (member.item for member in self._problem.members)
         return tuple(Placed(item, candidate_of[item.uid]) for item in items if item.uid in candidate_of)
@@ -223,11 +228,11 @@ def _charges_of(units: Sequence[Unit]) -> Counter[RelatedKey]:
     return Counter(key for unit in units for budgets_of_item in unit.budgets for key in budgets_of_item)
 
 
-def _may_be_enough(rows: Sequence[Sequence[_Offer]], lacking: _Counts) -> bool:
-    """Whether the largest offers of the rows add up to the lacking members, in total and in each class."""
-    if sum(sum(offers[0].members) for offers in rows) < sum(lacking):
+def _may_be_enough(rows: Sequence[Sequence[_Option]], lacking: _Counts) -> bool:
+    """Whether the largest options of the rows add up to the lacking members, in total and in each class."""
+    if sum(sum(options[0].members) for options in rows) < sum(lacking):
         return False
     for index, count in enumerate(lacking):
-        if sum(max(offer.members[index] for offer in offers) for offers in rows) < count:
+        if sum(max(option.members[index] for option in options) for options in rows) < count:
             return False
     return True

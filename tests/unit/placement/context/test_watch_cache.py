@@ -37,7 +37,7 @@ async def test_concurrent_reads_of_a_quiet_view_ask_once():
     await service.reader.require_view(ReadOptions())
     assert not asked
     await asyncio.gather(*(service.reader.require_view(FRESH) for _ in range(3)))
-    assert sorted(asked) == sorted(service.ingest.views)
+    assert sorted(asked) == sorted(service.ingest.watch_caches)
     await harness.advance(7)
     assert service.reader.view_age() == pytest.approx(7)
 

@@ -1,4 +1,4 @@
-"""Member shapes: which members are interchangeable, how many fit on a row, and the order in which rows are filled."""
+"""Member classes: which members are interchangeable, how many fit on a row, and the order in which rows are filled."""
 
 import json
 from collections.abc import Sequence
@@ -12,7 +12,7 @@ from berth_server.framework.extension_points import NO_ROW
 from berth_server.groups.algorithm.batch_placer import BatchPlacer
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluators import count_fitting_members
-from berth_server.groups.algorithm.shapes import Shapes
+from berth_server.groups.algorithm.member_classes import MemberClasses
 from berth_server.groups.algorithm.sort_keys import IncomparableError
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.item import Item
@@ -32,13 +32,13 @@ def context(state: ClusterState) -> PlacementContext:
     return PlacementContext(state, {"Run": Engine(DEFAULT_PROFILE)}, KINDS, Trial(state))
 
 
-def alike(where: PlacementContext, found: Sequence[Item]) -> Shapes | None:
-    """Return the members' Shapes if all have the same shape, else None."""
-    shapes = Shapes(where, found[0])
-    return shapes if all(map(shapes.add, found)) and len(shapes.distinct) == 1 else None
+def alike(where: PlacementContext, found: Sequence[Item]) -> MemberClasses | None:
+    """Return the members' MemberClasses if all have the same class, else None."""
+    classes = MemberClasses(where, found[0])
+    return classes if all(map(classes.add, found)) and len(classes.distinct) == 1 else None
 
 
-async def sequence(them: Shapes | None) -> list[str] | None:
+async def sequence(them: MemberClasses | None) -> list[str] | None:
     """Return the candidates of the placed members in order, or None if they must be placed one by one."""
     assert them is not None
     names = them.view.columns.names

@@ -1,17 +1,17 @@
-"""Classifies the members of a PodGroup into shapes: sets of members that no plugin can distinguish.
+"""Divides the members of a PodGroup into classes: sets of members that no plugin can distinguish.
 
-A gang of one launcher and 1,000 equal workers has two shapes. `evaluators` and `batch_placer` then prepare the plugins
-once for each shape, and not once for each member.
+A gang of one launcher and 1,000 equal workers has two classes. `evaluators` and `batch_placer` then prepare the plugins
+once for each class, and not once for each member.
 
-A row is one candidate in the members' pool. Shapes can be used only if placing a member changes the filter results of
+A row is one candidate in the members' pool. Classes can be used only if placing a member changes the filter results of
 no other row. One plugin call can then evaluate many rows in many topology domains. A member changes its own row in two
 ways: it uses capacity, and it may *repel* its copies, as with anti-affinity by hostname. A filter that normally looks
 beyond one row must have said that these members change only their own rows. Only InterPodAffinity can say that, through
 the protocol `Repeatable`.
 
-The shapes of a group share one view, with a private copy of the pool's usage, so they stay valid while other tasks run.
-That view is a scratch pad: `put_members`, `set_members_on_rows` and `clear_rows` write to it, and every later filter or
-sort key of any shape sees the result. The cluster state and the tentative placements never change.
+The classes of a group share one view, with a private copy of the pool's usage, so they stay valid while other tasks
+run. That view is a scratch pad: `put_members`, `set_members_on_rows` and `clear_rows` write to it, and every later
+filter or sort key of any class sees the result. The cluster state and the tentative placements never change.
 """
 
 from collections.abc import Hashable, Sequence
@@ -32,8 +32,8 @@ from berth_server.objects.quantity import MAX_UNITS
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
 
-MAX_SHAPES: Final = 32
-"""The limit on shapes per group. Each shape keeps sort keys for all rows and is compared with later members."""
+MAX_CLASSES: Final = 32
+"""The limit on classes per group. Each class keeps sort keys for all rows and is compared with later members."""
 _SKIPPED: Final = object()
 """In place of a class key: the plugin does not apply to the member."""
 
@@ -56,7 +56,7 @@ class _RepellingFilter(NamedTuple):
     """The code that a row gets once it has a member."""
 
 
-class Shape:
+class MemberClass:
     """A set of equivalent members. `cycle` is the scheduling cycle of the first member, and stands for all of them."""
 
     def __init__(self, cycle: Cycle) -> None:
@@ -105,7 +105,7 @@ class Shape:
         return self.sort_keys.are_available or self.cycle.cycle_state.argmax_score is None
 
     def includes(self, item: Item) -> bool:
-        """Whether the item has this shape. The caller has already checked its pool and requests."""
+        """Whether the item has this class. The caller has already checked its pool and requests."""
         first = self.cycle.item
         if item.effects != first.effects:
             return False
@@ -113,7 +113,7 @@ class Shape:
         if has_same_spec and item.labels == first.labels:
             return True
 
-        # The item differs, for example in a Job's index label. It has this shape all the same if the plugins that apply
+        # The item differs, for example in a Job's index label. It has this class all the same if the plugins that apply
         # read equal values, and the plugins that skip the first member skip this item too.
         is_copy = has_same_spec and item.passes_kept_capacity == first.passes_kept_capacity
         for plugin, key in self._keys_beyond_spec if is_copy else self._class_keys:
@@ -193,8 +193,8 @@ def _predict_repulsions(cycle: Cycle) -> dict[str, tuple[Codes, Codes]]:
     return repulsions
 
 
-class Shapes:
-    """The shapes of a list of members of one PodGroup."""
+class MemberClasses:
+    """The classes of a list of members of one PodGroup."""
 
     def __init__(self, context: PlacementContext, first: Item) -> None:
         cycle = context.cycle(first)
@@ -202,14 +202,14 @@ class Shapes:
         self._context = context
         self._rights = context.rights_to_kept_room(first)
         self._by_requests: dict[Hashable, list[int]] = {}
-        """The indexes in `distinct`, by the requests of the shape, so that a member is compared with few shapes."""
+        """The indexes in `distinct`, by the requests of the class, so that a member is compared with few classes."""
         self.view = cycle.view.detach()
-        """A view with a private copy of the pool's usage, to which the shapes add their members."""
+        """A view with a private copy of the pool's usage, to which the classes add their members."""
         self._used_without_members = self.view.used.copy()
-        self.distinct: list[Shape] = []
-        """The shapes, in the order of their first members."""
+        self.distinct: list[MemberClass] = []
+        """The classes, in the order of their first members."""
         self.of_member: list[int] = []
-        """The index in `distinct` of each member's shape, in member order."""
+        """The index in `distinct` of each member's class, in member order."""
 
     def add(self, item: Item) -> bool:
         """Classify the next member. Return False if the members must be tried one by one. Raises PluginError."""
@@ -217,49 +217,49 @@ class Shapes:
             return False
         if self._context.has_own_preferences(item) or self._context.rights_to_kept_room(item) != self._rights:
             return False  # with a nomination, for example, it is unlike the members that look the same
-        index = self._find_or_add_shape(item)
+        index = self._find_or_add_class(item)
         if index is None:
             return False
         self.of_member.append(index)
         return True
 
     def set_members_on_rows(self, rows: Rows | slice, counts: Int64s) -> None:
-        """Make the view show exactly `counts` members on `rows`, and none elsewhere. There must be a single shape."""
-        (shape,) = self.distinct
+        """Make the view show exactly `counts` members on `rows`, and none elsewhere. There must be a single class."""
+        (member_class,) = self.distinct
         self.clear_rows()
-        shape.put_members(rows, counts)
+        member_class.put_members(rows, counts)
 
     def clear_rows(self) -> None:
         """Take all members off the rows of the view. They stay classified."""
         self.view.used[:] = self._used_without_members
-        for shape in self.distinct:
-            shape.undo_repulsions()
+        for member_class in self.distinct:
+            member_class.undo_repulsions()
 
-    def _find_or_add_shape(self, item: Item) -> int | None:
-        """Return the index of the item's shape, or None if shapes cannot be used."""
+    def _find_or_add_class(self, item: Item) -> int | None:
+        """Return the index of the item's class, or None if classes cannot be used."""
         with_same_requests = self._by_requests.setdefault((item.requests, item.tally), [])
         for index in with_same_requests:
             if self.distinct[index].includes(item):
                 return index
 
         if self.distinct and (item.effects or self.distinct[0].cycle.item.effects):
-            return None  # a shape does not know how its affinity terms affect other shapes
-        shape = Shape(Cycle(self._profile, item, self.view))
-        if len(self.distinct) == MAX_SHAPES or not shape.can_be_counted:
+            return None  # a class does not know how its affinity terms affect other classes
+        member_class = MemberClass(Cycle(self._profile, item, self.view))
+        if len(self.distinct) == MAX_CLASSES or not member_class.can_be_counted:
             return None
         new_index = len(self.distinct)
-        self.distinct.append(shape)
+        self.distinct.append(member_class)
         with_same_requests.append(new_index)
         return new_index
 
 
-async def shapes_of(context: PlacementContext, members: Sequence[Item]) -> Shapes | None:
+async def classes_of(context: PlacementContext, members: Sequence[Item]) -> MemberClasses | None:
     """Classify the members. Return None if there are none or they must be tried one by one. Raises PluginError."""
     if not members:
         return None
-    shapes = Shapes(context, members[0])
+    classes = MemberClasses(context, members[0])
     for member in members:
         await context.pause()
-        if not shapes.add(member):
+        if not classes.add(member):
             return None
-    return shapes
+    return classes

@@ -1,7 +1,7 @@
-"""Tracks how current Berth's view of each watched kind is.
+"""Tracks how current Berth's cache of each watched kind is.
 
-`Ingest` records in a `KindView` which objects exist, and how far the list and the watch have got. `Freshness`
-confirms a view with the API server, for the calls that need to know.
+`Ingest` records in a `WatchCache` which objects exist, and how far the list and the watch have got. `Freshness`
+confirms a cache with the API server, for the calls that need to know.
 """
 
 import asyncio
@@ -22,12 +22,12 @@ Named = tuple[str, str]
 """(namespace, name) of an object."""
 
 CONFIRM_SECONDS: Final = 4.0
-"""The longest that a call waits to learn that the view is up to date. A quiet kind needs one or two seconds."""
+"""The longest that a call waits to learn that the cache is up to date. A quiet kind needs one or two seconds."""
 _MAX_OPEN_REQUESTS: Final = 64
 """The most requests that such calls have open at the API server."""
 
 
-class KindView(Mutable):
+class WatchCache(Mutable):
     """The progress of the list and watch of one kind."""
 
     # What has been applied.
@@ -36,7 +36,7 @@ class KindView(Mutable):
     known: dict[Named, tuple[str, int]] = msgspec.field(default_factory=dict)
     """(namespace, name) -> (UID, newest observed version), for each object that exists."""
     confirmed_at: float | None = None
-    """The monotonic time up to which `Freshness.refresh` has shown that the view has every change."""
+    """The monotonic time up to which `Freshness.refresh` has shown that the cache has every change."""
 
     # The progress of lists.
     listed: bool = False
@@ -82,7 +82,7 @@ class KindView(Mutable):
         return known_version == (found.metadata.uid, found.metadata.version) and key not in self.undecodable_keys
 
     def reset_versions(self) -> None:
-        """Forget all versions but keep the objects, so that any list counts as newer than the view."""
+        """Forget all versions but keep the objects, so that any list counts as newer than the cache."""
         self.version = 0
         self.known = {key: (uid, 0) for key, (uid, _version) in self.known.items()}
 
@@ -93,69 +93,69 @@ class KindView(Mutable):
 
 
 def key_of(metadata: Identity) -> Named:
-    """Return the key of an object in a KindView."""
+    """Return the key of an object in a WatchCache."""
     return metadata.namespace, metadata.name
 
 
 class Freshness:
-    """Confirms the views of an `Ingest`. `age` and `wait_for` are its methods of those names.
+    """Confirms the caches of an `Ingest`. `age` and `wait_for` are its methods of those names.
 
-    A watch without events may be healthy, or may lag. For example, a caller accepts a view that is at most 5 s old, and
-    the watch of Nodes has been silent for 20 s. Before refusing the call, Berth tries to confirm the view. It asks the
-    API server which version the view must have, and waits briefly until the view has reached it.
+    A watch without events may be healthy, or may lag. For example, a caller accepts a cache that is at most 5 s old,
+    and the watch of Nodes has been silent for 20 s. Before refusing the call, Berth tries to confirm the cache. It asks
+    the API server which version the cache must have, and waits briefly until the cache has reached it.
     """
 
     def __init__(
         self,
         store: Store,
         clock: Clock,
-        views: Mapping[str, KindView],
+        watch_caches: Mapping[str, WatchCache],
         age: Callable[[str], float],
         wait_for: Callable[[str, int, float], Awaitable[bool]],
     ) -> None:
         self._store = store
         self._clock = clock
-        self._views = views
+        self._watch_caches = watch_caches
         self._age = age
         self._wait_for = wait_for
-        self._lock_by_kind = {kind: asyncio.Lock() for kind in views}
+        self._lock_by_kind = {kind: asyncio.Lock() for kind in watch_caches}
         self._request_slots = asyncio.Semaphore(_MAX_OPEN_REQUESTS)
 
     async def refresh(self, max_age: float, seconds: float) -> None:
-        """Try for `seconds` to bring the age of every view below `max_age`.
+        """Try for `seconds` to bring the age of every cache below `max_age`.
 
         A healthy watch without events looks like one that lags, so this asks the API server. Unlike `Ingest.catch_up`
         it never relists, which no caller may cause.
         """
         # Include the kinds that would become too old during the wait. For a small `max_age`, take half of it.
         wanted_age = max(max_age - CONFIRM_SECONDS, max_age / 2)
-        await _all_succeed_within(seconds, (self._refresh_kind(kind, wanted_age) for kind in self._views))
+        await _all_succeed_within(seconds, (self._refresh_kind(kind, wanted_age) for kind in self._watch_caches))
 
     async def _refresh_kind(self, kind: str, wanted_age: float) -> bool:
-        # With the lock, a concurrent call finds the view confirmed by the first call, and sends no request of its own.
+        # With the lock, a concurrent call finds the cache confirmed by the first call, and sends no request of its own.
         async with self._lock_by_kind[kind]:
             if self._age(kind) <= wanted_age:
                 return True
             return await self._confirm(kind)
 
     async def shows_namespace(self, kinds: Iterable[str], namespace: str, seconds: float) -> bool:
-        """Wait until the views have all objects that the namespace has now. Return False if `seconds` pass first."""
-        # A kind that Berth cannot list has no version to reach, and a view of age 0 is known to be up to date.
-        unsure = [kind for kind in kinds if not self._views[kind].absent and self._age(kind) > 0]
+        """Wait until the caches have all objects that the namespace has now. Return False if `seconds` pass first."""
+        # A kind that Berth cannot list has no version to reach, and a cache of age 0 is known to be up to date.
+        unsure = [kind for kind in kinds if not self._watch_caches[kind].absent and self._age(kind) > 0]
         return await _all_succeed_within(seconds, (self._confirm(kind, namespace) for kind in unsure))
 
     async def _confirm(self, kind: str, namespace: str = "") -> bool:
-        """Return whether the view has caught up with the API server, for one namespace or else for all."""
-        view = self._views[kind]
+        """Return whether the cache has caught up with the API server, for one namespace or else for all."""
+        cache = self._watch_caches[kind]
         began = self._clock.monotonic()
         try:
             async with self._request_slots:
-                version = await self._store.version_to_reach(kind, view.version, namespace)
+                version = await self._store.version_to_reach(kind, cache.version, namespace)
         except KubeError:
             return False
         is_reached = await self._wait_for(kind, version, began + CONFIRM_SECONDS)
         if is_reached and not namespace:
-            view.confirmed_at = began  # the view's age now counts from here
+            cache.confirmed_at = began  # the cache's age now counts from here
         return is_reached
 
 
