@@ -122,7 +122,7 @@ def test_it_decides_as_the_state_would(seed: int) -> None:
         twin = _world(Random(rng.random()))
         for name in range(8):
             judged = item(f"n{name}", **_spec(rng))
-            assert RunEligibility().settled(judged) is None
+            assert RunEligibility().lasting_ineligibility(judged) is None
             real, tried = cycle_of(twin, judged), DEFAULT_PROFILE
             assert tried is real.profile
             codes = real.filter()

@@ -67,22 +67,22 @@ def test_what_an_item_is_told(judged: Item, want: str) -> None:
 
 def test_membership_and_delay_are_not_settled() -> None:
     """A dry run ignores both. `settled` returns only reasons that last until the item itself changes."""
-    assert RunEligibility().settled(item(group="g", **WAITS)) is None
+    assert RunEligibility().lasting_ineligibility(item(group="g", **WAITS)) is None
 
 
 def test_details_name_what_is_wrong() -> None:
     """The result names the unsupported value, the invalid path or the assigned candidate."""
-    unknown = RunEligibility().settled(item(phase="Odd"))
+    unknown = RunEligibility().lasting_ineligibility(item(phase="Odd"))
     assert isinstance(unknown, Ineligible)
     assert unknown.detail == 'status.phase: this version does not support the value "Odd"'
-    unsupported = RunEligibility().settled(item(**UNSUPPORTED))
+    unsupported = RunEligibility().lasting_ineligibility(item(**UNSUPPORTED))
     assert isinstance(unsupported, Ineligible)
     assert unsupported.detail == "spec.affinity: this version does not support the value 7"
-    invalid = RunEligibility().settled(item(**INVALID))
+    invalid = RunEligibility().lasting_ineligibility(item(**INVALID))
     assert isinstance(invalid, Invalid)
     (violation,) = invalid.violations
     assert (violation.reason, violation.field) == ("InvalidResources", "spec.resources.requests.gpu")
-    assert RunEligibility().settled(item(on="p1")) == AlreadyAssigned(CandidateRef("p1", "ns/p1"))
+    assert RunEligibility().lasting_ineligibility(item(on="p1")) == AlreadyAssigned(CandidateRef("p1", "ns/p1"))
 
 
 @pytest.mark.parametrize(

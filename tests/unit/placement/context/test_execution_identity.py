@@ -66,7 +66,7 @@ async def test_a_hold_outlasts_the_next_run(way, then, tmp_path):
 
 @pytest.mark.parametrize(("failovers", "later"), [(1, []), (2, []), (1, run(SECOND, LABEL, age=9, **CALLERS))])
 async def test_a_hold_under_the_uid_of_the_name_outlasts_an_upgrade(failovers, later):
-    with patch.object(execution_groups, "run_uid", lambda namespace, gang, _: uid_of(namespace, gang)):
+    with patch.object(execution_groups, "execution_uid", lambda namespace, gang, _: uid_of(namespace, gang)):
         harness = await start(node_json("a", cpu="4"), *run(FIRST, LABEL, **CALLERS))
         ref = await hold(harness)
     for _ in range(failovers):
