@@ -3,7 +3,7 @@
 import argparse
 import gc
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from statistics import median
@@ -65,11 +65,13 @@ async def peak_mebibytes(cluster: Cluster, world: LivedIn) -> float:
     return (await _run(cluster, world, berth, bursts))[MEMORY]
 
 
-async def race(cluster: Cluster, world: LivedIn) -> tuple[Rounds, Rounds]:
+async def race(
+    cluster: Cluster, world: LivedIn, burst: Callable[[LivedIn], Load] = loads.burst
+) -> tuple[Rounds, Rounds]:
     """Return the figures of Berth, and those of kube-scheduler. The two take turns."""
     ours, theirs = [], []
     for _ in range(RUNS):
-        bursts = [loads.burst(world) for _ in range(loads.BURSTS)]
+        bursts = [burst(world) for _ in range(loads.BURSTS)]
         ours.append(await _run(cluster, world, berth, bursts))
         theirs.append(await _run(cluster, world, kube_scheduler, bursts))
     return ours, theirs

@@ -35,6 +35,13 @@ def burst(world: LivedIn) -> Load:
     return Load(objects, window=500, churn=list(islice(world.status_updates(), size)))
 
 
+def plain_burst(world: LivedIn) -> Load:
+    """Return a burst like `burst`, but of Deployments whose Pods request the same, and have no affinity or volumes."""
+    size = min(BURST, 3 * len(world.nodes))
+    objects = _pending(world, workloads=size // 30, replicas=30)
+    return Load(objects, window=500, churn=list(islice(world.status_updates(), size)))
+
+
 def shapes(world: LivedIn) -> dict[str, Load]:
     """Return loads of one sort of Pod each. They fit on 20 Nodes."""
     across = _pending(world, 12, 10, anti_affinity="required")

@@ -12,10 +12,12 @@ from typing import Any, Final
 
 import uvloop
 
-from benchmarks.lived_in import calls, full_size, headline
+from benchmarks.lived_in import calls, full_size, headline, loads
+from benchmarks.lived_in.track import Load
 from benchmarks.peers import gang_backlog
 from benchmarks.peers.__main__ import cases, compare
 from benchmarks.real_cluster import runs, sizing
+from testkit.lived_in.cluster import LivedIn
 
 Race = dict[str, Sequence[float]]
 """For each figure: Berth's value, the peer's, and the ratio of the two."""
@@ -64,9 +66,9 @@ def _separate_driver(case: str, driver: str) -> Race:
     return _race(separate, built_in) | {runs.ROUND_TRIPS: [median(round_trips)]}
 
 
-def _varied_pods() -> Race:
+def _bursts_of_pods(burst: Callable[[LivedIn], Load]) -> Race:
     with headline.loaded(_NODES) as (cluster, world):
-        return _race(*uvloop.run(headline.race(cluster, world)))
+        return _race(*uvloop.run(headline.race(cluster, world, burst)))
 
 
 def _memory_on(nodes: int) -> float:
@@ -101,8 +103,9 @@ MEASUREMENTS: Final[Mapping[str, Callable[[], Any]]] = {
     "stream": partial(_runs, runs.STREAM, runs.STREAM_ROUNDS),
     **{f"four-calls-{case}": partial(_separate_driver, case, runs.FOUR_CALLS) for case in (*runs.CASES, runs.STREAM)},
     "driver-with-plan": partial(_separate_driver, "one-pool", runs.WITH_PLAN),
-    "varied-pods": _varied_pods,
-    **{key: partial(_uniform_pods, key) for key in ("daemons", "preempt", "extender")},
+    "varied-pods": partial(_bursts_of_pods, loads.burst),
+    "plain-pods": partial(_bursts_of_pods, loads.plain_burst),
+    **{key: partial(_uniform_pods, key) for key in ("plain", "daemons", "preempt", "extender")},
     "calls": _calls,
     **{f"memory-{nodes}": partial(_memory_on, nodes) for nodes in (20, 200)},
     **{f"sizing-{size}": partial(sizing.measure, size) for size in sizing.SIZES},

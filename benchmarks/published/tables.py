@@ -40,6 +40,8 @@ _PODS: Final = (
     _Row("CPU for each of these Pods, ms", "varied-pods", headline.CPU, more_is_better=False),
     _Row("peak memory, MiB", "varied-pods", headline.MEMORY, more_is_better=False),
     _Row("start-up, seconds", "varied-pods", headline.START_UP, more_is_better=False),
+    _Row("the same cluster: plain Pods bound per second", "plain-pods", headline.RATE),
+    _Row("1,000 empty Nodes: plain Pods bound per second", "plain"),
     _Row("5,000 Nodes: varied Pods bound per second", "full-size", headline.RATE),
     _Row("median wait of a single Pod, ms", "full-size", full_size.WAIT, more_is_better=False),
     _Row("median wait of a Pod that preempts, seconds", "full-size", full_size.PREEMPTION, more_is_better=False),
