@@ -45,16 +45,30 @@ help: ## List the targets
 $(BIN)/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
 	  || { echo "berth needs Python 3.11 or newer; $(PYTHON) is $$($(PYTHON) -V 2>&1). Set PYTHON=..." >&2; exit 1; }
+	@echo "creating $(VENV)"
 	@$(PYTHON) -m venv $(VENV)
 
-$(VENV)/.installed: requirements/dev.lock pyproject.toml | $(BIN)/python
-	@echo "installing into $(VENV)"
-	@test -x $(UV) || $(BIN)/python -m pip install --quiet --disable-pip-version-check uv
-	@$(UV) pip sync --quiet --python $(BIN)/python --require-hashes requirements/dev.lock
+$(UV): | $(BIN)/python
+	@echo "installing uv into $(VENV)"
+	@$(BIN)/python -m pip install --quiet --disable-pip-version-check uv
+
+# uv names each large download as it begins and ends. Its closing list of all packages would fill the screen.
+PROGRESS := 2>&1 | grep --line-buffered -v '^ [-+~] '
+
+# What make run needs: the packages of the image, without those of the tests and the manual.
+$(VENV)/.runnable: requirements/server.lock pyproject.toml | $(UV)
+	@echo "installing the server into $(VENV)"
+	@$(UV) pip install --python $(BIN)/python --require-hashes -r requirements/server.lock $(PROGRESS)
+	@$(UV) pip install --quiet --python $(BIN)/python --no-deps --build-constraint requirements/dev.lock --editable .
+	@touch $@
+
+$(VENV)/.installed: requirements/dev.lock pyproject.toml | $(UV)
+	@echo "installing the server and the tools for development into $(VENV)"
+	@$(UV) pip sync --python $(BIN)/python --require-hashes requirements/dev.lock $(PROGRESS)
 	@$(UV) pip install --quiet --python $(BIN)/python --no-deps --no-build-isolation --editable .
 	@# Where Python may not write bytecode, each run of doctor would compile this package for seconds.
 	@$(BIN)/python -m compileall -q $(VENV)/lib/*/site-packages/kubernetes_asyncio
-	@touch $@
+	@touch $@ $(VENV)/.runnable
 
 .PHONY: venv
 venv: $(VENV)/.installed ## Make the virtual environment from the lock
@@ -70,8 +84,7 @@ FROM_requirements/build.lock := --constraint requirements/dev.lock requirements/
 FROM_requirements/mutation.lock := --constraint requirements/dev.lock --group mutation
 
 .PHONY: lock
-lock: | $(BIN)/python ## Resolve all locks anew (no registry addresses inside)
-	@test -x $(UV) || $(BIN)/python -m pip install --quiet --disable-pip-version-check uv
+lock: | $(UV) ## Resolve all locks anew (no registry addresses inside)
 	@$(foreach lock,$(LOCKS),$(COMPILE) $(FROM_$(lock)) --output-file $(lock) &&) true
 
 .PHONY: lock-check
@@ -459,14 +472,14 @@ demo: venv ## Serve the quickstart once, and compare the outcome with its golden
 	@$(BIN)/python examples/demo.py --golden $(GOLDEN)
 
 .PHONY: run
-run: venv ## Serve the living quickstart cluster on LISTEN until Ctrl-C, and suggest what to ask
+run: $(VENV)/.runnable ## Serve the living quickstart cluster on LISTEN until Ctrl-C, and suggest what to ask
 	@exec $(BIN)/berth-server serve --cluster $(CLUSTER) --play --listen $(LISTEN) --welcome
 
 .PHONY: screenshots
 screenshots: venv ## Regenerate the pictures of berth ui in docs/images; needs Chromium (make packages)
 	@$(BIN)/python -m testkit.ui.screenshots
 
-$(VENV)/.grpcurl-$(GRPCURL_VERSION): | $(VENV)/.installed
+$(VENV)/.grpcurl-$(GRPCURL_VERSION): | $(BIN)/python
 	@echo "installing grpcurl $(GRPCURL_VERSION) into $(BIN)"
 	@if command -v micromamba > /dev/null; then folder=$$(mktemp -d); trap 'rm -rf "$$folder"' EXIT; \
 	  micromamba create -qy --prefix "$$folder/env" --override-channels --channel conda-forge grpcurl=$(GRPCURL_VERSION:v%=%) \
