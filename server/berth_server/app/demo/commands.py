@@ -16,12 +16,22 @@ from berth_server.config.addresses import ListenAddress, TcpAddress
 def grpcurl_call(item: results.ItemSummary | ExistingItem, target: str, method: str, **fields: object) -> str:
     """Return a blank line and the command that asks about an item. If grpcurl is missing, a hint comes first."""
     grpcurl = shell_command_for("grpcurl")
-    hint = "" if grpcurl else "  (grpcurl is not installed; in a checkout, `make grpcurl` puts it into .venv/bin)\n"
+    hint = ""
+    if grpcurl is None:
+        grpcurl, hint = _missing_grpcurl()
     request = {"item": {item.kind.lower(): {"namespace": item.namespace, "name": item.name}}, **fields}
     body = json.dumps(request, separators=(",", ":"))
-    first_line = command("{} -plaintext -d {}", grpcurl or ".venv/bin/grpcurl", body)
+    first_line = command("{} -plaintext -d {}", grpcurl, body)
     second_line = command("{} berth.v1.{}", target, method)
     return f"{hint}\n  {first_line} \\\n    {second_line}"
+
+
+def _missing_grpcurl() -> tuple[str, str]:
+    """Return the command that grpcurl will have, and a line that says how to install it."""
+    is_in_checkout = Path(sys.executable).parent == Path.cwd() / ".venv/bin" and Path("Makefile").exists()
+    if is_in_checkout:
+        return ".venv/bin/grpcurl", "  (grpcurl is not installed; `make grpcurl` installs it, with Go or micromamba)\n"
+    return "grpcurl", "  (grpcurl is not installed; see https://github.com/fullstorydev/grpcurl)\n"
 
 
 def target_of(addresses: Sequence[ListenAddress]) -> str:

@@ -197,8 +197,8 @@ async def test_it_names_the_grpcurl_that_is_there(tmp_path: Path, monkeypatch: p
     """The virtual environment's grpcurl is preferred to the one on PATH. If there is none, a hint is printed."""
     monkeypatch.setattr(sys, "executable", str(tmp_path / "bin" / "python"))
     monkeypatch.setenv("PATH", str(tmp_path / "path"))
-    hint = "  (grpcurl is not installed; in a checkout, `make grpcurl` puts it into .venv/bin)"
-    commands = {None: ".venv/bin/grpcurl", tmp_path / "path": "grpcurl", tmp_path / "bin": f"{tmp_path}/bin/grpcurl"}
+    hint = "  (grpcurl is not installed; see https://github.com/fullstorydev/grpcurl)"
+    commands = {None: "grpcurl", tmp_path / "path": "grpcurl", tmp_path / "bin": f"{tmp_path}/bin/grpcurl"}
     for place, want_command in commands.items():
         if place is not None:
             place.mkdir()
@@ -210,6 +210,18 @@ async def test_it_names_the_grpcurl_that_is_there(tmp_path: Path, monkeypatch: p
     monkeypatch.chdir(tmp_path)
     async with placed() as parts:
         assert command_in(await picture(parts))[0] == "bin/grpcurl"
+
+
+@pytest.mark.costly
+async def test_in_a_checkout_it_names_the_target_that_installs_grpcurl(tmp_path, monkeypatch):
+    (tmp_path / "Makefile").touch()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "executable", str(tmp_path / ".venv/bin/python"))
+    monkeypatch.setenv("PATH", str(tmp_path / "path"))
+    async with placed() as parts:
+        lines = await picture(parts)
+    assert "  (grpcurl is not installed; `make grpcurl` installs it, with Go or micromamba)" in lines
+    assert command_in(lines)[0] == ".venv/bin/grpcurl"
 
 
 def run(name: str, phase: str, pod: str = "") -> ItemSummary:
