@@ -12,14 +12,13 @@ from testkit.ui.browser import chromium, ui
 
 WIDTH, SCALE = 1280, 1.5
 SHOTS = {
-    "cluster": ("/?kind=Pod", "light", 760),
-    "cluster-dark": ("/?kind=Pod", "dark", 760),
-    "waiting": ("/waiting", "light", 640),
-    "item": ("/pods/research/evaluate-0", "light", 760),
-    "group": ("/podgroups/research/pretrain", "light", 900),
-    "what-if": (link({"manifest": racks.JOB, "add": "auto"}), "light", 720),
+    "cluster": ("/?kind=Pod", 760),
+    "waiting": ("/waiting", 640),
+    "item": ("/pods/research/evaluate-0", 760),
+    "group": ("/podgroups/research/pretrain", 900),
+    "what-if": (link({"manifest": racks.JOB, "add": "auto"}), 720),
 }
-"""The path, the theme and the height of each."""
+"""The path and the height of each."""
 
 
 def main() -> None:
@@ -33,8 +32,8 @@ def main() -> None:
     ):
         browser.open(served, "/decisions")
         browser.until(lambda: "distill" in browser.text())
-        for name, (path, theme, height) in SHOTS.items():
-            browser.emulate(WIDTH, height, theme, SCALE)
+        for name, (path, height) in SHOTS.items():
+            browser.emulate(WIDTH, height, "light", SCALE)
             browser.open(served, path)
             image = Image.open(BytesIO(browser.driver.get_screenshot_as_png())).convert("RGB")
             target = ROOT / "docs" / "images" / f"ui-{name}.png"
