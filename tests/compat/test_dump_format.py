@@ -44,6 +44,7 @@ FORMAT_2 = [
     "dump-2-034ae8d3-shares",
     "dump-2-472ea432-quickstart",
     "dump-2-24c0d3a7-pack",
+    "dump-2-5b387a36-standing",
 ]
 NOT_IN_THE_QUEUE = {"PENDING_STATE_OTHER_SCHEDULER", "PENDING_STATE_NOT_QUEUED"}
 
@@ -140,6 +141,7 @@ async def test_format_2_is_read_whole(name):
         pytest.param("dump-2-devices", {}, id="no decisions"),
         pytest.param("dump-2-quickstart-living", {"identical": 60, "feasible": 1}, id="quickstart"),
         pytest.param("dump-2-24c0d3a7-pack", {"identical": 62, "feasible": 1}, id="packing"),
+        pytest.param("dump-2-5b387a36-standing", {"identical": 2}, id="a standing reservation"),
     ],
 )
 def test_format_2_replays_as_it_did_when_written(name, want_comparisons):
