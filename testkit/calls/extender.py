@@ -18,6 +18,9 @@ def theirs(name="p", **more):
     return pod_json(name, scheduler="default-scheduler", **more)
 
 
+WITH_EXTENDER = replace(SCHEDULING, has_extender=True)
+
+
 class Rig:
     def __init__(self, harness):
         self.harness = harness
@@ -61,4 +64,4 @@ class Rig:
 
 
 async def rig_of(*things, **more):
-    return Rig(await stage(*things, claims=replace(SCHEDULING, has_extender=True), **more))
+    return Rig(await stage(*things, claims=WITH_EXTENDER, **more))

@@ -20,7 +20,7 @@ class RacingDrivers:
         self._drivers.reverse()
         return sum(await asyncio.gather(*(self._work(driver, wait) for driver in self._drivers)))
 
-    async def settle(self):
+    async def wait_for_attempts(self):
         """`step` leaves no attempt open."""
 
     async def _work(self, driver, wait):

@@ -8,7 +8,7 @@ from berth_server.placement.extender.guard import CONFLICTS, RESERVED
 from berth_server.placement.extender.waker import MIN_SAMPLE
 from berth_server.placement.writes.dispatcher import STATUS_SLOTS
 from berth_server.placement.writes.reconciler import MESSAGES_A_SECOND
-from testkit.calls.extender import WITH_HOST_PORT, Rig, rig_of, theirs
+from testkit.calls.extender import WITH_EXTENDER, WITH_HOST_PORT, Rig, rig_of, theirs
 from testkit.calls.held_needs import NEEDS, ON_N2, nominate, retry, wait_long, waiting
 from testkit.pods import node_json, pod_json
 
@@ -58,7 +58,7 @@ async def test_filter_rejects_what_would_break_a_reservation(held, pod, others, 
 @pytest.mark.parametrize("hold", [nominate, retry, wait_long])
 @pytest.mark.parametrize("need", NEEDS.values(), ids=NEEDS)
 async def test_filter_and_bind_guard_every_hold_against_equal_priorities(need, hold):
-    rig = Rig(await waiting(need, terminating=hold is nominate))
+    rig = Rig(await waiting(need, terminating=hold is nominate, claims=WITH_EXTENDER))
     await hold(rig.harness)
     rig.harness.put(theirs(priority=5, **need.rival))
     rig.harness.put(theirs("higher", priority=6, **need.rival))

@@ -54,14 +54,14 @@ class TreeNeed(Frozen):
     domains: int = 1
 
 
-class MemberClass(Mutable, eq=False):
+class _EqualMembers(Mutable, eq=False):
     """Interchangeable members of one PodGroup."""
 
     members: Sequence[Item]
     amounts: Mapping[Resource, int]
 
 
-_Weights = Mapping[MemberClass, int]
+_Weights = Mapping[_EqualMembers, int]
 """How many places a member of each class takes. A class that is missing takes none."""
 
 
@@ -70,12 +70,12 @@ class TreeNeeds:
 
     def __init__(self, context: PlacementContext, root: Tree) -> None:
         self._root = root
-        self._classes_of_leaf: dict[int, list[MemberClass]] = {}
+        self._classes_of_leaf: dict[int, list[_EqualMembers]] = {}
         likeness = MemberLikeness(context, pending_members(root))
         for leaf in leaves(root):
             classes = likeness.classify(leaf.pending)
             self._classes_of_leaf[id(leaf)] = [
-                MemberClass(each, amounts_of(context.cycle(each[0]))) for each in classes
+                _EqualMembers(each, amounts_of(context.cycle(each[0]))) for each in classes
             ]
         self.classes = self._classes_below(root)
 
@@ -123,7 +123,7 @@ class TreeNeeds:
             places += (required + further) * weights.get(each, 0)
         return places
 
-    def _classes_below(self, group: Tree) -> list[MemberClass]:
+    def _classes_below(self, group: Tree) -> list[_EqualMembers]:
         return [each for leaf in leaves(group) for each in self._classes_of_leaf[id(leaf)]]
 
 
@@ -139,7 +139,7 @@ def amounts_of(cycle: Cycle) -> dict[Resource, int]:
     return {resource: amount for resource, amount in amounts.items() if amount}
 
 
-def _measures(classes: Sequence[MemberClass]) -> Iterator[tuple[Mapping[Resource, int], _Weights]]:
+def _measures(classes: Sequence[_EqualMembers]) -> Iterator[tuple[Mapping[Resource, int], _Weights]]:
     """Yield sizes of a place, each with the number of such places that a member of each class takes."""
     seen: list[tuple[Mapping[Resource, int], _Weights]] = []
     for pool in sorted({each.members[0].pool for each in classes}):
@@ -149,7 +149,7 @@ def _measures(classes: Sequence[MemberClass]) -> Iterator[tuple[Mapping[Resource
                 yield measure
 
 
-def _measures_in_pool(classes: Sequence[MemberClass]) -> Iterator[tuple[Mapping[Resource, int], _Weights]]:
+def _measures_in_pool(classes: Sequence[_EqualMembers]) -> Iterator[tuple[Mapping[Resource, int], _Weights]]:
     largest = sorted(classes, key=lambda each: len(each.members), reverse=True)[:MAX_CLASSES]
     for own in largest:
         yield own.amounts, {own: 1}
@@ -164,13 +164,13 @@ def _measures_in_pool(classes: Sequence[MemberClass]) -> Iterator[tuple[Mapping[
             yield {resource: amount}, weights
 
 
-def _least_amounts(classes: Sequence[MemberClass]) -> dict[Resource, int]:
+def _least_amounts(classes: Sequence[_EqualMembers]) -> dict[Resource, int]:
     """Return what every member of these classes takes."""
     least = {resource: min(each.amounts.get(resource, 0) for each in classes) for resource in classes[0].amounts}
     return {resource: amount for resource, amount in least.items() if amount}
 
 
-def _need(classes: Sequence[MemberClass], amounts: Mapping[Resource, int], count: int, key: str) -> TreeNeed:
+def _need(classes: Sequence[_EqualMembers], amounts: Mapping[Resource, int], count: int, key: str) -> TreeNeed:
     # Without the rules, the needs of different gangs are about the same resources.
     common = {OnePer(each.label) if isinstance(each, OnePer) else each: amount for each, amount in amounts.items()}
     return TreeNeed([each.members[0] for each in classes], common, count, key)
