@@ -11,7 +11,11 @@ BASE: Final = 1.0
 LIMIT: Final = 10.0
 """The longest backoff of a single item, in seconds."""
 PREEMPTOR_BACKOFF: Final = 5.0
-"""The backoff, in seconds, of an entry that waits for its victims to terminate."""
+"""The backoff, in seconds, of an entry that waits for its victims to terminate.
+
+Such an entry has its place already, but each victim that goes is an event that wakes it. It is tried at once when the
+last victim has gone.
+"""
 _JITTER_SHARE: Final = 0.1
 _DOUBLINGS: Final = 9
 """Caps the exponent, because 2.0**1024 overflows. Nine doublings are 512 s."""

@@ -4,7 +4,7 @@ An attempt that leaves something to do ends with a `Wait`, which `placement` pas
 reason decides where the entry goes. Three sets of reasons are defined below: REJECTED, FAILED and IMMEDIATE. With any
 other reason, the entry waits until `Wait.until` or until it is activated, for example because its item changed.
 
-docs/design/queue.md has a table of all reasons.
+docs/reference/queue.md has a table of all reasons.
 """
 
 from enum import Enum
@@ -55,7 +55,7 @@ class WaitReason(Enum):
     CONFLICT = "Conflict"
     """The cluster changed between the decision and the bind."""
     POSTPONED = "Postponed"
-    """An entry of higher priority was woken before this entry was planned."""
+    """An entry that is earlier in the queue was woken before this entry was planned."""
     MORE_MEMBERS = "MoreMembers"
     """Some members of a group were bound, and others remain."""
 

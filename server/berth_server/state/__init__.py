@@ -50,6 +50,6 @@ The words of this package:
 - A pool's *layout* is which candidates and resources its arrays have, and in which order. A row number is valid only
   within one layout.
 - A *kept place* is set aside for a waiting item: by a nomination, for the retry of a bind, or by a standing
-  reservation. The *gathered* places of a waiting gang are those where some of its members fit right now.
+  reservation. The *partial fit* of a waiting gang is the places where some of its members fit right now.
 - A *trial* lays tentative placements and removals over the live state, without a copy. A *fork* is a copy.
 """

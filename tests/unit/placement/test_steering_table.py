@@ -1,6 +1,6 @@
 """The table of steering: where a Pod goes while a gang waits, and whether the gang starts afterwards.
 
-A change to steering must show here what it does to all other cases. docs/design/queue.md has the rule.
+A change to steering must show here what it does to all other cases. docs/reference/queue.md has the rule.
 """
 
 from itertools import product

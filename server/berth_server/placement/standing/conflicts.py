@@ -1,4 +1,4 @@
-"""Decides who gets a place that a standing reservation wants too. docs/design/queue.md has the table.
+"""Decides who gets a place that a standing reservation wants too. docs/reference/queue.md has the table.
 
 - A caller's reservation counts as a placed item, so it needs no rule.
 - A nomination keeps its place, whatever its priority. No reservation is made or moved there: see `promised_to_others`.

@@ -12,7 +12,7 @@ Both count towards `maxReservations`, and a steering one yields to a blocking on
 in `large_runs`.
 
 A reservation's plan says where the whole recipient is expected to fit soonest. That of a gang also has a `partial_fit`,
-which says where some of its members fit right now. docs/design/queue.md has the whole policy.
+which says where some of its members fit right now. docs/reference/queue.md has the whole policy.
 """
 
 from collections.abc import Hashable, Sequence
