@@ -242,7 +242,7 @@ def _world_of(objects: Sequence[JSON]) -> World:
 
 
 def _as_kube_scheduler_counts(pod: JSON, got: Verdict) -> Counter[str]:
-    """Convert our rejection counts to kube-scheduler's. docs/design/pods.md explains the differences."""
+    """Convert our rejection counts to kube-scheduler's. docs/reference/differences.md has the differences."""
     named = _only_nodes(pod)
     if named is None:
         return got.words
