@@ -7,7 +7,7 @@ A row is one candidate in the members' pool. Classes can be used only if placing
 no other row. One plugin call can then evaluate many rows in many topology domains. A member changes its own row in two
 ways: it uses capacity, and it may *repel* its copies, as with anti-affinity by hostname. A filter that normally looks
 beyond one row must have said that these members change only their own rows. Only InterPodAffinity can say that, through
-the protocol `Repeatable`.
+the protocol `PredictsCopies`.
 
 The classes of a group share one view, with a private copy of the pool's usage, so they stay valid while other tasks
 run. That view is a scratch pad: `put_members`, `set_members_on_rows` and `clear_rows` write to it, and every later

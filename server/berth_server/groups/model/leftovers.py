@@ -1,6 +1,6 @@
 """Finds the members that an earlier gang execution has left in a group. They must not count for a new execution. Pure.
 
-Runs are usually told apart by their controllers. This module covers the two cases in which that fails:
+Executions are usually told apart by their controllers. This module covers the two cases in which that fails:
 
 - `gone_owners`: a workload keeps one controller and replaces another. For example, the leader of a LeaderWorkerSet is
   recreated, and the old workers exist until the garbage collector deletes them.
