@@ -49,7 +49,10 @@ _MAX_PORT: Final = 65535
 
 
 class PodManifest(msgspec.Struct, frozen=True):
-    """The parts of a Pod that are parsed here. Pods from one template have equal manifests."""
+    """The parts of a Pod that are parsed here. Pods from one template have equal manifests.
+
+    This is the key of `spec_cache`, so every field that the parser reads must be in it.
+    """
 
     spec: PodSpec
     kubelet: PodStatus | None
