@@ -715,7 +715,8 @@ func (x *Snapshot) GetReservationsIncluded() bool {
 // Options for a read.
 type ReadOptions struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A profile from the server's configuration, or empty for the default profile.
+	// A profile from the server's configuration. If it is empty, a Pod gets the profile of its schedulerName, and any
+	// other item gets the first profile.
 	Profile string `protobuf:"bytes,1,opt,name=profile,proto3" json:"profile,omitempty"`
 	// Fail with VIEW_TOO_OLD if the server's view is older than this. If unset, there is no limit.
 	MaxViewAge *durationpb.Duration `protobuf:"bytes,2,opt,name=max_view_age,json=maxViewAge,proto3" json:"max_view_age,omitempty"`

@@ -385,7 +385,9 @@ class ReadOptions(_message.Message):
     MAX_VIEW_AGE_FIELD_NUMBER: _builtins.int
     CONSISTENCY_FIELD_NUMBER: _builtins.int
     profile: _builtins.str
-    """A profile from the server's configuration, or empty for the default profile."""
+    """A profile from the server's configuration. If it is empty, a Pod gets the profile of its schedulerName, and any
+    other item gets the first profile.
+    """
     consistency: Global___Consistency.ValueType
     """Which replica may answer. Defaults to the leader."""
     @_builtins.property
