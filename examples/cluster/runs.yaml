@@ -6,7 +6,8 @@
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: hello}
-spec: {runtime: python, mode: {task: {}}, source: {inline: 'print("hello")'}}
+# It sleeps for five minutes, so that you can ask about a Run that is still running.
+spec: {runtime: python, mode: {task: {}}, source: {inline: 'import time; print("hello"); time.sleep(300)'}}
 ---
 # No Runtime Pod has room for this one.
 apiVersion: kruntimes.io/v1alpha1
