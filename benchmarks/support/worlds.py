@@ -72,7 +72,9 @@ def state_of(candidates: int, *, odd: bool = False, seed: int = 1) -> ClusterSta
         capacity = {"runs": runs, "gpu": 8, "memory": 2**34 + (rng.randrange(1000) if odd else 0)}
         uid = f"pod-{number}"
         state.put_candidate(
-            Candidate(uid, "Pod", POOL, f"pod-{number:06d}", 1, capacity, stamp=0, silent=(3, 4)), monotonic=0.0, wall=0
+            Candidate(uid, "Pod", POOL, f"pod-{number:06d}", 1, capacity, stamp=0, bad_heartbeat_codes=(3, 4)),
+            monotonic=0.0,
+            wall=0,
         )
         use = {"runs": rng.randrange(1, 48), "gpu": rng.randrange(0, 6), "memory": rng.randrange(2**32, 2**33)}
         state.put_item(item(f"busy-{number}", use, assigned_uid=uid))

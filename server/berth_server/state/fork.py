@@ -109,8 +109,8 @@ class Fork(ClusterState):
             yield
 
         for candidate, availability in captured.candidates:
-            # Store the current availability and turn off heartbeats (`silent`), so that it stays as it is.
-            self.set_candidate(replace(candidate, unavailable=availability, silent=None))
+            # Store the current availability and turn off heartbeats, so that it stays as it is.
+            self.set_candidate(replace(candidate, unavailable=availability, bad_heartbeat_codes=None))
             yield
 
         for related in captured.related:

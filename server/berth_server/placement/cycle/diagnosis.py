@@ -149,7 +149,7 @@ def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int 
     # The kind may know what to blame for this reason. Otherwise the plugin names the row that comes closest.
     nearest = kind.messages.culprit(cycle.item, cycle.view, rows, reason) or cycle.nearest(rows, code)
     if nearest is None:
-        # No cause is worded for a Run, so its explanation quotes the filter, as in "workspace w is bound to p1".
+        # Only Pods have their own words for each cause. A Run gets the filter's, as in "workspace w is bound to p1".
         quotes_filter = now is not None and not kind.advice.proposes and plugin not in cycle.profile.custom
         detail = rejection_at(cycle, int(rows[0]), code).detail if quotes_filter else ""
         return ReasonCount(plugin, reason, len(rows), detail)
@@ -178,9 +178,9 @@ def _longest_silent_candidate(view: View, rows: Rows) -> Candidate | None:
 
 def _has_stale_heartbeat(view: View, row: int, candidate: Candidate) -> bool:
     """Whether a candidate is unavailable because its heartbeat is stale, and not because of the object itself."""
-    if candidate.silent is None:
+    if candidate.bad_heartbeat_codes is None:
         return False  # this candidate sends no heartbeats
-    stale_code, _clock_skew_code = candidate.silent
+    stale_code, _clock_skew_code = candidate.bad_heartbeat_codes
     current_code = view.columns.availability[row]
     # `unavailable` is the code that the object has by itself, before the age of its heartbeat is considered.
     return bool(current_code == stale_code and current_code != candidate.unavailable)

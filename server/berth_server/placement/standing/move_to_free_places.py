@@ -45,7 +45,8 @@ async def with_free_places(
 
     placements = [(region, moves.get(member.item.uid, member)) for region, member in plan.placed]
     new_plan = planner.plan_of(placements, plan.is_blocker)
-    if all(context.is_independent(item) and not item.effects for item in recipient.members):
+    members_constrain_each_other = any(item.effects or not context.is_independent(item) for item in recipient.members)
+    if not members_constrain_each_other:  # by affinity, anti-affinity, a spread constraint, a host port or a volume
         return new_plan
     # A moved member may now be too near to one that still waits, or too far from it.
     return await planner.revalidate(new_plan, recipient, only_steers=False) or plan
@@ -68,7 +69,10 @@ async def _latest_first(
 
 
 class _Exchange:
-    """Places members in a trial on the current state. One that fails stands for its class. Raises PluginError."""
+    """Places members in a trial on the current state. Raises PluginError.
+
+    Once a member has failed somewhere, equal members are not tried there.
+    """
 
     def __init__(self, context: PlacementContext, plan: StandingPlan) -> None:
         self._context = context

@@ -1,8 +1,11 @@
-"""Keeps a `WaitingGang` in the state for each gang that has found no place, so that its new Nodes are used last.
+"""Keeps a `WaitingGang` in the state for each gang that has found no place. Other Pods use the gang's new Nodes last.
 
-The record is stored before the members show that they are unschedulable, and so before an autoscaler adds a Node for
-them. A Node is new for a gang if it was created after the gang's first member, or was still starting at the gang's
-first attempt. It stays new for `giveUpAfter`, because a Node that has no GPUs by then will not get any.
+An autoscaler adds Nodes for a gang one by one, and a small Pod should not take the first of them. So the record is
+stored before the members show that they are unschedulable, which is what makes an autoscaler act.
+
+A Node is new for a gang if it was created after the record's `new_after`. At first, that covers the Nodes that were
+created after the gang's first member, or were still starting at its first attempt. Later, `new_after` moves past each
+Node that is older than the setting `giveUpAfter`: a Node that is not ready for the gang by then will never be.
 
 A `Recipient` is a waiting gang with its pending members. The record has a `StandingReservation` without a plan, which
 keeps nothing, and only gives the gang its place in the order.

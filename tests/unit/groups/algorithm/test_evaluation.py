@@ -258,6 +258,6 @@ def _of_runtime(candidate: Candidate, runtime: str) -> Candidate:
         1,
         candidate.capacity,
         stamp=candidate.stamp,
-        silent=candidate.silent,
+        bad_heartbeat_codes=candidate.bad_heartbeat_codes,
         labels=candidate.labels,
     )

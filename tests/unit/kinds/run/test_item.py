@@ -189,7 +189,7 @@ def test_a_pod() -> None:
         capacity={"gpu": 2000, "runs": 5},
         unavailable=Availability.AVAILABLE,
         stamp=NOW - SECOND,
-        silent=(Availability.STALE_HEARTBEAT, Availability.SKEWED_CLOCK),
+        bad_heartbeat_codes=(Availability.STALE_HEARTBEAT, Availability.SKEWED_CLOCK),
         labels={"runtime": "py", "kruntimes.io/runtime-pod": "p"},
         node="n1",
     )
@@ -269,7 +269,7 @@ def test_a_terminating_pod() -> None:
     found = candidate_from(runtime_pod(terminating=True))
     assert found is not None
     assert found.unavailable == Availability.TERMINATING
-    assert found.silent == (Availability.TERMINATING, Availability.TERMINATING)
+    assert found.bad_heartbeat_codes == (Availability.TERMINATING, Availability.TERMINATING)
 
 
 # --- workspaces ----------------------------------------------------------------------------------------------------

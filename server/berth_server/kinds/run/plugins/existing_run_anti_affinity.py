@@ -59,7 +59,10 @@ class ExistingRunAntiAffinity(SignPlugin):
         return None if self.prepare(item, view) is None else self.class_key(item)
 
     def member_keys(self, members: Sequence[Item], view: View) -> Sequence[Hashable]:
-        """Return the rows from which each member is kept away, and the members' terms that select the member."""
+        """Return a key for each member of a gang, which is equal for members that this filter treats alike.
+
+        The key has the other members' terms that select the member, and the rows from which placed Runs keep it away.
+        """
         repelling = [item for item in members if item.effects]
         selectors = {selector for item in repelling for selector in parsed(item).required_anti}
         by_members = as_selectors_see([item.labels for item in members], selectors)
