@@ -193,5 +193,5 @@ async def test_long_reads_take_turns():
 )
 def test_the_same_calls_are_reads_on_a_stream(verb, fields, want):
     message = DriveCall(**{verb: fields})
-    assert Call(message, 0.0, 1.0, is_of_attempt=False).is_read is want
+    assert Call(message, 0.0, 1.0).is_read is want
     assert is_read(f"/berth.v1.PlacementService/{verb.title()}", getattr(message, verb).SerializeToString()) is want

@@ -12,9 +12,11 @@ from berth.v1.resources_pb2 import CandidateRef
 from berth_server.api.requests import ExistingItem
 from berth_server.api.results import PoppedItem
 from berth_server.auth import rights
+from berth_server.driver.four_calls import TRIES
 from berth_server.objects.access import User
 from berth_server.rpc.deadlines import CallDeadlines
 from berth_server.rpc.read_throttle import ReadThrottle
+from berth_server.rpc.stream.call_ordering import FREE_CALLS
 from berth_server.rpc.stream.driver_stream import RATE_SHARE
 from testkit.builders import run, runtime_pod
 from testkit.fakes.clock import FakeClock
@@ -87,6 +89,27 @@ async def test_only_the_calls_of_an_attempt_are_free_and_skip_the_line(
     assert len(reads) == (0 if want_free else 1)
 
 
+@pytest.mark.parametrize("together", [1, 50], ids=["one by one", "in one message"])
+@pytest.mark.parametrize("call", calls_for("train", "open")[:-1], ids=lambda call: call.WhichOneof("call"))
+async def test_one_attempt_is_no_way_around_the_rate_or_the_line(call, together, monkeypatch):
+    """A driver is stuck in a loop, and never calls Done."""
+    reads = []
+    run_in_line = ReadThrottle.run
+    monkeypatch.setattr(ReadThrottle, "run", lambda *arguments: reads.append(arguments) or run_in_line(*arguments))
+    async with two_streams() as (rig, streams):
+        (bucket,) = rig.server.middleware.rate_limiter._buckets.values()
+        before = bucket.balance
+        for _ in range(50 // together):
+            await ask(streams[0], *[call] * together)
+    assert before - bucket.balance == pytest.approx((50 - FREE_CALLS) * RATE_SHARE)
+    assert len(reads) == (50 - FREE_CALLS if call.HasField("score") else 0)
+
+
+def test_the_free_calls_suffice_for_each_try_of_the_driver():
+    second_bind_and_done = 2
+    assert 4 * TRIES + second_bind_and_done <= FREE_CALLS
+
+
 async def test_a_large_call_of_an_attempt_counts_by_its_size():
     names = [f"{number:064}" for number in range(100)]
     async with two_streams() as (rig, streams):
@@ -96,15 +119,17 @@ async def test_a_large_call_of_an_attempt_counts_by_its_size():
     assert before - bucket.balance > 6
 
 
+@pytest.mark.parametrize("scores", [1, FREE_CALLS + 1], ids=["at once", "after the free calls"])
 @pytest.mark.parametrize(
     ("pod", "want_bound"), [pytest.param("free", True, id="reserved"), pytest.param("full", False, id="a conflict")]
 )
-async def test_a_bind_without_an_id_binds_only_what_its_reserve_returns(pod, want_bound):
+async def test_a_bind_without_an_id_binds_only_what_its_reserve_returns(pod, want_bound, scores):
     full = runtime_pod("full", capacity={"runs": 1})
     harness = await Harness(runtime_pod("free"), full, run("other", on=full), run("r")).start()
     async with connected(harness, berth.StreamClient) as client:
         (popped,) = await client.pop()
-        (row,) = (await client.score(popped.item, candidates=[pod])).rows
+        for _ in range(scores):
+            (row,) = (await client.score(popped.item, candidates=[pod])).rows
         _reserved, bound = await asyncio.gather(
             client.reserve(popped.item, row.candidate, attempt_id=popped.attempt_id),
             client.bind("", attempt_id=popped.attempt_id),
