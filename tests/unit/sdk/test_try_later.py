@@ -18,6 +18,7 @@ from berth_server.rpc.errors import message_of
 from testkit.builders import run
 from testkit.groups.group_objects import member_pod, pod_group
 from testkit.paths import ROOT
+from testkit.pods import pod_json
 
 TABLE = json.loads((ROOT / "go/berth/testdata/try_later.json").read_text())
 NOT_ABOUT_AN_ITEM = {"InvalidTaint", "InvalidNode"}
@@ -86,6 +87,12 @@ def hold_gang(cluster, *members):
     enter(cluster.client.hold_group("ns/g"))
 
 
+def hold_before_the_pod_group_exists(cluster):
+    cluster.add_node("n")
+    cluster.create(pod_json("first", labels={"scheduling.x-k8s.io/pod-group": "g"}))
+    enter(cluster.client.hold_group(berth.pod("first", namespace="ns")))
+
+
 def bind_a(cluster):
     cluster.client.bind(("ns/a", "p"))
     return cluster
@@ -104,6 +111,7 @@ INVALID_MEMBER = member_pod("second", tolerations=[{"key": "a", "operator": "Som
         pytest.param(lambda cluster: cluster.client.reserve("ns/a", "gone"), True, id="reserve on a deleted Pod"),
         pytest.param(lambda cluster: enter(cluster.client.hold("ns/a", "gone")), True, id="hold on a deleted Pod"),
         pytest.param(hold_gang, True, id="a gang lacks a member"),
+        pytest.param(hold_before_the_pod_group_exists, True, id="a gang lacks its PodGroup"),
         pytest.param(lambda cluster: hold_gang(cluster, member_pod("second", cpu="99")), True, id="a large gang"),
         pytest.param(lambda cluster: hold_gang(cluster, INVALID_MEMBER), False, id="a gang has an invalid member"),
         pytest.param(lambda cluster: enter(bind_a(cluster).client.hold("ns/a")), False, id="a second pass"),
