@@ -289,6 +289,19 @@ func TestAStreamThatIsOpenedAgainReachesTheLeader(t *testing.T) {
 			}
 		})
 	}
+	t.Run("a leader that does not connect is forgotten", func(t *testing.T) {
+		client, _ := behindService(t, redirectingToGone)
+		standby := client.connections.target.current
+		standby.streamRedirect.Store(asError(redirectTo(gone)))
+		target, to, err := client.connectionForStream(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		to.calls.Done()
+		if to != target || standby.streamRedirect.Load() != nil {
+			t.Error("without a spare, as on a socket, each stream would wait for that leader")
+		}
+	})
 	t.Run("the target is asked again when the leader fails", func(t *testing.T) {
 		client, _ := behindService(t, redirectingToCutOff)
 		for _, want := range []string{"NOT_LEADER", "NO_LEADER", "NOT_LEADER"} {

@@ -3,7 +3,7 @@
 import pytest
 
 from berth_server.api.errors import Reason
-from berth_server.api.requests import BindRequest
+from berth_server.api.requests import BindRequest, ReleaseRequest
 from berth_server.placement.preemption.waits import RECHECK_SECONDS
 from testkit.calls.holders import ME, MINE, error_of, hold_on, waiting
 from testkit.groups.group_objects import composite, member_pod, pod_group
@@ -141,3 +141,53 @@ async def test_the_wait_of_a_gang_counts_only_if_it_could_fit_on_empty_nodes(gan
     else:
         assert await hold_on(h, "small", "n0")
     call.cancel()
+
+
+async def two_racks(*more):
+    """Start with two racks of two empty Nodes with 5 CPUs."""
+    nodes = [node_json(f"n{number}", cpu="5", labels={"rack": f"r{number // 2}"}) for number in range(4)]
+    h = await Preempting(*nodes, pod_json("small", cpu="1", **MINE), *more).start()
+    await h.drive()
+    return h
+
+
+async def test_a_gang_that_turns_out_too_large_during_its_wait_stops_counting():
+    """A controller with a watch begins to wait at the first member."""
+    first, *others = workers(3)
+    h = await two_racks(pod_group("g", 3, key="rack"), first)
+    call = await waiting(h, "g0")
+    for member in others:
+        h.put(member)
+    await h.run_for(3)
+    assert not call.done()
+    assert await hold_on(h, "small", "n3")
+    call.cancel()
+
+
+async def test_a_gang_that_becomes_possible_is_served_once_it_is_within_the_limit():
+    h = await two_racks(pod_group("g", 3, key="rack"), *workers(3))
+    call = await waiting(h, "g0")
+    small = await hold_on(h, "small", "n3")
+    h.put(node_json("new", cpu="5", labels={"rack": "r0"}))
+    await h.run_for(5)
+    assert not call.done()
+    await h.service.release(ReleaseRequest(small.id, ME))
+    await h.run_for(5)
+    assert len(call.result().reservations) == 3
+
+
+async def test_waits_that_do_not_count_take_nothing_beyond_the_limit():
+    gangs = [each for name in "fgh" for each in (pod_group(name, 3, key="rack", priority=10), *workers(3, group=name))]
+    h = await two_racks(pod_json("victim", cpu="4", on="n0"), *gangs)
+    calls = [await waiting(h, f"{name}0") for name in "fgh"]
+    await h.run_for(200)
+    assert not h.service.state.kept_places
+
+    for number in range(8):
+        h.put(node_json(f"new{number}", cpu="5", labels={"rack": f"r{number % 2}"}))
+    await h.run_for(20)
+    assert [len(call.result().reservations) for call in calls if call.done()] == [3]
+    assert h.evicted == []
+    assert not h.service.state.kept_places
+    for call in calls:
+        call.cancel()

@@ -3,9 +3,10 @@
 import asyncio
 
 import pytest
-from grpc import ChannelConnectivity
+from grpc import ChannelConnectivity, ssl_channel_credentials
 
 import berth
+from berth.channel import ReloadingCredentials
 from berth.v1 import queue_service_pb2 as queue_pb
 from testkit.fakes.scripted_server import Late, refusal
 
@@ -126,3 +127,25 @@ async def test_the_spare_for_an_earlier_leader_is_closed(server, client):
     server.states["a:1"] = ChannelConnectivity.READY
     await asyncio.sleep(0.1)
     assert [channel.is_closed for channel in server.channels if channel.target == "a:1"] == [True, True]
+
+
+@pytest.mark.parametrize(
+    ("is_ca_replaced", "want_switch"),
+    [pytest.param(False, True, id="the same CA"), pytest.param(True, False, id="a withdrawn CA")],
+)
+async def test_a_spare_takes_over_only_with_the_current_credentials(server, is_ca_replaced, want_switch):
+    versions = [ssl_channel_credentials()]
+    async with berth.Client("tls:1", credentials=ReloadingCredentials(lambda: versions[-1])) as client:
+        await asyncio.sleep(1)
+        first = server.channels[-1]
+        first.state = ChannelConnectivity.READY
+        server.states["tls:1"] = ChannelConnectivity.CONNECTING
+        server.on("Score", NO_LEADER, None)
+        await client.score("a")
+        spare = server.channels[-1]
+
+        if is_ca_replaced:
+            versions.append(ssl_channel_credentials())
+        spare.state = ChannelConnectivity.READY
+        await asyncio.sleep(0.1)
+        assert (first.is_closed, spare.is_closed) == (want_switch, not want_switch)
