@@ -209,10 +209,11 @@ def enter_sync_client(target):
     ("use", "patched", "want_refused"),
     [
         pytest.param(enter_sync_client, {"threading"}, True, id="blocking, threads"),
-        pytest.param(enter_sync_client, {"select", "socket"}, True, id="blocking, selectors"),
+        pytest.param(enter_sync_client, {"select", "selectors", "socket"}, True, id="blocking, selectors"),
         pytest.param(enter_sync_client, {"socket"}, False, id="blocking, only sockets"),
+        pytest.param(enter_sync_client, {"select"}, False, id="blocking, only select"),
         pytest.param(enter_async_client, {"threading"}, True, id="async, threads"),
-        pytest.param(enter_async_client, {"select", "socket"}, False, id="async, real threads"),
+        pytest.param(enter_async_client, {"select", "selectors", "socket"}, False, id="async, real threads"),
         pytest.param(lambda _: Cluster().__enter__(), {"threading"}, True, id="a test's cluster"),
     ],
 )
