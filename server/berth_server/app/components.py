@@ -39,9 +39,10 @@ _NOT_WATCHED: Final = ""
 """What `follows` takes in place of an API version for a resource that is off."""
 
 
-def build_kinds(settings: Settings, config: Config) -> tuple[Kind, ...]:
+def build_kinds(settings: Settings, config: Config, *, had_extender: bool = False) -> tuple[Kind, ...]:
     """Return the enabled adapters, for Runs, Pods or both.
 
+    `had_extender` is for a dump, whose server may have been an extender although `settings` open no port for one.
     Raises StartError if both are off, or if a custom plugin cannot be loaded.
     """
     kinds: list[Kind] = []
@@ -50,7 +51,8 @@ def build_kinds(settings: Settings, config: Config) -> tuple[Kind, ...]:
         kinds.append(run_kind(required=config.run_mode == "schedule", share_by=config.share_by))
     pod_mode = _pod_mode(settings, config)
     if pod_mode != "off":
-        kinds.append(pod_kind(_pod_ownership(settings, config, pod_mode), PodAdvice()))
+        ownership = _pod_ownership(settings, config, pod_mode, had_extender=had_extender)
+        kinds.append(pod_kind(ownership, PodAdvice()))
     if not kinds:
         raise StartError("kinds.run.mode and kinds.pod.mode are both off: set kinds.pod.mode to read or schedule")
 
@@ -75,7 +77,7 @@ def _pod_mode(settings: Settings, config: Config) -> str:
     return "off"
 
 
-def _pod_ownership(settings: Settings, config: Config, pod_mode: str) -> Ownership:
+def _pod_ownership(settings: Settings, config: Config, pod_mode: str, *, had_extender: bool) -> Ownership:
     """Return the rules that select the Pods which this server schedules."""
     pods = config.pods
     own_scheduler_names = pods.scheduler_names if pod_mode == "schedule" else ()
@@ -93,7 +95,7 @@ def _pod_ownership(settings: Settings, config: Config, pod_mode: str) -> Ownersh
         unsupported=unsupported,
         accepts_split=config.groups.accept_split,
         router=router_of(config),
-        has_extender=settings.extender_listen is not None,
+        has_extender=had_extender or settings.extender_listen is not None,
     )
 
 

@@ -41,12 +41,14 @@ from berth_server.inspection.replay.restore import load_dump
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.kube.scheme import Scheme
 from berth_server.kube.writer import StatusWriter
+from berth_server.objects.candidate import POD
 from berth_server.objects.clock import StoppedClock
 from berth_server.objects.item import Item
 from berth_server.objects.timestamps import instant
 from berth_server.observability.logging import Log, StdlibLog
 from berth_server.placement.context.parts import Dependencies
 from berth_server.placement.context.replica import Replica
+from berth_server.placement.cycle.other_schedulers import extender_marker
 from berth_server.placement.service import PlacementService
 
 _REDACTION_CAVEAT: Final = (
@@ -72,7 +74,7 @@ def restored_parts(
         header = dump.header
         if user_config is not None and not config:  # the user has passed only kube-scheduler's file
             user_config = _with_dumped_profiles(user_config, header.config)
-        parts = _build_empty_parts(header, user_config, StoppedClock(header.wall, header.monotonic), log)
+        parts = _build_empty_parts(dump, user_config, StoppedClock(header.wall, header.monotonic), log)
         prepared_dump = _prepare_for_new_plugins(dump, parts.service.kinds) if user_config else dump
         load_dump(parts.service, prepared_dump)
 
@@ -96,7 +98,7 @@ async def replay_file(
             warn(version_note)
 
         clock = StoppedClock(dump.header.wall, dump.header.monotonic)
-        service = _build_empty_parts(dump.header, user_config, clock, StdlibLog()).service
+        service = _build_empty_parts(dump, user_config, clock, StdlibLog()).service
         for warning in _plugin_warnings(dump, service):
             warn(warning)
 
@@ -223,11 +225,13 @@ def _with_user_settings(dumped_config: Config, user_config: Config | None) -> Co
     return replace(config, preemption=user_config.preemption)
 
 
-def _build_empty_parts(header: Header, user_config: Config | None, clock: StoppedClock, log: Log) -> Parts:
+def _build_empty_parts(dump: Dump, user_config: Config | None, clock: StoppedClock, log: Log) -> Parts:
     """Build a service into which a dump can be loaded. It never evicts."""
+    header = dump.header
     settings = Settings(cluster="-")  # the defaults for a cluster from files; standard input is not read
     config = _with_user_settings(_dumped_config(header), user_config)
-    kinds = Kinds(build_kinds(settings, config), groups_of(settings, config))
+    had_extender = extender_marker(POD) in dump.related
+    kinds = Kinds(build_kinds(settings, config, had_extender=had_extender), groups_of(settings, config))
     engines = engines_of(config, kinds)
     store = EmbeddedStore(Scheme(kinds.followed, kinds.decoder))
     metrics = build_metrics(None, kinds, engines)
