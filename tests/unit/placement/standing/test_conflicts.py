@@ -355,6 +355,17 @@ async def test_a_surplus_member_may_wait_for_a_member_of_its_gang():
     assert [list(standing.kept) for standing in h.service.state.kept_places.standings] == [["node/a1"]]
 
 
+async def test_a_further_job_of_a_group_may_wait_for_the_job_that_runs():
+    fields = {"minimum": 2, "way": None, "priority": EQUAL}
+    soon = {"activeDeadlineSeconds": 600, "status": {"startTime": ago(0)}}
+    owners = {"metadata": {"ownerReferences": [{"kind": "CronJob", "name": "c", "uid": "c", "controller": True}]}}
+    jobs = [merge_patch(job_json(name, 2, 2, None, age=age), owners) for name, age in (("x", 900), ("y", 300))]
+    first_job = pods_of("x", 2, on="a1", **soon, **fields)
+    h = await cluster("a1 b1", pod_group(priority=EQUAL), *jobs, *first_job, busy("b1", cpu="2", **OLD), cpu="2")
+    await after(h, *pods_of("y", 2, **fields), seconds=80)
+    assert [list(standing.kept) for standing in h.service.state.kept_places.standings] == [["node/a1"]]
+
+
 async def test_a_reservation_may_wait_for_a_member_of_its_basic_group():
     members = [member_pod("g0", on="a1", priority=EQUAL), replacement()]
     h = await after(await cluster("a1", pod_group(minimum=None, priority=EQUAL), *members), seconds=80)
