@@ -40,7 +40,10 @@ from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import NOBODY, EntryClass, Signature
 
 _RECOUNT_SECONDS: Final = 300.0
-"""A preemptor can gain victims without any event, as when the deletion of a PodGroup lowers its members' priority."""
+"""How often a class that is ruled out is checked again, if its wait had a time limit.
+
+A preemptor can gain victims without any event, as when the deletion of a PodGroup lowers its members' priority.
+"""
 
 
 def no_signature(_uid: str) -> Signature:
@@ -181,12 +184,14 @@ class ClassRepresentatives:
         return self._continue_with_class(entry_class, now, is_alone=is_alone)
 
     def _continue_with_class(self, entry_class: EntryClass, now: float, *, is_alone: bool = True) -> bool:
-        """Activate a woken class's first member, or add the class to the search. Not while one is being tried."""
+        """Activate a woken class's first member, or add the class to the search, unless a member is being tried."""
         if entry_class.representative_uid != NOBODY or not entry_class.member_heap:
             return False
-        # A single class of items needs no search, and new members need an attempt for their status.
+        # The search is skipped if a class of items is the only one that is woken, because there is nothing to choose
+        # from. It is also skipped if members lack a status, which only an attempt can give them.
         pool = entry_class.pools[0]
-        may_cut_backoff = self._queues.trees and self._queues.woken_entries.has_woken_in(pool)  # that of a gang
+        # An attempt could cut a woken gang's backoff short.
+        may_cut_backoff = self._queues.trees and self._queues.woken_entries.has_woken_in(pool)
         is_worth_a_search = (
             not is_alone or entry_class.is_of_groups or may_cut_backoff or self._fit_search.has_woken_classes(pool)
         )
@@ -333,7 +338,8 @@ class ClassRepresentatives:
             assert entry_class is not None
             self.wake_class(entry_class, now)
             if entry_class.is_in_fit_search and entry_class.wait.until is not None:
-                # The class is checked by count again in place of an attempt, which would have begun the next wait.
+                # The search may rule the class out without an attempt. No rejection would then start the next wait, so
+                # it is started here.
                 entry_class.wait = replace(entry_class.wait, until=now + _RECOUNT_SECONDS)
                 self._queues.wake_at(entry_class, now + _RECOUNT_SECONDS)
 

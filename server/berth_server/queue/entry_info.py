@@ -49,7 +49,7 @@ class QueuedEntryInfo(Mutable, eq=False):
     done_expected_by: float = inf
     """If the attempt has placed nothing: until when later entries may be postponed while its Done is missing."""
     has_inverted_priority: bool = False
-    """Whether the attempt was counted for going before a higher priority. Its Filter and Reserve both check that."""
+    """Whether the attempt was counted as a priority inversion. Filter and Reserve both check, but it counts once."""
     was_activated_in_flight: bool = False
     """Whether the entry was activated while in flight. This takes effect when the attempt is done."""
     must_reset_at_done: bool = False

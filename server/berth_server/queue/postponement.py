@@ -32,7 +32,10 @@ class PostponementCheck:
         self._on_priority_inversion = on_priority_inversion
 
     def must_postpone(self, info: QueuedEntryInfo, popped_later: Sequence[QueuedEntryInfo], now: float) -> bool:
-        """Whether this in-flight entry must let another go first. Report it if that would cost too much."""
+        """Whether this in-flight entry must let another go first.
+
+        If the limit on wasted work keeps a higher priority from going first, call `on_priority_inversion`.
+        """
         woken_entries = self._queues.woken_entries
         if not (woken_entries or self._queues.waits_before_done or self._fit_search.pools_to_search or popped_later):
             return False  # as in a burst in which everything fits
@@ -86,7 +89,11 @@ class PostponementCheck:
         return order_of(other.entry) < order_of(info.entry)
 
     def _is_worth_waiting_for(self, other: QueuedEntryInfo, info: QueuedEntryInfo) -> bool:
-        """All Nodes are one pool, so an older Pod of the same priority most often waits for other Nodes."""
+        """Whether `info` waits for an earlier entry that may or may not fit.
+
+        A Pod waits only for a higher priority. All Nodes are one pool, so an older Pod of the same priority most often
+        needs other Nodes. A Run also waits for Runs of its own priority.
+        """
         if other.entry.effective_priority > info.entry.effective_priority:
             return True
         return info.entry.pool.is_of_runs and not other.is_preempting  # a preemptor has a place already

@@ -302,7 +302,8 @@ class SchedulingQueue(QueueReads):
             if info is None:
                 break
             if popped and popped[-1].entry.is_group and is_non_competing(info):
-                self._queues.enter(info, info.state)  # in this batch, it would wait for the trees
+                # Leave it to `pop_non_competing`, or it would wait for the trees of this batch.
+                self._queues.enter(info, info.state)
                 break
 
             if self._is_passed_over(info, brake, now):

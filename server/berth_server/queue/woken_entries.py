@@ -127,7 +127,7 @@ class WastedWorkLimiter:
         return self.work_left(now) <= 0
 
     def is_over_half_full(self, now: float) -> bool:
-        """Whether more is left than is kept for the order between priorities."""
+        """Whether over half of the bucket is left. The other half is spent only to let a higher priority go first."""
         return self.work_left(now) > _KEPT_FOR_HIGHER_PRIORITIES
 
     def charge(self, work: int, started_at: float, now: float) -> None:
