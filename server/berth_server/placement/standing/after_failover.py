@@ -66,7 +66,7 @@ def _emptiest_first(reader: Reader, places: Mapping[str, float], keys: Sequence[
 
 
 def _ever_more_nodes(domains: Sequence[Sequence[str]], count: int) -> Iterator[set[str]]:
-    """Yield the first Nodes of the first domains, and at last all. A tree may need several domains."""
+    """Yield growing sets of the emptiest Nodes, ending with all of them. A tree may need several domains."""
     for domain_count in _doubling(1, len(domains)):
         first_domains = domains[:domain_count]
         for node_count in _doubling(count, max(map(len, first_domains), default=0)):

@@ -2,11 +2,12 @@
 
 - A caller's reservation counts as a placed item, so it needs no rule.
 - A nomination keeps its place, whatever its priority. No reservation is made or moved there: see `promised_to_others`.
-  But a reservation that was there first stays, so a new leader may derive it: see `nominees_that_pass`.
+  But a reservation that was there first stays, so a new leader may make it again there: see `nominees_that_pass`.
 - A gang below its minimum may take the places that it lacks, and the reservation keeps the rest: see `_gives_way`.
 
-The waiting gang would pay for each failure if a younger Pod could take the failed member's place. So that vacated place
-is kept for the gang until a replacement is bound, and for at most `reserveAfter`.
+Suppose that a member of a running gang fails, and a younger Pod takes its place. The replacement would then take
+capacity from the standing reservation of a waiting gang. To prevent that, the vacated place is kept for the running
+gang until a replacement is bound, and for at most `reserveAfter`.
 """
 
 from collections import Counter
@@ -40,7 +41,7 @@ from berth_server.queue.entry import GroupBoost, QueueEntry
 from berth_server.state.kept_places import StandingReservation
 
 _VACATED: Final = "/vacated"
-"""Follows a gang's UID in the record of its vacated places. The gang may have a standing reservation too."""
+"""Appended to a gang's UID for the record of its vacated places, as a standing reservation may have the plain UID."""
 
 
 class StandingConflicts:
@@ -95,7 +96,11 @@ class StandingConflicts:
         return entry is not None and entry.boost is not GroupBoost.NONE and uid not in self._grown
 
     def ranked(self, entry: QueueEntry) -> QueueEntry:
-        """Rank a tree's own reservation. By its age, a tree that grows or restarts would take what others have kept."""
+        """Return a tree's entry with the boost and the arrival by which its own reservation is ordered.
+
+        A tree that grows or restarts counts from the arrival of its waiting members. With the age of the tree, it would
+        go first and take the capacity that was kept for others.
+        """
         members = self._members_of(entry.uid)
         if self.lacks_lost_members(entry.uid):
             return entry if self._is_half_bound(entry.uid) else replace(entry, boost=GroupBoost.DEGRADED)
@@ -109,7 +114,10 @@ class StandingConflicts:
     # --- replacements -----------------------------------------------------------------------------------------------
 
     async def check(self, pause: Pause) -> None:
-        """Decide again for all gangs, because plans move, and a gang that is left to a caller gets no attempt."""
+        """Decide again which gangs may use kept capacity, and release the vacated places that are no longer needed.
+
+        Deciding at each attempt is not enough: reservations move, and a gang that is left to a caller gets no attempt.
+        """
         self._note_growth()
         entries = filter(None, map(self._queue.entry, self._minimums))
         passing = {uid for standing in self._kept_places.standings for uid in standing.gives_way_to}
@@ -159,7 +167,7 @@ class StandingConflicts:
         return self._waits_for(standing, list(self._placed_members(uid)))
 
     def _is_half_bound(self, uid: str) -> bool:
-        """Such a gang has won its places already, and its binds were interrupted."""
+        """Whether no placed member has started. Such a gang has won its places, and its binds were interrupted."""
         return all(
             self._reader.kind(each.item).eligibility.is_unstarted(each.item) for each in self._placed_members(uid)
         )
@@ -190,7 +198,10 @@ class StandingConflicts:
         return self._is_blocked_by(self._progress_of(standing.uid), planned, placed)
 
     def _is_blocked_by(self, progress: StandingProgress | None, planned: set[str], placed: list[Placed]) -> bool:
-        """Devices and host ports block on the same candidate, and anti-affinity in a whole topology domain."""
+        """Whether a `placed` member keeps the recipient off its `planned` candidates by more than its requests.
+
+        Devices and host ports block on the same candidate, and anti-affinity blocks in a whole topology domain.
+        """
         if progress is None or progress.plan.is_blocker is None:
             return False
         blockers = [member for member in placed if progress.plan.is_blocker(member.item)]
@@ -204,7 +215,10 @@ class StandingConflicts:
         return {(key, each[key]) for each in labels for key in keys & each.keys()}
 
     def _note_growth(self) -> None:
-        """A gang that raises its minimum again and again would otherwise take each Node that was freed for another."""
+        """Find the trees that are below their minimum because they have raised it, so that they count as new work.
+
+        A gang that raises its minimum again and again would otherwise take each Node that was freed for another.
+        """
         minimums = {}
         self._grown.clear()
         for group in self._state.groups:
@@ -251,7 +265,7 @@ class StandingConflicts:
         if node is None or not any(each.priority == root.priority for each in others):
             return
         is_taken = self._kept_places.nominees_on(node) or any(node.uid in each.kept for each in others)
-        # Devices are kept only for a claim that exists.
+        # A place with DRA devices cannot be kept, because that needs the claim of a replacement that has yet to come.
         if is_taken or is_autoscaled(node, has_autoscaler=has_autoscaler) or uses_dra(self._reader.new_cycle(member)):
             return
         old = self._kept_places.standing(root.uid + _VACATED) or self._nothing_vacated(root)
@@ -261,7 +275,10 @@ class StandingConflicts:
         self._ingest.put_own(new.related, None if old.kept else seconds)
 
     def _nothing_vacated(self, root: Group) -> StandingReservation:
-        """It is the last of its priority, so that it keeps no recipient of that priority from starting."""
+        """Return an empty record of a gang's vacated places.
+
+        The record is the last of its priority, so that it keeps no recipient of that priority from starting.
+        """
         uid = root.uid + _VACATED
         order = QueueEntry(uid, NODES, root.priority, root.arrival).last_of_its_priority().order
         now = self._reader.clock.wall()

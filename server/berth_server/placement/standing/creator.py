@@ -19,7 +19,7 @@ from berth_server.queue.entry import QueueEntry
 HOPELESS_SECONDS: Final = 120.0
 """The cooldown of an entry that was found not to fit even on empty candidates."""
 TRIES_A_CHECK: Final = 8
-"""For how many entries a check tries to plan a new reservation, in each form."""
+"""For how many entries a check tries to plan a blocking reservation, and for how many a steering one."""
 _TRIES_TO_PLAN: Final = 2
 """A plan is made once more if a candidate is added or removed during the first try."""
 
@@ -67,7 +67,7 @@ class StandingCreator:
                 # A recipient that is too young for the blocking form has a cooldown only until it is old enough.
                 seconds = seconds_until_due if seconds_until_due > 0 else hopeless_seconds
                 if not (only_steers or seconds_until_due) and self._eligibility.conflicts.promised_to_others(recipient):
-                    seconds = PERIOD_SECONDS * (1 + checks_for_all)  # those Nodes open again soon
+                    seconds = PERIOD_SECONDS * (1 + checks_for_all)  # the promised Nodes will soon be available again
                 self._eligibility.start_cooldown(entry, seconds, only_steers=only_steers)
             elif not only_steers and self._reader.state.kept_places.is_recipient(recipient.members[0].uid):
                 return  # the blocking reservation was made

@@ -24,7 +24,7 @@ from berth_server.placement.cycle.eventual_fit import EventualFit
 from berth_server.state.kept_places import StandingReservation
 
 _MAX_EXAMPLES: Final = 8
-"""So many different workers stand for a tree, because the test of the limit cannot pause."""
+"""The most members that are evaluated for a tree. They must be few, because the test of the limit cannot pause."""
 
 
 class LimitScope:
@@ -101,7 +101,7 @@ class LimitScope:
 
 class _Known(NamedTuple):
     examples: Sequence[Item]
-    """They must stay alive, because a template compares identities."""
+    """Keeps the items in memory. `Item.template` compares objects by identity, which a new object could reuse."""
     generations: Hashable
     usable: frozenset[str]
 

@@ -5,8 +5,8 @@ items, or only steers them to other candidates:
 
 - It blocks once the recipient has waited for `reserveAfter`, if waiting can help. So the recipient must be able to fit
   beside the Pods of Deployments and other services, which never end, and on Nodes that no autoscaler manages.
-- A gang that cannot have a blocking reservation has a steering one. So has any other recipient that only the Pods of
-  services keep from a blocking one.
+- A gang that cannot have a blocking reservation has a steering one. So has any other recipient that has waited long
+  enough, but would fit only if Pods of services ended.
 
 Both count towards `maxReservations`, and a steering one yields to a blocking one. Runs have their own rules, which are
 in `large_runs`.
@@ -205,7 +205,7 @@ class StandingManager:
 
         # Callers get NO_LEADER meanwhile. What takes longer than one period is left to the periodic `check`.
         deadline = self._clock.monotonic() + PERIOD_SECONDS
-        # Leave time for the reservations.
+        # The records of the gangs get only half of that time, so that the other half is left for the reservations.
         await self._note_waiting_gangs(entries, pause, deadline - PERIOD_SECONDS / 2)
         planner = StandingPlanner(self._reader, pause)
         pods = [entry for entry in entries if not entry.pool.is_of_runs]
@@ -215,7 +215,10 @@ class StandingManager:
         self._ingest.flush_events()
 
     async def _note_waiting_gangs(self, entries: Sequence[QueueEntry], pause: ShortSteps, deadline: float) -> None:
-        """A Pod of higher priority is tried before the gangs, so their first attempts would come too late."""
+        """Record what the waiting gangs need, without waiting for their first attempts.
+
+        A Pod of higher priority is tried before the gangs, and could take one of their new Nodes meanwhile.
+        """
         async for entry in pause.each(entries):
             if self._clock.monotonic() > deadline:
                 return

@@ -1,7 +1,8 @@
 """Moves members of a gang's plan to the places that are free now, in exchange for places that are still in use.
 
-For example, a gang keeps the Nodes a and b, and Node c becomes empty first. The gang then keeps c, and lets go of the
-fuller of a and b. That needs no forecast, so there is time for it before a later Pod takes c.
+For example, a gang keeps the Nodes a and b, and Node c becomes empty first. The gang then keeps c, and lets go of a or
+b, whichever is expected to be free later. This exchange is much faster than a new plan, which needs a forecast of all
+running items. So it can be made before a later Pod takes c.
 """
 
 from collections import Counter

@@ -60,13 +60,13 @@ class PartialFitUpdater:
         self._gangs: dict[str, set[str]] = {}
         """For each gang that has found no place: the freed candidates that it has yet to look at."""
         self._events: set[tuple[ChangeKind, str]] = set()
-        """What has happened on which candidate, until `_gangs` has it. Some events name no candidate."""
+        """The events that are not yet passed on to `_gangs`, each with the UID of its candidate, or "" for none."""
         self._roles: dict[str, list[_Role]] | None = None
-        """Those of the few gangs that may have a reservation, or None if they are outdated."""
+        """The roles of the few gangs that may have a reservation, by gang, or None if they must be read again."""
         self._recipients: set[str] = set()
         """The entries that had a reservation when `_roles` were read."""
         self._tried: set[Hashable] = set()
-        """The places that were tried since the last periodic check. So one in a wrong rack costs a single try."""
+        """The places that were tried since the last periodic check, so that a useless one is tried only once."""
         self._lock = asyncio.Lock()
         self._being_updated: list[set[str]] = []
         """The candidates of the calls in progress. An update pauses, and no entry may take those meanwhile."""
@@ -152,7 +152,8 @@ class PartialFitUpdater:
     def _pass_events_to(self, roles: dict[str, list[_Role]]) -> None:
         for change, candidate in self._events:
             for role in chain.from_iterable(roles.values()):
-                # A claim ends after its Pod, and a reservation moves. Neither event names a candidate.
+                # Capacity is also freed when a claim ends after its Pod, or when a reservation moves. These events name
+                # no candidate, so all usable candidates count as freed.
                 if change is not ChangeKind.RELATED_CHANGED or role.uses_dra:
                     self._gangs[role.gang_uid].update(role.usable & {candidate} if candidate else role.usable)
         self._events.clear()
@@ -172,7 +173,10 @@ class PartialFitUpdater:
                 yield place
 
     def _could_take(self, entry: QueueEntry | None) -> KeysView[str]:
-        """Devices do not count, because their index may not be built yet."""
+        """Return the UIDs of the candidates with capacity for an item's entry, or of all candidates for any other.
+
+        Devices do not count, because their index may not be built yet.
+        """
         item = None if entry is None else self._state.items.get(entry.uid)
         return (self._state.candidates if item is None else self._places_of(item, counts_devices=False)).keys()
 

@@ -53,7 +53,9 @@ class StandingProgress(Mutable):
             self._record_progress(standing, no_progress, now)
 
         if standing.blocks_only_lower_priorities and estimate.fraction_in_use == 1:
-            # Runs of its own priority keep the Pod full, so nothing idles. It must stay open until the Run is next.
+            # Runs of the recipient's priority keep the Pod full, so nothing is idle and the time is not charged.
+            # Otherwise the Pod could be excluded from reservations by the time that the recipient is first in the
+            # queue.
             self.counted_until = now
         if standing.only_steers:
             return now - self.counted_until

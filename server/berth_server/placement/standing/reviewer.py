@@ -41,7 +41,7 @@ class StandingReviewer:
         self._eligibility = eligibility
         self._records = records
         self.has_autoscaler: bool | None = None
-        """As of the last check."""
+        """Whether the last check has found an autoscaler in the cluster, or None if it has not looked."""
 
     async def review_all(self, planner: StandingPlanner) -> list[int]:
         """Update or end each reservation. Return the priorities of the blocking ones that were given up."""
@@ -59,7 +59,7 @@ class StandingReviewer:
         return given_up_priorities
 
     def _report_given_up(self, standing: StandingReservation) -> None:
-        """Each member gets the Event too, because a gang need not have an object of its own."""
+        """Log a warning and record an Event. Each member gets the Event too, as a gang may have no object."""
         self._telemetry.log.warning("a standing reservation made no progress", owner=standing.title)
         note = self._eligibility.why_given_up(standing.uid)
         for uid in sorted({standing.uid, *standing.members}):
@@ -178,7 +178,7 @@ class StandingReviewer:
     ) -> StandingPlan | None:
         plan = progress.plan
         if not promised.isdisjoint(plan.kept) and plan.has_all_candidates(self._state):
-            return plan  # whoever goes first there will end too, and the rest must stay reserved
+            return plan  # the item that a Node is promised to will end too, and the other Nodes must stay reserved
         return await planner.revalidate(plan, recipient, only_steers=progress.only_steers)
 
     async def _find_recipient(self, uid: str, planner: StandingPlanner, *, only_steers: bool) -> Recipient | None:

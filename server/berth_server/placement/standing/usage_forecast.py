@@ -74,9 +74,9 @@ class _Ends(Frozen):
         """Return for each item the fraction of its candidate that it frees, together with the items before it there."""
         capacity = self.columns.capacity.T[self.rows]
         share_by_resource = self.amounts / np.maximum(capacity, 1)
-        # An amount without a capacity is no share, such as the 200Mi that scores assume for a missing request.
+        # Ignore an amount that has no capacity, such as the 200Mi that scores assume for a missing request.
         is_offered = capacity > 0
-        # An item's share is that of the resource of which it uses the largest part.
+        # Each item counts with the resource of which it uses the largest fraction.
         shares = share_by_resource.max(axis=1, initial=0.0, where=is_offered)
         shares[[item.is_exclusive for item in self.items]] = 1.0
 
@@ -140,8 +140,8 @@ class UsageForecast:
     def by_use(self) -> "UsageForecast":
         """Return a forecast in which all candidates drain at one pace, so that the emptiest is free first.
 
-        Its times are not seconds, but the shares of a candidate's capacity that have been freed. For example, two items
-        that each use a quarter of their Node end at 0.25 and at 0.5.
+        Its times are not seconds, but the fractions of a candidate's capacity that have been freed. For example, two
+        items that each use a quarter of their Node end at 0.25 and at 0.5.
         """
         return self._changed(lambda ends: replace(ends, times=ends.shares_freed()))
 
@@ -302,5 +302,5 @@ def _guess_ends(items: Iterable[Item], now: int) -> Iterator[tuple[float, Item]]
 
 
 def _start_of(item: Item) -> int:
-    """The time in the queue says nothing about the run time, so the arrival counts only if no start is reported."""
+    """Return when the item started. Its arrival is only a fallback, because time in the queue is no run time."""
     return item.arrival if item.started is None else item.started

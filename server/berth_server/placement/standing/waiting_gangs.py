@@ -3,12 +3,12 @@
 An autoscaler adds Nodes for a gang one by one, and a small Pod should not take the first of them. So the record is
 stored before the members show that they are unschedulable, which is what makes an autoscaler act.
 
-A Node is new for a gang if it was created after the record's `new_after`. At first, that covers the Nodes that were
-created after the gang's first member, or were still starting at its first attempt. Later, `new_after` moves past each
-Node that is older than the setting `giveUpAfter`: a Node that is not ready for the gang by then will never be.
+A Node is new for a gang if it was created after the gang's first member, or was still starting at the gang's first
+attempt. The Node stops being new once it is older than the setting `giveUpAfter`, because a Node that is not ready for
+the gang by then will never be. The record stores both rules as one time: the Nodes created after `new_after` are new.
 
 A `Recipient` is a waiting gang with its pending members. The record has a `StandingReservation` without a plan, which
-keeps nothing, and only gives the gang its place in the order.
+keeps nothing, and only names the gang and says which of two gangs gets a new Node first.
 """
 
 from collections.abc import Sequence
