@@ -1,8 +1,8 @@
 """Moves members of a gang's plan to the places that are free now, in exchange for places that are still in use.
 
 For example, a gang keeps the Nodes a and b, and Node c becomes empty first. The gang then keeps c, and lets go of a or
-b, whichever is expected to be free later. This exchange is much faster than a new plan, which needs a forecast of all
-running items. So it can be made before a later Pod takes c.
+b, whichever will be free later by the declared run times, or else the fuller one. This exchange is much faster than a
+new plan, which needs a forecast of all running items. So it can be made before a later Pod takes c.
 """
 
 from collections import Counter

@@ -173,7 +173,7 @@ class PartialFitUpdater:
                 yield place
 
     def _could_take(self, entry: QueueEntry | None) -> KeysView[str]:
-        """Return the UIDs of the candidates with capacity for an item's entry, or of all candidates for any other.
+        """Return the UIDs of the candidates with capacity for the entry's item. For a tree or None, return all.
 
         Devices do not count, because their index may not be built yet.
         """
