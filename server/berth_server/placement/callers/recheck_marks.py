@@ -103,7 +103,8 @@ class RecheckMarks:
     def _accept_change_if_harmless(self, reservation: Reservation, item: Item) -> None:
         """If a changed item still fits, update its fingerprint, the checksum by which `has_changed` sees a change.
 
-        A changed item loses any conflict. Checking at once keeps a later conflict from being blamed on this change.
+        If two reservations conflict, the one whose item has changed ends. Checking at once keeps a later conflict from
+        being blamed on this change.
         """
         with suppress(PluginError):  # the next renewal reports that
             if why_invalid(self._reader, reservation) is None:
@@ -260,7 +261,7 @@ def _filter_inputs(reservation: Reservation, assumed: Assumptions) -> Iterator[_
 
 
 def may_have_anti_affinity(item: Item) -> bool:
-    """Whether a Pod has required anti-affinity, or a Run has any term."""
+    """Whether a Pod has required anti-affinity, or a Run has any effect on other Runs."""
     if item.kind == POD:
         return bool(needs_of(item).affinities.repelled)
     return bool(item.effects)

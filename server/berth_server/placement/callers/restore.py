@@ -231,7 +231,8 @@ class StoredHoldReader:
             if record is None:
                 continue
             root_uid = self._root_uid_of(item, record)
-            # A declared gang may have another UID on this replica. The caller still uses the old one.
+            # A gang that is declared by labels has no PodGroup. Berth derives its UID from the workload that it sees
+            # first, so this replica may have another UID for it. The caller still uses the old one.
             self._ingest.declared.add_alias(item, record.group_uid, root_uid)
             identity = _HoldIdentity(root_uid, root_uid or item.uid, record.owner, record.created_at)
             pods_by_hold[identity].append(RecordedPod(item, record))

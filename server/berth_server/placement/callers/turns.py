@@ -96,7 +96,8 @@ class Turns:
         reserved_places = [Placed(reservation.item, reservation.candidate.uid) for reservation in undelivered]
         preempted_places = self._call_off_evictions(uid)
 
-        # Replace the reservations by holds, which keep equal and lower priorities out until the caller is due back.
+        # Replace the reservations by kept places, which keep equal and lower priorities out until the caller is due
+        # back.
         keep_places(self._context, reserved_places or preempted_places, waiter.back_by)
         self._reservations.drop_all(undelivered, End.RELEASED)
 

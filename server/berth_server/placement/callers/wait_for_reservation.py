@@ -141,7 +141,10 @@ class WaitForReservationHandler:
         self._turns.begin(subject.uid, waiter)
 
     def _counts_against_share(self, subject: WaitSubject, waiter: Waiter) -> bool:
-        """A gang that could fit must count, or the caller's own small holds could keep it waiting for ever."""
+        """Whether a wait counts toward the caller's limit on its fraction of a pool.
+
+        A gang that could fit must count, or the caller's own small holds could keep it waiting for ever.
+        """
         if not self._caller_limits.counts_against_share(waiter):
             return False
         return not self._subjects.is_too_large_tree(subject, waiter.member)
