@@ -6,7 +6,7 @@ Choosing and reserving a candidate:
 
 - `plan`: the cycle, in numbered phases. Start here.
 - `split_plan`: the same cycle in two halves, for a driver that calls Filter and Reserve.
-- `evaluation`: whether one item would be placed, and where.
+- `evaluation`: whether one item would be placed, and where. `eventual_fit` asks whether a Run could ever be.
 - `reserve`: creates and releases a reservation.
 - `post_filter`: the extension point for an attempt that has found no place.
 - `parts`: builds the objects that both cycles use.

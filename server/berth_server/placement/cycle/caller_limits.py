@@ -5,8 +5,8 @@ their fraction of each resource of a pool. For example, with a limit of 50 % and
 bind or release some before it gets more. This has nothing to do with a ResourceQuota.
 
 The limits apply to the caller's identity, across all its owner tokens. A driver's attempts have no limits: the queue
-chose them, and their holds end with their lease. Neither has an unauthenticated listener (a Unix socket or a port),
-because all its callers share one identity.
+chose them, and their holds end with their lease. The callers on an unauthenticated listener (a Unix socket or a port)
+have no limits either, because they all share one identity.
 
 A wait in line (WaitForReservation) counts like a hold. The limits are checked at two moments: see `_Moment`.
 """

@@ -149,7 +149,8 @@ def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int 
     # The kind may know what to blame for this reason. Otherwise the plugin names the row that comes closest.
     nearest = kind.messages.culprit(cycle.item, cycle.view, rows, reason) or cycle.nearest(rows, code)
     if nearest is None:
-        # Only Pods have their own words for each cause. A Run gets the filter's, as in "workspace w is bound to p1".
+        # If `advice.proposes` is set, as for Pods, the kind describes each cause in its own words elsewhere. For a Run,
+        # quote the filter's detail instead, as in "workspace w is bound to p1".
         quotes_filter = now is not None and not kind.advice.proposes and plugin not in cycle.profile.custom
         detail = rejection_at(cycle, int(rows[0]), code).detail if quotes_filter else ""
         return ReasonCount(plugin, reason, len(rows), detail)

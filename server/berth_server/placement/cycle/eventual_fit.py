@@ -1,4 +1,4 @@
-"""Where a waiting Run could go once other Runs have ended, and what it lacks there now.
+"""Finds the Runtime Pods that a waiting Run could use once other Runs have ended, and what it lacks there now.
 
 A Run without any such Runtime Pod can never fit. It holds up nobody, and `berth why` does not name it as ahead.
 """
@@ -50,7 +50,7 @@ class EventualFit:
 
     @property
     def is_large(self) -> bool:
-        """Whether several Runs must end for this one, so that later Runs could take each place before it is enough."""
+        """Whether several Runs must end for this one, so that later Runs could keep taking what each one frees."""
         if not self.could_fit:
             return False
         requests = dict(self._item.requests)
@@ -78,7 +78,10 @@ class EventualFit:
                 self.is_short[resource] = self.columns.capacity[index] - cycle.view.used[index] < amount
 
     def _run_filters(self, cycle: Cycle) -> None:
-        """Run each filter on all Pods, because a full Pod would hide what else is wrong with it."""
+        """Run each filter on all Pods, because a full Pod would hide what else is wrong with it.
+
+        The queueing hints of a rejection tell whether the end of other Runs lifts it. If so, the Pod stays usable.
+        """
         for plugin, _offset, prepared in cycle.cycle_state.filters:
             if custom := cycle.profile.custom_filters.get(plugin.NAME):
                 verdicts = custom.filter_tentatively(prepared, cycle.view, np.arange(len(self.columns)))

@@ -50,7 +50,10 @@ def filter_result(evaluation: Evaluation, request: FilterRequest) -> results.Fil
 
 
 def may_use_plan_cache(request: ScoreRequest) -> bool:
-    """Whether a Score asks only what Plan computes. Manifests are kept out, as they would evict the queue's results."""
+    """Whether a Score asks only what Plan computes, so that the class cache can answer it.
+
+    A manifest never uses that cache, because its results would push out those of the queued items.
+    """
     return request.chosen_only and not request.candidates and isinstance(request.item, ExistingItem)
 
 
@@ -98,7 +101,7 @@ def score_result(evaluation: Evaluation, request: ScoreRequest) -> results.Score
 
 
 def _choose(evaluation: Evaluation, best_first: Sequence[int], *, only_these: bool) -> tuple[CandidateRef | None, str]:
-    """Return the chosen candidate, and why it is not the first of the feasible rows that the result shows."""
+    """Return the chosen candidate. If that is not the best feasible row that the result shows, also return why."""
     if not best_first:
         return None, ""
     cycle = evaluation.cycle

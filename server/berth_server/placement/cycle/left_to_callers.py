@@ -75,7 +75,7 @@ def _root_of(subjects: Sequence[Item | Group]) -> Group | None:
 
 def _is_partly_bound(reader: Reader, root: Group) -> bool:
     """Whether a tree has scheduled members, but fewer than its minimum."""
-    # The queue boosts exactly those trees. FRESH is the rank without a boost.
+    # The queue boosts exactly those trees.
     return boost_of(reader.state, reader.kinds, root) is not GroupBoost.NONE
 
 

@@ -44,7 +44,10 @@ MAX_YIELD_SECONDS: Final = 10.0
 MAX_CYCLES: Final = 64
 """For how many foreign items one attempt runs a cycle, without a pause. With more, it assumes a race."""
 _SCORE_MARGIN: Final = 10
-"""Another scheduler breaks ties at random and sees a slightly different cluster, so this close a score may win."""
+"""By how much a candidate may score below the best one, and still be chosen by another scheduler.
+
+That scheduler breaks ties at random, and sees a slightly different cluster.
+"""
 
 
 class ForeignItems:
@@ -52,7 +55,7 @@ class ForeignItems:
 
     An entry is put back only if all of this holds:
 
-    1. No guard protects its place.
+    1. Another scheduler can take its place unnoticed: see `_is_unguarded`.
     2. Capacity was freed there within the last HEAD_START_SECONDS.
     3. The entry has given way for less than MAX_YIELD_SECONDS.
     4. In a trial, the foreign items that fit there leave too little for the entry's items, or are too many to try

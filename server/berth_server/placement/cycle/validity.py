@@ -48,7 +48,7 @@ class Invalidity(NamedTuple):
     end: End
     error: PlacementError
     is_crowded: bool = False
-    """Whether it could fit if other items were gone."""
+    """Whether the reserved item could fit if other items were gone."""
 
 
 class KeepOrder(NamedTuple):
@@ -63,7 +63,7 @@ class KeepOrder(NamedTuple):
 
 
 class _ConflictingHold(NamedTuple):
-    """What stays or ends as a whole in a contest: a single reservation, or those of a tree."""
+    """What stays or ends as a whole in a conflict: a single reservation, or those of a tree."""
 
     invalid_reservations: list[Reservation]
     """The reservations that are invalid in the live state. Only these are checked again."""
