@@ -31,7 +31,7 @@ MIN_RETRIES_WITH_KEPT_PLACE: Final = 6
 With the usual backoff, these take 35 s. An item that still fails then must let others have its place.
 """
 MIN_SECONDS_WITH_KEPT_PLACE: Final = 30.0
-"""For how long an item's retries are not used up. They can come sooner, as when a gang's backoff is reset."""
+"""For how long an item keeps its place at least, even if its retries come faster, as when a gang's backoff is reset."""
 
 
 class ItemFailures(Mutable):

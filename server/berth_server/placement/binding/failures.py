@@ -1,7 +1,7 @@
 """Says why a bind has failed.
 
-A message for an item's status or for a workload that `brake` has paused, names the webhook, the policy or the right
-that is at fault. It omits the rest of the API server's text, which may name objects of other tenants.
+The messages are for an item's status, or for a workload that `brake` has paused. Each names the webhook, the policy or
+the right that is at fault. It omits the rest of the API server's text, which may name objects of other tenants.
 """
 
 import re
