@@ -279,7 +279,7 @@ def _decide_with_cross_row_plugins(cycle: Cycle, cached: CachedClass, cross_row:
 
 
 def _apply_steering(cycle: Cycle, best_row: int, totals: Int64s) -> int:
-    """Steer while the totals of all rows are at hand. The `choice` module would have to compute them again."""
+    """Steer while the totals of all rows are at hand. `score_overrides` would have to compute them again."""
     cycle.is_steered = True
     return best_of_totals(cycle, best_row, totals)
 

@@ -64,8 +64,8 @@ class Engine:
                 # This filter can leave out what does not matter now, such as a label that no affinity term selects.
                 parts.append(guarded(plugin.NAME, alike.signature, item, view))
 
-        # The item's rank says which nominations count against it. The nominated items themselves are left out, because
-        # each new one would change the signature of every waiting item.
+        # The item's priority and its own nomination decide which nominations count against it. The nominated items
+        # themselves are left out, because each new one would change the signature of every waiting item.
         parts.append(view.rank_among_kept_places(item))
         return tuple(parts)
 

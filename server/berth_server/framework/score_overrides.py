@@ -3,8 +3,8 @@
 Among the feasible candidates (the rows of the pool), the order is:
 
 1. The candidate that the item is nominated to, for example because it has evicted others there.
-2. The other candidates, by score. Those that a waiting gang wants come late; see `framework.steering`. So do those
-   of a `LastResortFilter`, such as a Pod with workspaces for a session.
+2. The other candidates, by score. Those that a waiting gang wants come late; see `framework.steering`. So do those that
+   a `LastResortFilter` avoids. For example, a session avoids the Runtime Pods that have workspaces.
 3. The candidates that have refused this item or a similar one, even if nominated; see `state.refusals`.
 """
 

@@ -5,12 +5,14 @@ scores would send the next small Pod there, and the gang would never start. Bloc
 autoscaler would see free capacity for it, and add no Node. So the Pod goes elsewhere if it can.
 
 Steering rejects no candidate and changes no score. `state.wanted` says what it costs the waiting gangs if the item
-takes a row (candidate). The item leaves its top-scoring row for the cheapest feasible one that meets its preferences as
-well. All scores but those of load count as preferences. So three replicas that a Service spreads still get three zones.
+takes a row (candidate). The item leaves its top-scoring row for the cheapest feasible one that meets its preferences
+equally well. All scores but those of load count as preferences. So three replicas that a Service spreads still get
+three zones.
 
 An item whose priority is not above the gang's gives up more, or else every replica would take one of the gang's Nodes:
 
-- It must avoid the gang's new Nodes if it fits on a row without a cost, unless it avoids that row's taints.
+- It must avoid the gang's new Nodes if it fits on a row without a cost. Such a row does not count if its
+  PreferNoSchedule taints make it worse for the item than the top-scoring row.
 - On the gang's other Nodes, only the preferences that it states itself count. One that it gets by default, such as that
   spreading, gives way.
 
@@ -117,7 +119,7 @@ class Steering:
     def has_preferences(self, row: int | None = None) -> bool:
         """Whether a preference of the item tells its feasible rows apart, or may do so once other items are placed.
 
-        Only a preference counts that can keep the item on `row`, or by default on any wanted row.
+        A preference counts only if it can keep the item on `row` or, without `row`, on any row that a gang wants.
         """
         rows = np.flatnonzero(self._cycle.filter(ALL) == FEASIBLE)
         preferences = self._score_preferences(rows) if len(rows) else {}
@@ -146,7 +148,7 @@ class Steering:
             return costs
         preferences = self._score_preferences(rows)
 
-        # A gang's new Nodes go last, as long as a free row has no worse taints than the top-scoring one.
+        # A gang's new Nodes go last, as long as a row without a cost has no worse taints than the top-scoring one.
         goes_last = self.must_avoid()[rows] & (costs > 0)
         if _TAINT_SCORE in preferences:
             goes_last |= preferences[_TAINT_SCORE] < preferences[_TAINT_SCORE][totals.argmax()]
@@ -154,8 +156,8 @@ class Steering:
             costs[goes_last] += _LAST
             totals = np.where(goes_last, _RULED_OUT, totals)
 
-        # Its other Nodes go last as far as the stated preferences allow. The default preferences then choose among the
-        # rest.
+        # The gang's other Nodes go last as far as the preferences that the item states allow. Its default preferences
+        # then choose among the remaining rows.
         stated = self._stated_among(preferences)
         if len(stated) < len(preferences):
             counts = self._overrides_defaults()[rows] | (totals == _RULED_OUT)
@@ -167,7 +169,7 @@ class Steering:
         return _raise_costs(costs, totals, preferences.values())
 
     def _overrides_defaults(self) -> NDArray[np.bool_]:
-        """Return for each row whether a gang wants it that the item does not outrank."""
+        """Return for each row whether a gang of at least the item's priority wants it."""
         view = self._cycle.view
         priority, _own_nomination = view.rank_among_kept_places(self._cycle.item)
         standings = self._wanted.standings

@@ -1,4 +1,4 @@
-"""Custom plugins: those that users write against `berth.plugins`, adapted to the engine's internal contracts.
+"""Custom plugins: those that users write against `berth.plugins`, adapted to the engine's extension points.
 
 A plugin declares in its `Reads` which values of an item and of a candidate it reads. Berth shows it only those values,
 and so can cache its answers by them. In reading order:
