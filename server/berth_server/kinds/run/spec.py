@@ -150,7 +150,7 @@ def _parse_workspace_name(raw: object, faults: Faults) -> str | None:
 
 
 def _is_terminated_at_once(raw: object, faults: Faults) -> bool:
-    """`Drain` is no cancellation: it lets a session finish, which needs a Runtime Pod."""
+    """Whether `spec.termination` cancels the Run. `Drain` does not: it lets a session finish, which needs a Pod."""
     termination = typed_field(dict, raw, "spec.termination", faults) or {}
     mode = termination.get("mode")
     if mode not in (None, "", "Immediate", "Drain"):
@@ -167,7 +167,7 @@ def _parse_mode(raw: object, faults: Faults) -> str:
 
 
 def _max_attempts(retry_policy: dict[str, object]) -> int:
-    """Only a simulated drain reads this, so a malformed value is no fault."""
+    """Return `maxAttempts`, or 1. Only a simulated drain reads this, so a malformed value is no fault."""
     attempts = retry_policy.get("maxAttempts")
     return int(attempts) if isinstance(attempts, int | float) and 1 < attempts <= MAX_REQUEST else 1
 

@@ -84,7 +84,10 @@ class RunWrites(KindWrites):
 
 
 def _taken_back_from(pods: list[str]) -> OwnCondition:
-    """The chart's admission policy refuses the writes of the Pods that the message names."""
+    """Return the condition that names the Pods from which the Run was taken back.
+
+    Their runtimed may still try to start the Run, so the chart's admission policy refuses the writes of these Pods.
+    """
     return OwnCondition(TAKEN_BACK, str(bool(pods)), "FormerPods", " ".join(pods[-_MAX_FORMER_PODS:]))
 
 
