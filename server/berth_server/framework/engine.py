@@ -57,12 +57,12 @@ class Engine:
         those of the profile's filters, in their order.
         """
         parts: list[Hashable] = []
-        for plugin, alike in self.profile.alike:
-            if alike is None:
+        for plugin, signer in self.profile.sign_plugins:
+            if signer is None:
                 parts.append(guarded(plugin.NAME, plugin.class_key, item))  # all that the filter may read of an item
             else:
                 # This filter can leave out what does not matter now, such as a label that no affinity term selects.
-                parts.append(guarded(plugin.NAME, alike.signature, item, view))
+                parts.append(guarded(plugin.NAME, signer.signature, item, view))
 
         # The item's priority and its own nomination decide which nominations count against it. The nominated items
         # themselves are left out, because each new one would change the signature of every waiting item.

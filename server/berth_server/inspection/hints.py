@@ -61,14 +61,14 @@ class _RejectionHints:
 
     def find(self) -> list[str]:
         """Return hints for the candidates that are easiest to open to the item."""
-        verdicts = self._cycle.local_codes()
+        verdicts = self._cycle.codes_by_filter()
         rejection_counts = np.count_nonzero(verdicts, axis=0)
         if not rejection_counts.all():
             return []  # a rehearsal leaves some Pods Pending although they fit, such as the members of a gang
 
         # Every Runtime Pod of its pool is meant for a Run, so each that a single filter rejects is worth a hint.
         rows_with_one_rejection = np.flatnonzero(rejection_counts == 1)
-        is_pod = self._kind.advice.proposes  # only the kind for Pods proposes remedies
+        is_pod = self._kind.advice.describes_causes  # only the kind for Pods does
         if not is_pod and len(rows_with_one_rejection) > 0:
             return self._hints_by_frequency(verdicts, rows_with_one_rejection)
 

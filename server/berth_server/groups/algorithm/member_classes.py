@@ -155,15 +155,17 @@ class MemberClass:
 
     @cached_property
     def _keys_beyond_spec(self) -> list[tuple[Plugin, Hashable]]:
-        return [(plugin, key) for plugin, key in self._class_keys if plugin.NAME in self.cycle.profile.distinguishing]
+        return [
+            (plugin, key) for plugin, key in self._class_keys if plugin.NAME in self.cycle.profile.member_key_filters
+        ]
 
     def _class_key_of(self, plugin: Plugin, item: Item) -> Hashable:
         """Return a value that is equal for the items that this plugin treats alike."""
         key: Hashable
         if plugin.NAME in self._predictable_plugins:
             # This key has only what matters on this view, so it leaves out a Job's index label that no term reads.
-            repeatable = self.cycle.profile.repeatable[plugin.NAME]
-            key = guarded(plugin.NAME, repeatable.copy_key, item, self.cycle.view)
+            predictor = self.cycle.profile.copy_predictors[plugin.NAME]
+            key = guarded(plugin.NAME, predictor.copy_key, item, self.cycle.view)
         else:
             key = guarded(plugin.NAME, plugin.class_key, item)
         return key
@@ -184,10 +186,10 @@ def _predict_repulsions(cycle: Cycle) -> dict[str, tuple[Codes, Codes]]:
     """Return, for each filter that can predict it, its code for each row now and once the row has a member."""
     repulsions = {}
     for plugin, _offset, prepared in cycle.cycle_state.filters:
-        repeatable = cycle.profile.repeatable.get(plugin.NAME)
-        if not repeatable:
+        predictor = cycle.profile.copy_predictors.get(plugin.NAME)
+        if not predictor:
             continue
-        repulsion = guarded(plugin.NAME, repeatable.repulsion, prepared, cycle.item, cycle.view)
+        repulsion = guarded(plugin.NAME, predictor.repulsion, prepared, cycle.item, cycle.view)
         if repulsion is not None:
             repulsions[plugin.NAME] = repulsion
     return repulsions

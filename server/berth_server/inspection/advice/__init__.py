@@ -31,7 +31,7 @@ from berth_server.inspection.advice import evidence, obstacles, proposals, wordi
 class PodAdvice(KindAdvice):
     """The advice for Pods. `KindAdvice` describes the methods."""
 
-    proposes = True
+    describes_causes = True
     obstacle = staticmethod(obstacles.obstacle)
     with_evidence = staticmethod(evidence.with_evidence)
     ruled_out = staticmethod(wording.ruled_out)

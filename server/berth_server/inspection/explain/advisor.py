@@ -102,7 +102,7 @@ class Advisor:
         return is_rejected and wait.cause is not None and self._kind_has_remedies(item)
 
     def _kind_has_remedies(self, item: Item) -> bool:
-        return self._reader.kind(item).advice.proposes
+        return self._reader.kind(item).advice.describes_causes
 
     async def _advise_on_rejection(
         self, answer: ExplainResult, item: Item, ref: ItemRef, rejection: WaitCause

@@ -55,10 +55,10 @@ class CallerParts:
         self.release = CallerRelease(context, holds, subjects, self.turns)
         self.new_claims = ClaimCreationWaiter(context.reader, holds)
         self.transfers = Transfers(context, caller_limits, self.end_causes, self.records, self.new_claims)
-        self._suspects = RecheckMarks(context, on_new_fingerprint=self.records.store_soon)
+        self._recheck_marks = RecheckMarks(context, on_new_fingerprint=self.records.store_soon)
         """Marks the reservations that the next renewal must check."""
 
-        context.ingest.subscribe(self._suspects.updated)
+        context.ingest.subscribe(self._recheck_marks.updated)
         context.ingest.subscribe(self.wait_for_reservation.updated)
         context.ingest.subscribe(self.turns.updated)
         context.ingest.subscribe(self.new_claims.updated)
@@ -83,14 +83,14 @@ class CallerParts:
         """Handle the start of any reservation. For a caller's, note what later checks and the next leader need."""
         if reservation.owner == EXTENDER:
             # A Pod of another scheduler is being bound, and may be in the way of a caller's reservation.
-            self._suspects.mark_neighbours_of(reservation.item, End.TAKEN)
+            self._recheck_marks.mark_neighbours_of(reservation.item, End.TAKEN)
         if not reservation.is_callers:
             return
         if not reservation.is_inherited:  # an inherited reservation has these facts from its record
             self._note_initial_facts(reservation)
             self.records.store_soon(reservation)
         self.end_causes.forget_end_of_tree(reservation)
-        self._suspects.start_watching(reservation)
+        self._recheck_marks.start_watching(reservation)
 
     def _note_initial_facts(self, reservation: Reservation) -> None:
         """Note on a new reservation what is true at its start, and could not be found out later."""
@@ -113,7 +113,7 @@ class CallerParts:
     def reservation_ended(self, reservation: Reservation, end: End) -> None:
         """Follow the end of any reservation."""
         # Do this for every reservation. If a driver's attempt has taken over a caller's, `is_callers` has become False.
-        self._suspects.stop_watching(reservation)
+        self._recheck_marks.stop_watching(reservation)
         if reservation.is_callers:
             self.end_causes.ended(reservation.id, reservation.group, reservation.owner, end)
             self.records.reservation_ended(reservation, end)

@@ -149,9 +149,9 @@ def with_nearest_miss(kind: Kind, cycle: Cycle, rows: Rows, code: int, now: int 
     # The kind may know what to blame for this reason. Otherwise the plugin names the row that comes closest.
     nearest = kind.messages.culprit(cycle.item, cycle.view, rows, reason) or cycle.nearest(rows, code)
     if nearest is None:
-        # If `advice.proposes` is set, as for Pods, the kind describes each cause in its own words elsewhere. For a Run,
-        # quote the filter's detail instead, as in "workspace w is bound to p1".
-        quotes_filter = now is not None and not kind.advice.proposes and plugin not in cycle.profile.custom
+        # The kind for Pods describes each cause in its own words elsewhere. For a Run, quote the filter's detail
+        # instead, as in "workspace w is bound to p1".
+        quotes_filter = now is not None and not kind.advice.describes_causes and plugin not in cycle.profile.custom
         detail = rejection_at(cycle, int(rows[0]), code).detail if quotes_filter else ""
         return ReasonCount(plugin, reason, len(rows), detail)
 

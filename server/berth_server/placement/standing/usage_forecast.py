@@ -70,7 +70,7 @@ class _Ends(Frozen):
             self.ends_by_itself[ends],
         )
 
-    def shares_freed(self) -> NDArray[np.float64]:
+    def fractions_freed(self) -> NDArray[np.float64]:
         """Return for each item the fraction of its candidate that it frees, together with the items before it there."""
         capacity = self.columns.capacity.T[self.rows]
         share_by_resource = self.amounts / np.maximum(capacity, 1)
@@ -143,7 +143,7 @@ class UsageForecast:
         Its times are not seconds, but the fractions of a candidate's capacity that have been freed. For example, two
         items that each use a quarter of their Node end at 0.25 and at 0.5.
         """
-        return self._changed(lambda ends: replace(ends, times=ends.shares_freed()))
+        return self._changed(lambda ends: replace(ends, times=ends.fractions_freed()))
 
     def _changed(self, change: Callable[[_Ends], _Ends], ignored_nominees: Iterable[str] = ()) -> "UsageForecast":
         forecast = UsageForecast(self._state)

@@ -131,7 +131,7 @@ def _of_pending_pod(rehearsal: Rehearsal, pod: OwnedPod) -> StepForecast:
 
     # The verdict has only the first rejection of each Node, which often hides the one that matters.
     cycle = rehearsal.survey.placer.evaluation(pod.item).cycle
-    rejections = NodeRejections(cycle, cycle.local_codes())
+    rejections = NodeRejections(cycle, cycle.codes_by_filter())
     if fix := _fix_for_claims(rejections):  # no Node would help
         return StepForecast(Completion.STUCK, verdict, fix)
     if owner.daemon_row(pod) is not None:  # a DaemonSet's Pod can use no other Node
