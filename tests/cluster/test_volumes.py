@@ -116,8 +116,10 @@ async def check_writes(cluster, objects, name, world):
     async with serving(cluster.kubeconfig(), config=CONFIG) as berth:
 
         async def all_wait():
+            # The status says what a Pod waits for even before the writes, so ask which of them are left.
             held = list(berth.service.reservations)
-            return held and all(" to be " in each.waiting_for for each in held)
+            next_steps = berth.service.scheduler.binding.pre_binder._plugins.next_steps
+            return held and all(" to be " in each.waiting_for and not next_steps(each).writes for each in held)
 
         await eventually(f"the writes of {name}", all_wait)
     found = sorted(await objects.listed(CLAIM, VOLUME), key=lambda each: (each["kind"], each["metadata"]["name"]))
