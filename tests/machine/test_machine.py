@@ -83,7 +83,7 @@ def test_no_history_of_holds_breaks_a_promise(histories: range) -> None:
     events = ["kept after a preemption", "kept after a failed write", "kept after a standing reservation"]
     events += ["preemptions by Pods", "preemptions by PodGroups", "a standing reservation was given up"]
     events += ["callers told Bound", "callers told Revoked", "callers told Expired"]
-    events += ["Pods steered away", "Pods rejected beside a soft reservation", "kept through a failover"]
+    events += ["Pods steered away", "Pods rejected beside a steering reservation", "kept through a failover"]
     events += [f"progress after {trouble.__name__}" for trouble in TROUBLES]
     assert len(histories) < 10 or [event for event in events if event not in ran.stdout] == []
 

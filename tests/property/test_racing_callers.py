@@ -17,7 +17,7 @@ from berth.v1 import placement_service_pb2 as pb
 from berth.v1 import resources_pb2 as resources_pb
 from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
 from berth_server.api.errors import PlacementError
-from berth_server.api.requests import ExistingItem, PlanRequest
+from berth_server.api.requests import BindRequest, ExistingItem, PlanRequest
 from berth_server.api.results import PlanResult, Reserved, Unschedulable
 from berth_server.config.file import PluginConfig
 from berth_server.driver.loop import Driver
@@ -160,7 +160,8 @@ async def race(client: Client, seed: int) -> None:
                 with suppress(PlacementError):  # the driver also goes on to Done, for example if it must give way
                     plan = await harness.service.plan(request)
                     if plan.reservation_id and rng.random() < 0.8:
-                        await harness.driver._bind(popped, plan.reservation_id)
+                        bind = BindRequest(plan.reservation_id, harness.driver._owner, popped.attempt_id)
+                        await harness.driver._wait_for_bind(popped, harness.service.bind(bind))
                 await harness.driver._done(popped)
         if rng.random() < 0.5:
             harness.pump(count=rng.randrange(6))

@@ -102,8 +102,10 @@ def test_the_limits_on_reservations(options, want_granted, want_log, caplog):
             except berth.BerthError as error:
                 refusals.append((error.reason, error.retry_after, error.try_later))
     assert refusals == [("TOO_MANY_HELD", 1, True)] * (8 - want_granted)
-    assert want_log in caplog.text
-    assert bool(caplog.text) == bool(want_log)
+    # An old grpcio reports harmless wake-ups through asyncio's logger when two event loops use it.
+    log = "".join(message for message in caplog.messages if "PollerCompletionQueue" not in message)
+    assert want_log in log
+    assert bool(log) == bool(want_log)
 
 
 def test_a_runtime_pod_can_have_labels():
