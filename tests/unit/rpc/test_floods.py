@@ -3,12 +3,14 @@
 import asyncio
 from collections import Counter
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 
 import berth
 from berth.v1.resources_pb2 import CandidateRef
 from berth_server.auth import rights
+from berth_server.auth.rate_limiter import RateLimiter
 from berth_server.objects.access import User
 from berth_server.rpc.read_throttle import MOST_RUNNING, MOST_WAITING
 from testkit.cluster.berth import until
@@ -68,7 +70,9 @@ async def test_a_bystander_overtakes_a_burst_and_the_whole_burst_is_served(tmp_p
 
 @pytest.mark.slow
 @pytest.mark.parametrize("way", ["plain", "tokens"])
-async def test_what_the_line_cannot_take_is_refused_with_a_delay(tmp_path, way):
+async def test_what_the_line_cannot_take_is_refused_with_a_delay(monkeypatch, tmp_path, way):
+    # With the usual burst, a fast machine would reach the caller's rate limit before the line is full.
+    monkeypatch.setattr("berth_server.rpc.middleware.RateLimiter", partial(RateLimiter, burst=2 * MOST_WAITING))
     async with two_clients(tmp_path, way) as (rig, asker, bystander):
         gate = rig.service.gate = asyncio.Event()
         calls = [asyncio.create_task(asker.score(RUN)) for _ in range(MOST_RUNNING + MOST_WAITING + 50)]

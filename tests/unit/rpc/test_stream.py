@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from types import SimpleNamespace
 from typing import Any
 
 import grpc
@@ -218,7 +219,9 @@ async def test_a_quota_slows_a_stream_down(monkeypatch: pytest.MonkeyPatch) -> N
         clock.advance(seconds)
         await sleep(0)
 
-    monkeypatch.setattr("berth_server.rpc.stream.driver_stream.asyncio.sleep", asleep)
+    # Only the stream gets this sleep. A server that stops sleeps too, for as long as its connections take to close.
+    with_this_sleep = SimpleNamespace(**vars(asyncio) | {"sleep": asleep})
+    monkeypatch.setattr("berth_server.rpc.stream.driver_stream.asyncio", with_this_sleep)
     rights = {("me", Right("create", "reservations")), ("me", Right("list", "candidates"))}
     access = access_control(FakeReviewer({"me": User("me")}, rights), clock, NullLog())
     at_once = int((BURST - 1) / RATE_SHARE) // MAX_CALLS  # the stream itself is a call, too
@@ -230,7 +233,8 @@ async def test_a_quota_slows_a_stream_down(monkeypatch: pytest.MonkeyPatch) -> N
             assert all(each.HasField("plan") for each in await read(stream, MAX_CALLS))
             assert bool(slept) is (count > at_once)
         stream.cancel()
-    assert sum(slept) == pytest.approx(3 * MAX_CALLS * RATE_SHARE / CALLS_PER_SECOND, rel=1)
+    tokens = 1 + (at_once + 3) * MAX_CALLS * RATE_SHARE
+    assert sum(slept) == pytest.approx((tokens - BURST) / CALLS_PER_SECOND, rel=0.02)
 
 
 async def test_drain_refuses_new_calls_and_ends_the_stream(rig: Rig, stream: Any) -> None:
