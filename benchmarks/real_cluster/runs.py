@@ -55,9 +55,9 @@ FOUR_CALLS: Final = "separate driver with four calls"
 WITH_PLAN: Final = "separate driver with Plan"
 DRIVER_FLAGS: Final = {FOUR_CALLS: ("--four-calls",), WITH_PLAN: ()}
 FOUR_CALLS_GOAL: Final = 0.5
-"""The wanted rate with the four calls in each burst, as a multiple of the built-in driver's. Two cases miss it."""
-FOUR_CALLS_LIMIT: Final = 0.39
-"""A rate below this multiple is a regression."""
+"""The least rate with the four calls in each burst, as a multiple of the built-in driver's."""
+FOUR_CALLS_LOWER_LIMITS: Final = {"one-pool": 0.39, "affinity": 0.39}
+"""These bursts miss that goal, and fail only below their own limit."""
 FOUR_CALLS_STREAM_LIMIT: Final = 2.5
 """The longest median wait with the four calls in a stream, as a multiple of the built-in driver's."""
 ROUND_TRIPS: Final = "round trips"
@@ -282,13 +282,14 @@ def _race_bursts(names: Sequence[str], kruntimes: str | None) -> bool:
         print(f"  Berth is {rate / measure(name, LEAST):.2f} times as fast as the least scheduler")
         four_calls_rate = measure(name, FOUR_CALLS)
         kept = four_calls_rate / rate
-        print(f"  The four calls keep {kept:.2f} of that rate (goal {FOUR_CALLS_GOAL}, limit {FOUR_CALLS_LIMIT})")
+        limit = FOUR_CALLS_LOWER_LIMITS.get(name, FOUR_CALLS_GOAL)
+        print(f"  The four calls keep {kept:.2f} of that rate (goal {FOUR_CALLS_GOAL}, limit {limit})")
         if kruntimes:
             peer_rate = measure(name, kruntimes)
             print(f"  Berth is {rate / peer_rate:.1f} times as fast as kruntimes")
             print(f"  With four calls, it is {four_calls_rate / peer_rate:.1f} times as fast")
 
-        are_goals_met &= kept >= FOUR_CALLS_LIMIT
+        are_goals_met &= kept >= limit
         if name == "one-pool":
             are_goals_met &= rate >= GOAL * bare_rate
     return are_goals_met
