@@ -25,13 +25,11 @@ func (c *Client) Reserve(ctx context.Context, scored *berthv1.ScoreResponse, opt
 	options.Candidate = cmp.Or(options.Candidate, scored.GetChosen())
 	switch {
 	case scored.GetItem() == nil:
-		return nil, invalid("the response names no Run or Pod: it is about a manifest, or from a server before 0.5")
+		return nil, invalid("the response names no Run or Pod: it is about a manifest")
 	case options.Candidate != nil:
 		return c.Hold(ctx, scored.GetItem(), options)
 	case scored.GetMissingRight() != "":
 		return nil, invalid("Score shows its choice only with the right to %s: use Hold", scored.GetMissingRight())
-	case scored.GetVerdict().GetReason() == "": // the item fits elsewhere, and a server before 0.7 says no more
-		return nil, notPlaced("NoNamedCandidateFits", "none of the named candidates fits: the answer of Score says why")
 	}
 	return nil, notPlaced(scored.GetVerdict().GetReason(), scored.GetVerdict().GetMessage())
 }

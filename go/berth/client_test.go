@@ -42,7 +42,7 @@ func (s *busyServer) Score(context.Context, *berthv1.ScoreRequest) (*berthv1.Sco
 		return &berthv1.ScoreResponse{}, nil
 	}
 	busy := status.New(codes.ResourceExhausted, "busy")
-	return nil, must(busy.WithDetails(&errdetails.ErrorInfo{Reason: "OVER_LIMIT"})).Err()
+	return nil, must(busy.WithDetails(&errdetails.ErrorInfo{Reason: "OVER_LIMIT", Metadata: map[string]string{"passing": "true"}})).Err()
 }
 
 // serveWithNewCertificate writes one certificate with its key, which both sides present and trust.
@@ -98,7 +98,7 @@ func TestThePublishedCAIsFetchedAgainAfterAPause(t *testing.T) {
 }
 
 func TestReserveFailsIfNoNamedCandidateFits(t *testing.T) {
-	fitsElsewhere := &berthv1.Verdict{Code: berthv1.VerdictCode_VERDICT_CODE_FITS}
+	fitsElsewhere := &berthv1.Verdict{Code: berthv1.VerdictCode_VERDICT_CODE_FITS, Reason: "NoNamedCandidateFits"}
 	scored := &berthv1.ScoreResponse{Item: &berthv1.Item{}, Verdict: fitsElsewhere}
 	_, err := new(Client).Reserve(t.Context(), scored, HoldOptions{})
 	if err == nil || asError(err).Metadata["why"] != "NoNamedCandidateFits" {

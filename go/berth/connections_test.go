@@ -52,11 +52,14 @@ func (r replica) WatchQueueStats(_ *berthv1.WatchQueueStatsRequest, stream berth
 }
 
 func refusal(code codes.Code, reason string, metadata map[string]string) error {
+	if code == codes.Unavailable {
+		metadata = map[string]string{"passing": "true"} // as the server does
+	}
 	return must(status.New(code, "refused").WithDetails(&errdetails.ErrorInfo{Reason: reason, Metadata: metadata})).Err()
 }
 
 func redirectTo(leader string) error {
-	return refusal(codes.FailedPrecondition, "NOT_LEADER", map[string]string{"leader_address": leader})
+	return refusal(codes.FailedPrecondition, "NOT_LEADER", map[string]string{"leader_address": leader, "passing": "true"})
 }
 
 func serveReplica(t *testing.T, refusal error) (*grpc.Server, string) {

@@ -55,7 +55,7 @@ func TestTryLaterOfOtherErrors(t *testing.T) {
 		"a context that ran out":   {context.DeadlineExceeded, true},
 		"a lost connection":        {status.Error(codes.Unavailable, "gone"), true},
 		"a wrapped refusal":        {fmt.Errorf("placing: %w", notPlaced("NoRuntimePods", "")), true},
-		"a bind that is kept":      {newError(codes.FailedPrecondition, "BIND_REFUSED", "", map[string]string{"kept": "true"}), true},
+		"a bind that is kept":      {newError(codes.FailedPrecondition, "BIND_REFUSED", "", map[string]string{"kept": "true", "passing": "true"}), true},
 	} {
 		if got := TryLater(test.err); got != test.want {
 			t.Errorf("for %s, TryLater is %v", name, got)

@@ -9,6 +9,8 @@ import grpc
 from google.protobuf.message import Message
 
 from berth import BerthError
+from berth_server.api.errors import Reason
+from berth_server.rpc.errors import sent_metadata
 from testkit.hold_faults.network import rpc_error
 
 
@@ -34,7 +36,9 @@ SILENCE = Late(inf)
 
 
 def refusal(code: str, reason: str = "", *, retry_after: float | None = None, **metadata: str) -> BerthError:
-    """Build the error of a call. `code` is the name of a gRPC status."""
+    """Build the error of a call. `code` is the name of a gRPC status. A transient error is marked as by the server."""
+    if reason in Reason.__members__:
+        metadata = dict(sent_metadata(Reason[reason], metadata))
     return BerthError(grpc.StatusCode[code], "refused", reason=reason, metadata=metadata, retry_after=retry_after)
 
 

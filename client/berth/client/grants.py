@@ -30,8 +30,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, Generic, TypeGuard, TypeVar
 
-import grpc
-
 from berth.client.groups import NEW_LEADER, GroupCalls, is_kept
 from berth.client.placement import PlacementCalls, not_placed_error
 from berth.client.uids import item_with_uid, repeat_until_seen
@@ -177,7 +175,7 @@ class Grant(ABC, Generic[Bound]):
     async def _wait_in_line(self, until: float) -> Sequence[pb.Reservation]:
         """Wait with WaitForReservation until a monotonic time. Raises NotPlacedError if the time runs out.
 
-        An older server, or a server without a driver, has no line. Such a server is asked for what is free now.
+        A server without a driver has no line, and is asked for what is free now.
         """
         try:
             while True:
@@ -187,8 +185,7 @@ class Grant(ABC, Generic[Bound]):
                     break
                 self._report_wait(answer.reason, answer.message)
         except BerthError as error:
-            has_no_line = error.code is grpc.StatusCode.UNIMPLEMENTED or error.metadata.get("why") == "NoDriver"
-            if not has_no_line:
+            if error.metadata.get("why") != "NoDriver":
                 raise
             return await self._reserve_now()
         if not answer.reservations:
@@ -251,8 +248,7 @@ class Grant(ABC, Generic[Bound]):
             if self._transfers.final_loss is not None:
                 raise self._transfers.final_loss from None
 
-        is_older_server = error.code is grpc.StatusCode.UNIMPLEMENTED  # it renews on a repeated Reserve
-        if is_older_server or error.cause == NEW_LEADER:
+        if error.cause == NEW_LEADER:
             return await self._reserve_again()
         return False
 

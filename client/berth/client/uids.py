@@ -1,8 +1,7 @@
 """Looks up the UID of an item or a group that the caller has only named, as in `client.hold("team-a/train-7")`.
 
 Every call that reserves needs the UID. To learn it, this module sends a dry run with a wrong UID. The server refuses
-that before it evaluates anything, and its error contains the right UID. This works with every released server, and
-needs no right to list.
+that before it evaluates anything, and its error contains the right UID. This needs no right to list.
 """
 
 import asyncio

@@ -108,7 +108,7 @@ async def test_only_the_same_place_is_taken_from_a_new_leader(cluster, client, s
     assert (got, outcome(cluster)[1]) == (want, 0)
 
 
-@pytest.mark.parametrize("code", ["UNAVAILABLE", "INTERNAL", "UNIMPLEMENTED"])
+@pytest.mark.parametrize("code", ["UNAVAILABLE", "INTERNAL"])
 async def test_a_failed_renewal_is_no_loss(cluster, client, subject, method, code):
     tries = []
 

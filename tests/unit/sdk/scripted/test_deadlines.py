@@ -59,7 +59,8 @@ async def test_the_limit_includes_the_retries(server, client, seconds):
 async def test_the_renewals_and_the_release_of_a_hold_keep_the_clients_deadline(server, client, renewal):
     server.on("Plan", placement_pb.PlanResponse(reserved=RESERVATION))
     if renewal == "RenewReservation":
-        server.on("RenewReservations", refusal("UNIMPLEMENTED"))
+        refused = {RESERVATION.id: placement_pb.Failure(reason="PERMISSION_DENIED")}
+        server.on("RenewReservations", placement_pb.RenewReservationsResponse(failures=refused))
     with berth.deadline(0.5):
         async with client.hold(POD):
             await asyncio.sleep(3)

@@ -19,7 +19,6 @@ TERMS = {"hold": 6, "owner_token": "me"}
 BUSY = refusal("RESOURCE_EXHAUSTED", "OVER_LIMIT", retry_after=60)
 """A passing error that the transport does not repeat, because the pause would outlast the deadline."""
 DENIED = refusal("PERMISSION_DENIED", "PERMISSION_DENIED")
-OLDER = refusal("UNIMPLEMENTED")
 either = pytest.mark.parametrize("method", ["hold", "hold_group"])
 
 
@@ -96,7 +95,8 @@ def _granting(server, monkeypatch):
     ],
 )
 async def test_every_call_of_a_hold_has_its_terms(server, client, method, more, end, want_methods):
-    server.on("RenewReservations", OLDER)
+    reports(server, DENIED)  # so that the hold also renews alone
+    server.on("RenewReservation", placement_pb.RenewReservationResponse())
     async with getattr(client, method)(A, **TERMS, **more) as held:
         await asyncio.sleep(1.5)
         await getattr(held, end)()
@@ -156,7 +156,6 @@ async def test_a_name_that_the_server_never_sees_fails_after_a_second(server, cl
         pytest.param(
             2.5, Late(2.5, placement_pb.WaitForReservationResponse(reason="Full", message="no")), [], id="line"
         ),
-        pytest.param(2.5, OLDER, [0, 1, 2, 2.5], id="an older server"),
         pytest.param(
             2.5, refusal("FAILED_PRECONDITION", "NOT_ELIGIBLE", why="NoDriver"), [0, 1, 2, 2.5], id="no driver"
         ),
@@ -332,10 +331,9 @@ async def test_a_renewal_that_finds_the_item_bound_ends_the_renewals_and_not_the
 
 
 @either
-@pytest.mark.parametrize("error", [ended("NewLeader"), OLDER], ids=["a new leader", "an older server"])
-async def test_the_same_place_is_reserved_again(server, client, method, error):
+async def test_the_same_place_is_reserved_again(server, client, method):
     async with getattr(client, method)(A) as held:
-        reports(server, error)
+        reports(server, ended("NewLeader"))
         grants(server, place("again"))
         await asyncio.sleep(100)
         assert (held.reservation.id, held.candidate.name) == ("again", "n1")

@@ -159,7 +159,7 @@ async def test_the_channel_to_the_leader_is_reused_until_another_leads(server, c
     [
         pytest.param("berth:1", True, {"leader_tls_name": "told"}, "berth", id="the host that the caller has named"),
         pytest.param("unix:///s", True, {"leader_tls_name": "told"}, "told", id="the name from the sidecar"),
-        pytest.param("unix:///s", True, {}, "leader", id="an older sidecar"),
+        pytest.param("unix:///s", True, {}, "leader", id="a sidecar that knows no name"),
         pytest.param("berth:1", False, {}, None, id="no TLS"),
     ],
 )
