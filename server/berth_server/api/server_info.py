@@ -66,4 +66,4 @@ class ServerInfo(Frozen):
     revision: str = ""
     """The commit of the server's build, or empty if it is not known."""
     four_calls: bool = True
-    """Tells a driver that Filter and Reserve take an `attempt_id`, which an older server would ignore."""
+    """A driver of 0.10.0 exits without this. Remove it when 0.10.0 is no longer the last release."""

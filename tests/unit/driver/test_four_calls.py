@@ -2,7 +2,6 @@
 
 import asyncio
 from collections import Counter
-from dataclasses import replace
 from random import Random
 
 import pytest
@@ -12,8 +11,8 @@ from berth_server.config.file import QueueConfig
 from berth_server.driver.four_calls import FourCallDriver
 from berth_server.driver.loop import Driver
 from berth_server.objects.item import PLACED_BY
-from berth_server.rpc.remote import RemotePlacing, ServerTooOldError
-from testkit.builders import avoids, joins, run, runtime_pod, term, workspace
+from berth_server.rpc.remote import RemotePlacing
+from testkit.builders import avoids, joins, runtime_pod, term, workspace
 from testkit.harness import Harness
 from testkit.queueing.shares import priority_class, team_run
 from testkit.rpc.remote_driver import CHANNELS, LEASE, drive
@@ -26,7 +25,7 @@ COUNTERS = (
 
 
 def driver_on(harness, client, driver=FourCallDriver):
-    placing = RemotePlacing(client, harness.clock, harness.log, lease=LEASE, four_calls=driver is FourCallDriver)
+    placing = RemotePlacing(client, harness.clock, harness.log, lease=LEASE)
     return driver(placing, harness.log, pipelined=isinstance(client, berth.StreamClient))
 
 
@@ -116,24 +115,3 @@ async def test_a_stalled_call_does_not_hold_back_the_binds_of_its_batch(monkeypa
     async with connected(harness, berth.StreamClient) as client:
         await drive(harness, driver_on(harness, client))
     assert harness.placements().keys() == {"ns/first", "ns/second"}
-
-
-@pytest.mark.parametrize(
-    ("part", "method", "old_fields"),
-    [
-        pytest.param("inspector", "server_info", {"four_calls": False}, id="at the start"),
-        pytest.param("service", "filter", {"attempt_id": ""}, id="after a rollback"),
-    ],
-)
-async def test_an_old_server_stops_the_driver(part, method, old_fields, monkeypatch):
-    harness = await Harness(runtime_pod(), run()).start()
-    answer = getattr(getattr(harness, part), method)
-
-    async def old_answer(*request):
-        return replace(await answer(*request), **old_fields)
-
-    monkeypatch.setattr(getattr(harness, part), method, old_answer)
-    async with connected(harness, berth.StreamClient) as client:
-        with pytest.raises(ServerTooOldError):
-            await drive(harness, driver_on(harness, client))
-    assert not harness.placements()
