@@ -122,7 +122,7 @@ def _age_of_data(page: Page, source: Source) -> float:
 def _visible_tabs(source: Source, info: GetServerInfoResponse | None, open_section: str) -> dict[str, str]:
     """Return the title of each section that is open, or that has something to show."""
     hidden_sections = set()
-    if info is None or not _has_groups(info):
+    if info is None or not info.counts.get("groups"):
         hidden_sections.add("groups")
     if info is None or not _has_runs(info):
         hidden_sections.add("runs")
@@ -135,11 +135,3 @@ def _visible_tabs(source: Source, info: GetServerInfoResponse | None, open_secti
 def _has_runs(info: GetServerInfoResponse) -> bool:
     """Whether the cluster has Runs, or the server watches nothing else."""
     return bool(info.counts.get("runs")) or "pods" not in info.counts
-
-
-def _has_groups(info: GetServerInfoResponse) -> bool:
-    """Whether the cluster has any group, including the gangs that a label declares."""
-    if info.counts.get("groups"):
-        return True
-    # An older server has no such count, so its watched PodGroups decide.
-    return any(view.objects for view in info.views if view.kind.endswith("PodGroup"))

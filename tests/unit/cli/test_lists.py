@@ -194,8 +194,6 @@ def test_maps_are_printed_in_order(tmp_path: Path, what: str, form: str) -> None
     assert re.findall(r"resource-\w", cluster.ask("get", what, "-o", form).stdout) == sorted(amounts)
 
 
-@pytest.mark.parametrize(
-    ("state", "in_pool", "want"), [("UNSCHEDULABLE", 2, 2), ("UNSCHEDULABLE", 0, 9), ("ACTIVE", 2, 9)]
-)
+@pytest.mark.parametrize(("state", "in_pool", "want"), [("UNSCHEDULABLE", 2, 2), ("ACTIVE", 2, 9)])
 def test_a_waiting_item_has_its_position_in_its_pool(state, in_pool, want):
     assert position(PendingItem(state=f"PENDING_STATE_{state}", position=9, pool_position=in_pool)) == want

@@ -151,7 +151,7 @@ LISTENING = {
     "kubeconfig-context": ("why a --context prod", OURS, {}, ("kube prod", "of-prod")),
     "other-cluster": ("why a", THEIRS, {}, DIRECT),
     "demo": ("why a", DEMO, {}, DIRECT),
-    "older-server": ("why a", ClusterInfo(), {}, DIRECT),
+    "unnamed-cluster": ("why a", ClusterInfo(), {}, DIRECT),
     "demo-without-a-kubeconfig": ("why a", DEMO, {"KUBECONFIG": None}, SERVER),
     "demo-named": ("why a -s 127.0.0.1:1", DEMO, {}, SERVER),
     "write": ("bind a b", DEMO, {}, "serves demo.yaml; to use it anyway, add --server"),

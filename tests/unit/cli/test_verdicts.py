@@ -4,12 +4,6 @@ import json
 
 import pytest
 
-from berth.cli.wording.verdicts import is_negative, verdict_of
-from berth.v1 import group_service_pb2 as group_pb
-from berth.v1 import inspection_service_pb2 as inspection_pb
-from berth.v1 import placement_service_pb2 as placement_pb
-from berth.v1 import preemption_pb2 as preemption_pb
-from berth.v1.simulation_pb2 import SimulateResponse
 from testkit.builders import as_submitted
 from testkit.cli import Cluster, berth
 from testkit.groups.group_objects import member_pod, pod_group
@@ -114,23 +108,6 @@ def test_a_verb_about_one_pod_refuses_objects_that_it_cannot_apply(cluster, verb
 def test_a_member_that_fits_alone_gets_the_verdict_of_its_gang(tmp_path, verb):
     cluster = Cluster(tmp_path, node_json(cpu="1"), pod_group("g", 2), member_pod("a"), member_pod("b"))
     assert cluster.ask(*verb.split(), "pod/a", "--exit-code").exit_code == 3
-
-
-@pytest.mark.parametrize(
-    ("response", "want_negative"),
-    [
-        pytest.param(placement_pb.FilterResponse(diagnosis={"feasible": 1}), False, id="filter"),
-        pytest.param(placement_pb.ScoreResponse(), True, id="score"),
-        pytest.param(placement_pb.PlanResponse(fits={}), False, id="plan"),
-        pytest.param(inspection_pb.ExplainResponse(plan={"unschedulable": {}}), True, id="explain"),
-        pytest.param(inspection_pb.ExplainPendingResponse(causes=[{"unschedulable": True}]), True, id="pending"),
-        pytest.param(group_pb.PlanGroupResponse(outcome="GROUP_OUTCOME_HELD"), True, id="group"),
-        pytest.param(preemption_pb.PreviewPreemptionResponse(outcome="PREEMPTION_OUTCOME_EVICTS"), False, id="preview"),
-        pytest.param(SimulateResponse(fits=True), False, id="simulate"),
-    ],
-)
-def test_an_older_server_sends_no_verdict(response, want_negative):
-    assert is_negative(verdict_of(response)) is want_negative
 
 
 @pytest.mark.parametrize("verb", VERBS)

@@ -21,13 +21,13 @@ from berth.cli.output.printing import to_json_dict
 from berth.cli.output.table import abridged_list
 
 if TYPE_CHECKING:
-    from google.protobuf.message import Message
-
     from berth.application import Application
     from berth.client import Client
+    from berth.v1.inspection_service_pb2 import ExplainResponse
+    from berth.v1.placement_service_pb2 import FilterResponse, ScoreResponse
     from berth.v1.resources_pb2 import Item, Verdict
 
-T = TypeVar("T", bound="Message")
+T = TypeVar("T", bound="ExplainResponse | FilterResponse | ScoreResponse")
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,13 +70,13 @@ class OneItem:
 
         Without a kind, `call` gets the Run and, if there is none, runs again for the Pod.
         """
-        from berth.cli.wording.verdicts import verdict_of, verdict_of_item  # noqa: PLC0415 - imports gRPC
+        from berth.cli.wording.verdicts import verdict_of_item  # noqa: PLC0415 - imports gRPC
 
         async def get_answer_and_verdict(client: "Client") -> "tuple[Item, T, Verdict]":
             item, answer = await self._make_call(client, call)
             # The verdict on a member of a group takes a plan of the whole group, which only --exit-code needs.
             if not exit_code:
-                return item, answer, verdict_of(answer)
+                return item, answer, answer.verdict
             return item, answer, await verdict_of_item(client, item, answer, profile)
 
         item, answer, verdict = self.session.call(get_answer_and_verdict)

@@ -154,7 +154,7 @@ def position(row: "inspection_pb.PendingItem") -> int:
 
     if row.state == PENDING_STATE_ACTIVE:  # these are tried one after another, whatever their pool
         return row.position
-    return row.pool_position or row.position  # an older server sends only the second
+    return row.pool_position
 
 
 def _position_cell(row: "inspection_pb.PendingItem", _now: datetime) -> str:

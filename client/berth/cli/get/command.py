@@ -209,7 +209,7 @@ def _list_once(session: Session, selection: _RowSelection, output_format: str, *
     rows, moment = session.call(fetch)
     if resource in _SERVER_ONLY:
         session.note_server_only(_SERVER_ONLY[resource])
-    if selection.names:  # an older server ignores `names` and returns all rows
+    if selection.names:  # the lists of reservations and of the queue take no names
         rows = [row for row in rows if _name_of_row(resource, row) in selection.names]
 
     if output_format in ("json", "yaml"):

@@ -14,7 +14,6 @@ from berth.cli.connection.session import Session
 from berth.cli.failures import CliError, ServerError
 from berth.cli.output.printing import print_data, print_line, print_lines, to_json_dict
 from berth.cli.wording import group_text
-from berth.cli.wording.verdicts import verdict_of
 from berth.client import Client
 from berth.errors import BerthError
 from berth.v1 import group_service_pb2 as pb
@@ -60,7 +59,7 @@ def reserve(
     if output_format == "name" and answer.held:
         print_line(_title(named))
     _print_answer(answer, [f"{_title(named)}: {_describe_reservation(answer)}"], output_format)
-    return verdict_of(answer.plan)
+    return answer.plan.verdict
 
 
 def _raise_if_blocked(named: Named, plan: pb.PlanGroupResponse) -> None:

@@ -13,13 +13,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-import grpc
-
 from berth.cli.arguments import group_lookup
 from berth.cli.connection.session import Session
 from berth.cli.output.printing import to_json_dict
 from berth.cli.wording import preemption_text
-from berth.cli.wording.verdicts import verdict_of
 from berth.client import Client
 from berth.errors import BerthError
 from berth.v1 import preemption_pb2 as pb
@@ -47,7 +44,7 @@ class Preview:
 async def preview_of(client: Client, session: Session, preemptor: Preemptor, profile: str) -> Preview:
     """Preview the preemption for one item or tree. Raises ServerError UNKNOWN_ITEM."""
     answer = await _call_preview(client, session, preemptor, profile)
-    return Preview(preemption_text.lines(answer), _to_json(answer), verdict_of(answer))
+    return Preview(preemption_text.lines(answer), _to_json(answer), answer.verdict)
 
 
 def preview_of_simulation(report: "SimulationReport") -> Preview:
@@ -88,9 +85,8 @@ async def summary(
     try:
         answer = await _call_preview(client, session, preemptor, profile)
     except BerthError as error:
-        is_older_server = error.code is grpc.StatusCode.UNIMPLEMENTED
         # The item may have been deleted since it was explained, or the server may not accept it for a preview.
-        if is_older_server or error.reason in ("UNKNOWN_ITEM", "INVALID_FIELD"):
+        if error.reason in ("UNKNOWN_ITEM", "INVALID_FIELD"):
             return None
         raise
     return answer if preemption_text.is_relevant(answer) else None

@@ -52,19 +52,12 @@ def lines(result: pb.SimulationResult, *, wide: bool, remedies: bool = False, ch
 
 def is_stuck(result: pb.SimulationResult) -> bool:
     """Whether the result of an update or a drain would fit, but cannot be reached."""
-    return result.fits and _outcome(result) == pb.FORECAST_OUTCOME_STUCK
+    return result.fits and result.forecast.outcome == pb.FORECAST_OUTCOME_STUCK
 
 
 def may_get_stuck(result: pb.SimulationResult) -> bool:
     """Whether an update or a drain can end either way."""
-    return _outcome(result) == pb.FORECAST_OUTCOME_DEPENDS
-
-
-def _outcome(result: pb.SimulationResult) -> int:
-    is_from_older_server = result.HasField("rollout") and not result.HasField("forecast")
-    if is_from_older_server:
-        return pb.FORECAST_OUTCOME_COMPLETES if result.rollout.completes else pb.FORECAST_OUTCOME_STUCK
-    return result.forecast.outcome
+    return result.forecast.outcome == pb.FORECAST_OUTCOME_DEPENDS
 
 
 def _headline(result: pb.SimulationResult) -> Iterator[str]:
@@ -156,7 +149,7 @@ def _forecast_lines(result: pb.SimulationResult, change: str) -> Iterator[str]:
     if may_get_stuck(result):
         yield f"It depends on {forecast.depends_on}"
         yield f"The {change} may get stuck{_progress_suffix(result)}"
-    elif _outcome(result) == pb.FORECAST_OUTCOME_STUCK:
+    elif result.forecast.outcome == pb.FORECAST_OUTCOME_STUCK:
         yield f"The {change} gets stuck{_progress_suffix(result)}"
     elif rollout.replaces_pods:
         yield f"The rollout completes{_limits_suffix(result)}, if the new Pods start and pass their probes"

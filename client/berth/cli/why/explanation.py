@@ -34,7 +34,6 @@ from berth.cli.why.explanation_parts import (
 )
 from berth.cli.why.group_explanation import explain_group_in_manifests, explain_member, explain_named_group
 from berth.cli.wording import item_text, preemption_text
-from berth.cli.wording.verdicts import verdict_of
 from berth.client import Client
 from berth.errors import BerthError
 from berth.v1 import resources_pb2 as pb
@@ -103,7 +102,7 @@ async def _explain_item_alone(
     paragraph = item_text.paragraph(answer, preview_lines(preview), name_of_item(item), namespace_of_item(item))
     lines = [as_line(line) for line in paragraph]
     data = to_json_dict(answer) | preview_fields(preview)
-    return Explanation(lines, data, verdict_of(answer), answer, preview)
+    return Explanation(lines, data, answer.verdict, answer, preview)
 
 
 async def explain_bare_name(client: Client, session: Session, name: str, profile: str) -> Explanation:
@@ -140,7 +139,7 @@ async def explain_pending_items(
         lines = list(pending_text.of_workload(answer, preemptions, workload, all_namespaces=not namespace))
     else:
         lines = list(pending_text.overview(answer, preemptions, namespace, selector))
-    return Explanation(lines, _json_with_previews(answer, cause_previews), verdict_of(answer))
+    return Explanation(lines, _json_with_previews(answer, cause_previews), answer.verdict)
 
 
 def _knows_workload(answer: ExplainPendingResponse) -> bool:

@@ -36,7 +36,7 @@ from berth.cli.why.explanation_parts import (
     preview_lines,
 )
 from berth.cli.wording import advice_text, group_text, item_text, status_text
-from berth.cli.wording.verdicts import as_member, verdict_of
+from berth.cli.wording.verdicts import as_member
 from berth.client import Client
 from berth.errors import BerthError
 from berth.v1.group_service_pb2 import (
@@ -137,7 +137,7 @@ async def _explain_stalled_workload(client: Client, session: Session, group_name
         answer = await client.explain_pending(namespace=session.settings.namespace, workload=f"PodGroup/{group_name}")
         if answer.stalled:
             lines = [*pending_text.stalled(answer, namespaces=False), *map(as_line, answer.notes)]
-            return Explanation(lines, to_json_dict(answer), verdict_of(answer))
+            return Explanation(lines, to_json_dict(answer), answer.verdict)
     return None
 
 
@@ -240,7 +240,7 @@ async def explain_member(
     advice = replace(own, before=[*own.before, *simulated.before], after=[*simulated.after, *own.after])
     lines = _assemble_lines([*group_text.paragraph(plan), *_outcome_for_member(plan, item)], advice, preview)
 
-    verdict = advice.verdict or verdict_of(plan)
+    verdict = advice.verdict or plan.verdict
     group_fields = {"group": to_json_dict(plan), "verdict": to_json_dict(verdict)}
     data = to_json_dict(answer) | group_fields | preview_fields(preview) | simulated.json_fields
     return Explanation(lines, data, verdict, answer, preview)
@@ -309,7 +309,7 @@ def _explanation_of_plan(
 ) -> Explanation:
     lines = _assemble_lines(group_text.paragraph(plan), advice, preview)
     data = to_json_dict(plan) | preview_fields(preview) | advice.json_fields
-    verdict = advice.verdict or verdict_of(plan)
+    verdict = advice.verdict or plan.verdict
     if group_text.awaited_members(plan.root):  # PLACED, but --exit-code must not report a success
         verdict = Verdict(code=VERDICT_CODE_INELIGIBLE, reason="WaitingForClaims", message=group_text.verdict(plan))
     return Explanation(lines, data, verdict, preview=preview)

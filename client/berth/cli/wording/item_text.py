@@ -140,10 +140,10 @@ def advice(answer: "inspection_pb.ExplainResponse", namespace: str, subject: str
 
     Pods of `namespace` are named without it. `subject`, such as "The group", starts the first sentence.
     """
-    if answer.plan.pool.kind == "Run" or not answer.remedies:  # an older server has only `would_fit_if`
-        yield from remedies(list(map(_phrase_for_run, answer.remedies)) or answer.would_fit_if)
+    if answer.plan.pool.kind == "Run":
+        yield from remedies(list(map(_phrase_for_run, answer.remedies)))
         yield from (step for remedy in answer.remedies for step in remedy.steps)
-    else:
+    elif answer.remedies:
         yield from advice_text.remedies(answer.remedies, namespace, subject, verb=remedy_verb(answer))
     if answer.remedies_incomplete and not answer.remedies:
         yield SEARCH_LIMIT_REACHED

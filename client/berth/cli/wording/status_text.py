@@ -45,9 +45,7 @@ def _is_wait_explained_above(answer: "inspection_pb.ExplainResponse") -> bool:
 def _wait_line(answer: "inspection_pb.ExplainResponse", preemption: Sequence[str]) -> str:
     """Say what holds the item back in the queue, and for how long."""
     entry = answer.queue.item
-    # A 0.2.0 server has only the whole message. For a preemptor, that message also repeats the rejections.
-    detail = answer.queue.wait_detail or entry.message
-    sentence = detail.removesuffix(".")
+    sentence = answer.queue.wait_detail.removesuffix(".")
 
     line = f"Waiting ({entry.wait_reason})"
     if not _preemption_says_the_same(preemption, entry.wait_reason, sentence):

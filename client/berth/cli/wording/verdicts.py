@@ -1,7 +1,7 @@
 """Reads the verdict of a response, from which every `--exit-code` comes.
 
 A verdict is the server's one-word answer to whether the subject would be placed, such as FITS, UNSCHEDULABLE or
-REFUSED. For an older server, the verdict is derived from the other fields of the response.
+REFUSED.
 
 This module imports gRPC, so verbs import it only when they are about to call a server.
 """
@@ -13,8 +13,7 @@ from berth.cli.output.printing import to_json_dict
 from berth.client import Client
 from berth.items import inline_group
 from berth.v1 import resources_pb2 as pb
-from berth.v1.group_service_pb2 import GROUP_OUTCOME_FITS, GROUP_OUTCOME_SCHEDULED, PlanGroupRequest
-from berth.v1.preemption_pb2 import PREEMPTION_OUTCOME_NOT_EVALUATED, PREEMPTION_OUTCOME_UNSCHEDULABLE
+from berth.v1.group_service_pb2 import PlanGroupRequest
 
 # NOT_JUDGED means that Berth cannot tell whether the subject fits, so it gets the benefit of the doubt.
 _FAVOURABLE_CODES: Final = (pb.VERDICT_CODE_FITS, pb.VERDICT_CODE_PLACED, pb.VERDICT_CODE_NOT_JUDGED)
@@ -33,41 +32,14 @@ def first_negative(verdicts: Iterable[pb.Verdict]) -> pb.Verdict:
     return pb.Verdict(code=pb.VERDICT_CODE_FITS)
 
 
-def verdict_of(response: Any) -> pb.Verdict:
-    """Return the verdict of any response that has one."""
-    if response.HasField("verdict"):
-        verdict: pb.Verdict = response.verdict
-        return verdict
-    return pb.Verdict(code=pb.VERDICT_CODE_FITS if _fits_without_verdict(response) else pb.VERDICT_CODE_UNSCHEDULABLE)
-
-
 async def verdict_of_item(client: Client, item: pb.Item, response: Any, profile: str) -> pb.Verdict:
     """Return the verdict of a response about one item. For the member of a group, that takes a call of PlanGroup."""
-    verdict = verdict_of(response)
+    verdict: pb.Verdict = response.verdict
     if verdict.code != pb.VERDICT_CODE_WITH_GROUP:
         return verdict
-    return verdict_of(await client.plan_group(as_member(item), profile=profile))
+    return (await client.plan_group(as_member(item), profile=profile)).verdict
 
 
 def as_member(item: pb.Item) -> pb.Item | PlanGroupRequest:
     """Return the argument with which PlanGroup plans the item's group. A manifest is sent as an inline group."""
     return inline_group(to_json_dict(item.manifest)) if item.HasField("manifest") else item
-
-
-def _fits_without_verdict(response: Any) -> bool:
-    """Read the response of a server that is older than the field `verdict`."""
-    match response.DESCRIPTOR.name:
-        case "ExplainResponse":
-            return _fits_without_verdict(response.plan)
-        case "ExplainPendingResponse":
-            return not any(cause.unschedulable for cause in response.causes)
-        case "PlanResponse":
-            return response.WhichOneof("result") not in ("unschedulable", "invalid")
-        case "PlanGroupResponse":
-            return response.outcome in (GROUP_OUTCOME_FITS, GROUP_OUTCOME_SCHEDULED)
-        case "PreviewPreemptionResponse":
-            return response.outcome not in (PREEMPTION_OUTCOME_UNSCHEDULABLE, PREEMPTION_OUTCOME_NOT_EVALUATED)
-        case "SimulateResponse":
-            return bool(response.fits)
-        case _:  # the responses of Filter and Score, which count the candidates that fit
-            return bool(response.diagnosis.feasible)

@@ -3,12 +3,9 @@
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-import grpc
-
 from berth import listing
 from berth.cli.failures import skip_if_unavailable
 from berth.cli.get import columns
-from berth.errors import BerthError
 from berth.ui.cluster_map import POOL, Domain, Inventory, Map, map_of
 from berth.ui.labels import node_labels
 from berth.ui.pages.page import Page, Query, first, page_index
@@ -41,7 +38,7 @@ async def show(source: Source, query: Query) -> Page:
     inventory = reading.value
 
     layout = _build_map(inventory, query)
-    pools = Pools()
+    pools: Pools = {}
     if kind == "Run" and layout.by == POOL:
         pools = await _pools_of(source, query["namespace"])
         _add_pools_without_pods(layout, pools, query)
@@ -96,12 +93,8 @@ def _build_map(inventory: Inventory, query: Query) -> Map:
     return layout
 
 
-@dataclass(slots=True)
-class Pools:
-    """The summary of each pool by `namespace/runtime`, or why there are none."""
-
-    by_name: dict[str, RuntimeSummary] = field(default_factory=dict)
-    notes: list[str] = field(default_factory=list)
+Pools = dict[str, RuntimeSummary]
+"""The summary of each pool by `namespace/runtime`."""
 
 
 async def _pools_of(source: Source, namespace: str) -> Pools:
@@ -111,17 +104,12 @@ async def _pools_of(source: Source, namespace: str) -> Pools:
 
 async def _read_pools(source: Source, namespace: str) -> Pools:
     rows = listing.runtimes(source.client, namespace=namespace)
-    try:
-        return Pools({f"{row.namespace}/{row.name}": row async for row in rows})
-    except BerthError as error:
-        if error.code is not grpc.StatusCode.UNIMPLEMENTED:
-            raise
-        return Pools(notes=["Not shown: the backlog of each runtime, because the server is older."])
+    return {f"{row.namespace}/{row.name}": row async for row in rows}
 
 
 def _add_pools_without_pods(layout: Map, pools: Pools, query: Query) -> None:
     if not query.get("search"):
-        names = [name for name, pool in pools.by_name.items() if not pool.pods]
+        names = [name for name, pool in pools.items() if not pool.pods]
         layout.domains += [Domain(name) for name in names if query.get("domain", name) == name]
 
 
@@ -166,8 +154,6 @@ async def _read_placed(source: Source, kind: str, candidate: CandidateSummary) -
         else:
             page = await source.client.list_runs(namespace=candidate.namespace, candidate=name, page_size=_MAX_ITEMS)
             placed.items += page.runs
-        # An older server ignores `candidate`.
-        placed.items = [item for item in placed.items if item.assigned.name == name]
         if page.next_page_token:
             placed.notes.append(f"It may have more {kind}s than these.")
     return placed

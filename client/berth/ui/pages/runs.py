@@ -19,9 +19,7 @@ async def show(source: Source, query: Query) -> Page:
     """Show one `page` of the Runs of a `namespace`, a `runtime`, a `phase` and a `team`."""
     selection = query["namespace"], query.get("runtime", ""), query.get("phase", "")
     reading = await source.read(("runs", *selection), lambda: _read_runs(source, *selection))
-    # An older server ignores `runtime`.
-    of_runtime = [run for run in reading.value if query.get("runtime", "") in ("", run.runtime)]
-    runs = [run for run in of_runtime if query.get("team", "") in ("", run.share)]
+    runs = [run for run in reading.value if query.get("team", "") in ("", run.share)]
 
     page_count = ceil(len(runs) / _PAGE_SIZE)
     number = page_index(query.get("page"), page_count)
@@ -32,7 +30,7 @@ async def show(source: Source, query: Query) -> Page:
         "runs": runs[number * _PAGE_SIZE : (number + 1) * _PAGE_SIZE],
         "counts": Counter(run.phase for run in runs),
         "phases": _PHASES,
-        "has_teams": any(run.share for run in of_runtime) or bool(query.get("team")),
+        "has_teams": any(run.share for run in reading.value) or bool(query.get("team")),
         "number": number,
         "page_count": page_count,
         "notes": notes,
