@@ -15,18 +15,12 @@ import yaml
 from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from grpc_health.v1.health_pb2_grpc import HealthStub
 
-from berth.cli.doctor.findings import State
 from berth_server.api.ports import ConflictError
-from berth_server.app.doctor import examine
-from berth_server.config.file import Config
-from berth_server.config.settings import Settings
-from berth_server.kube.checkup import Checkup, NeededRight
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
 from berth_server.kube.client.exchange import Response
-from berth_server.kube.client.library import LibraryClient
 from berth_server.kube.election.election import LeaseRecord
-from berth_server.kube.election.lease import LEASES, LeaseClient
+from berth_server.kube.election.lease import LeaseClient
 from testkit.chart.binaries import Binaries
 from testkit.chart.installed import NAMESPACE, account_token, server_kubeconfig
 from testkit.chart.rendering import Chart
@@ -152,7 +146,6 @@ def record_responses(monkeypatch):
 
 
 async def test_renewals_have_another_priority_level_than_binds(bare_cluster, chart, tmp_path, monkeypatch):
-    """That holds with the chart's role, and with an older role that grants patch but not update."""
     cluster = bare_cluster
     chart.install(cluster.kubeconfig(), NAMESPACE, {"kinds": {"pod": {"mode": "schedule"}}})
     add_pod(cluster, "ours", "berth", "1")
@@ -169,18 +162,6 @@ async def test_renewals_have_another_priority_level_than_binds(bare_cluster, cha
             sent = [(method, code, level_of[uid]) for method, code, uid in recorded]
             recorded.clear()
             return sent
-
-        async def grant(*verbs):
-            role_path = f"/apis/rbac.authorization.k8s.io/v1/namespaces/{NAMESPACE}/roles/berth-lease"
-            role = cluster.call("GET", role_path)
-            role["rules"][0]["verbs"] = ["get", *verbs]
-            cluster.call("PUT", role_path, role)
-            for verb in ("update", "patch"):
-                right = NeededRight(verb, LEASES, namespace=NAMESPACE, name="berth")
-                async with LibraryClient(connection) as library:
-                    while await Checkup(library).may(right) != (verb in verbs):
-                        await asyncio.sleep(0.02)
-            take_requests()
 
         async def renewals():
             """Renew twice, and return the requests. Each must be in the priority level of leader election."""
@@ -201,15 +182,6 @@ async def test_renewals_have_another_priority_level_than_binds(bare_cluster, cha
         theirs = {"labels": {"a": "b"}, "annotations": {"c": "d"}}
         cluster.call("PUT", LEASE, stored | {"metadata": stored["metadata"] | theirs})
         assert await renewals() == ["POST 201", "PUT 200", "PUT 200"]
-
-        await grant("patch")
-        assert await renewals() == ["PUT 403", "PATCH 200", "PATCH 200"]
-        settings = Settings(kubeconfig=path, lease_namespace=NAMESPACE)
-        found = [each.state async for each in examine(settings, Config()) if "may not update leases" in each.says]
-        assert found == [State.WARNING]
-
-        await grant("update")
-        assert await renewals() == ["PATCH 403", "PUT 200", "PUT 200"]
         assert theirs.items() <= cluster.call("GET", LEASE)["metadata"].items()
 
         record = await lease.read(10)

@@ -24,8 +24,6 @@ class NeededRight(Frozen):
     subresource: str = ""
     namespace: str = ""
     name: str = ""
-    fallback: str = ""
-    """A verb that the process uses if `verb` is forbidden."""
 
     @property
     def resource(self) -> str:
