@@ -179,13 +179,8 @@ def test_a_folder_that_one_may_not_write_to(sockets: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_deprecated_key_is_one_line_and_an_unknown_key_an_error(tmp_path: Path) -> None:
-    """A deprecated key only causes a warning. An unknown key stops startup, and the error gives its path."""
+def test_an_unknown_key_stops_the_start_and_is_named_by_its_path(tmp_path: Path) -> None:
     file = tmp_path / "berth.yaml"
-    file.write_text("certificates: {a: {user: b}}")
-    with serving("--config", str(file)) as (server, _):
-        want = f"{file}: certificates: is deprecated: rename it to certificateUsers"
-        assert [line["msg"] for line in server.warnings()] == [want]
     file.write_text("kinds: {pod: {mood: read}}")
     with process(*flags(config=str(file))) as server:
         assert refusal(server).startswith(f"{file}: kinds.pod.mood: is not known")

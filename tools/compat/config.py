@@ -15,7 +15,6 @@ from typing import Any, Final
 from berth.cli.connection.settings import Settings as Context
 from berth_server.config import drive
 from berth_server.config.faults import ConfigError
-from berth_server.config.loading import RENAMED
 from berth_server.config.resolve import resolve
 from tools.compat.snapshot import Surface, describe
 
@@ -29,7 +28,6 @@ def surface() -> Surface:
     """Return the keys with their choices, and the default of each flag."""
     with TemporaryDirectory() as folder:
         found = dict(_keys(Path(folder, "config.yaml"), ()))
-    found |= {f"file {key}": "key" for key in RENAMED}
     defaults: dict[str, Any] = {
         "serve": resolve({}, {})[0],
         "drive": drive.resolve({}, {}),

@@ -13,7 +13,7 @@ from berth.cli.connection.settings import Settings as Context
 from berth.durations import span
 from berth.manifests.schema import camel_case, expected, without_none
 from berth_server.config.drive import DriveSettings
-from berth_server.config.loading import RENAMED, Sections
+from berth_server.config.loading import Sections
 from berth_server.config.options import flag_of, options_of
 from berth_server.config.settings import Settings
 from tools.reference.markdown import code, table
@@ -33,7 +33,6 @@ def keys() -> Iterator[str]:
         key = camel_case(name)
         yield f"## {key}"
         yield _meaning(Sections, name)
-        yield from (f"Its deprecated name {code(old)} still works." for old, new in RENAMED.items() if new == key)
         yield table(_HEAD, _rows(schema, key))
     yield "## An external driver"
     yield "`berth-server drive` reads no configuration file."

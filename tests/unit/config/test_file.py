@@ -28,14 +28,6 @@ TOO_DEEP = "line 1: is nested too deeply, more than 100 levels; check its bracke
             Config(certificates={"a.b/c": CertificateUser("u", ("g",)), "d": CertificateUser("v")}),
             id="certificates",
         ),
-        pytest.param(
-            "certificates: {d: {user: v}}",
-            Config(
-                certificates={"d": CertificateUser("v")},
-                warnings=("certificates: is deprecated: rename it to certificateUsers",),
-            ),
-            id="a deprecated key",
-        ),
         pytest.param("profiles:", Config(), id="null"),
         pytest.param("groups: {podGroup: off}", Config(groups=GroupsConfig("off")), id="no groups"),
         pytest.param(
@@ -176,11 +168,6 @@ def _plugin(text: str) -> str:
             id="unknown-key-of-a-profile",
         ),
         pytest.param("profiles: {}", "profiles: must be a list", id="profiles-object"),
-        pytest.param(
-            "{certificates: {}, certificateUsers: {}}",
-            "certificates: is the deprecated name of certificateUsers: set only that one",
-            id="a key under both names",
-        ),
         pytest.param(
             "certificateUsers: []", "certificateUsers: must be an object with names as keys", id="certificates"
         ),
