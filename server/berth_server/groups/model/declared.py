@@ -311,7 +311,7 @@ EXECUTION_INFIX: Final = "-run-"
 def uid_of(namespace: str, name: str) -> str:
     """Derive a UID from a group's name. It stands for whichever execution has that name now.
 
-    A declared gang has no PodGroup to take a UID from. Callers may have this UID from an earlier release of Berth.
+    A declared gang has no PodGroup to take a UID from.
     """
     return str(uuid.uuid5(uuid.NAMESPACE_URL, f"{LABEL}/{namespace}/{name}"))
 

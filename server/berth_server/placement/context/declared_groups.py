@@ -283,7 +283,7 @@ class DeclaredGroups:
             # The name of an earlier execution is the gang's name, followed by EXECUTION_INFIX and a suffix.
             gang, _, _suffix = name.rpartition(EXECUTION_INFIX)
         members = self._members_by_gang.get((namespace, gang), GangMembers())
-        return ExecutionGroups(self._state, self._publisher, namespace, gang, members).current_uid(name, uid)
+        return ExecutionGroups(self._state, self._publisher, namespace, gang, members).current_uid(uid)
 
     def keep_conditions(self, uid: str, conditions: Sequence[OwnCondition], now: datetime) -> None:
         """Set the conditions of a derived group. No object can store them, so they are lost with this process."""

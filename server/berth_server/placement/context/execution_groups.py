@@ -19,7 +19,7 @@ from dataclasses import replace
 from itertools import chain
 from typing import TYPE_CHECKING
 
-from berth_server.groups.model.declared import declared_group, earlier_execution_name, execution_uid, uid_of
+from berth_server.groups.model.declared import declared_group, earlier_execution_name, execution_uid
 from berth_server.groups.model.executions import by_founder, executions_of
 from berth_server.groups.model.foreign_groups import stored_key, stored_minimum
 from berth_server.groups.model.gang_execution import GangExecution, Membership
@@ -154,8 +154,8 @@ class ExecutionGroups:
             self._state.put_group(group)
             self._publisher.publish(group=group.uid)
 
-    def current_uid(self, name: str, uid: str) -> str:
-        """Return the UID of the execution that has had this name and UID on any replica, or "" if there is none."""
+    def current_uid(self, uid: str) -> str:
+        """Return the UID of the execution that has had this UID on any replica, or "" if there is none."""
         # The previous leader may have stored the execution's hold under a UID that differs from the one here.
         own_uid = self._members.aliases.get(uid)
         if own_uid is not None and self._state.groups.get(own_uid):
@@ -166,11 +166,6 @@ class ExecutionGroups:
             possible_founders = (founder, *execution.starts)
             if any(uid == self._uid_of_execution(start) for start in possible_founders):
                 return self._uid_of_execution(founder)
-
-        # Callers may also have a UID from an earlier release of Berth, which was derived from the name alone.
-        group = self._group_named(name)
-        if group and group.is_declared_gang and uid == uid_of(self._namespace, name):
-            return group.uid
         return ""
 
     def _uid_of_execution(self, founder: WorkloadStart) -> str:

@@ -1,14 +1,10 @@
 """A run of a gang keeps its UID, its hold and its own verdict, whatever the other runs do."""
 
-from unittest.mock import patch
-
 import pytest
 
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import BindGroupRequest, GroupRef, PlanGroupRequest, ReserveGroupRequest
-from berth_server.groups.model.declared import uid_of
-from berth_server.placement.context import execution_groups
 from testkit.calls.holders import ME, successor
 from testkit.calls.replays import check_replay
 from testkit.groups.arrivals import FIRST, SECOND, add, placed, start
@@ -61,18 +57,6 @@ async def test_a_hold_outlasts_the_next_run(way, then, tmp_path):
             await harness.delete("Pod", name)
         harness.pump()
         assert uids(harness) == {"g": ref.uid}
-    assert await bind(harness, ref) == pod_names(FIRST)
-
-
-@pytest.mark.parametrize(("failovers", "later"), [(1, []), (2, []), (1, run(SECOND, LABEL, age=9, **CALLERS))])
-async def test_a_hold_under_the_uid_of_the_name_outlasts_an_upgrade(failovers, later):
-    with patch.object(execution_groups, "execution_uid", lambda namespace, gang, _: uid_of(namespace, gang)):
-        harness = await start(node_json("a", cpu="4"), *run(FIRST, LABEL, **CALLERS))
-        ref = await hold(harness)
-    for _ in range(failovers):
-        harness = await successor(harness)
-    await add(harness, *later)
-    assert ref.uid not in uids(harness).values()
     assert await bind(harness, ref) == pod_names(FIRST)
 
 
