@@ -39,7 +39,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0  # the tests of compatibility read the released commits
+          fetch-depth: 0  # the tests of compatibility read the last release
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
       - name: Install a Python that starts CI, and one newer than 3.11

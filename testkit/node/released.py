@@ -6,10 +6,9 @@ from pathlib import Path
 
 import yaml
 
+from testkit import release
 from testkit.image import building
 from testkit.node.launch import REPOSITORY, main
-from testkit.paths import ROOT
-from testkit.releases import RELEASES
 
 
 def export(folder: Path) -> None:
@@ -19,10 +18,9 @@ def export(folder: Path) -> None:
         sha256sum --check SHA256SUMS
         '{sys.executable}' -m venv venv
         venv/bin/pip install --quiet "$(ls ./*.whl)[all]"
-        mkdir previous
-        git -C '{ROOT}' archive {RELEASES[-1]} | tar -x -C previous
     """
     subprocess.run(["sh", "-ec", script], cwd=folder, check=True)
+    release.export(folder / "previous")
     image = building.build_on_top(folder / "previous", "localhost/berth-server:previous")
     chart = yaml.safe_load((folder / "previous/charts/berth/Chart.yaml").read_text())
     building.export(image.name, folder / "previous.tar", f"{REPOSITORY}:{chart['appVersion']}")

@@ -1,7 +1,4 @@
-"""Calls every RPC through a released SDK, which `test_released_sdk.py` puts on the path.
-
-Takes a server address and the commit of the SDK.
-"""
+"""Calls every RPC of the server at the given address, through the SDK that is on the path."""
 
 import asyncio
 import json
@@ -37,8 +34,7 @@ def read(client):
     assert failure.value.metadata["name"] == "no-such-run"
 
 
-def read_as_of_34482939(client):
-    """Call the RPCs, and pass the arguments, that this commit added."""
+def explain_and_simulate(client):
     causes = client.explain_pending(namespace="ns").causes
     assert [[key.name for key in cause.items] for cause in causes if "NoRuntimePods" in cause.reasons] == [["waits"]]
     assert "foreign" not in [row.item.name for row in client.list_pending().items]
@@ -57,9 +53,6 @@ def read_as_of_34482939(client):
     (moved,) = client.simulate(changes=[berth.whatif.drain(berth.whatif.node("n2"))]).evicted
     assert moved.fits
 
-
-def read_as_of_0ca53d41(client):
-    """Pass the arguments that this commit added."""
     assert [each.key.name for each in client.list_pods(candidate="n2").pods] == ["low"]
     assert not client.list_runs(candidate="p1").runs
     assert client.list_candidates(namespace="ns", include_labels=True).candidates
@@ -67,7 +60,7 @@ def read_as_of_0ca53d41(client):
     assert not client.simulate(manifest("large", cpu="3"), remedies=True).fits
 
 
-def hold_as_of_0f26a100(client):
+def hold(client):
     """Hold a gang, and hold, renew and bind a Run."""
     with client.hold_group(client.list_groups().groups[0]) as held:
         assert len(held.reservations) == 2
@@ -79,7 +72,7 @@ def hold_as_of_0f26a100(client):
         assert held.bind().candidate.name == "p1"
 
 
-def wait_as_of_796af363(client):
+def wait(client):
     """Wait in line for a Run, pass its reservation on, and renew that in a batch."""
     with client.hold(berth.run("a", namespace="ns"), wait=30) as held:
         held.transfer(berth.run("b", namespace="ns"))
@@ -121,7 +114,9 @@ async def stream(target):
         assert isinstance(berth.outcome(await client.plan(popped.item, attempt_id=popped.attempt_id)), berth.Reserved)
         await client.done(popped.attempt_id)
     async with berth.Client(target) as client:
+        assert (await client.server_info()).four_calls  # or else a driver of 0.10.0 exits
         (popped,) = await client.pop()
+        await client.filter(popped.item, attempt_id=popped.attempt_id, counts_only=True)
         await client.done(popped.attempt_id)
         async with aclosing(client.watch_queue_stats()) as stats:
             assert (await anext(stats)).ByteSize()
@@ -131,16 +126,7 @@ async def stream(target):
 
 if __name__ == "__main__":
     with berth.SyncClient(sys.argv[1]) as opened:
-        read(opened)
-        if sys.argv[2] != "b25db46":
-            read_as_of_34482939(opened)
-        if sys.argv[2] not in ("b25db46", "34482939"):
-            read_as_of_0ca53d41(opened)
-        if sys.argv[2] not in ("b25db46", "34482939", "0ca53d41", "0f26a100"):
-            wait_as_of_796af363(opened)
-        place(opened)
-        if sys.argv[2] not in ("b25db46", "34482939", "0ca53d41"):
-            hold_as_of_0f26a100(opened)
-        place_group(opened)
+        for calls in (read, explain_and_simulate, wait, place, hold, place_group):
+            calls(opened)
     asyncio.run(stream(sys.argv[1]))
     sys.stdout.write(berth.__file__)

@@ -1,0 +1,20 @@
+"""The last release: the only one with which this checkout must work."""
+
+import subprocess
+from pathlib import Path
+from typing import Final
+
+from testkit.paths import ROOT
+from testkit.programs import needs
+
+COMMIT: Final = "1d1710de"
+
+
+def export(folder: Path, *paths: str) -> None:
+    """Write the release's files below `paths`, or all of them, into `folder`."""
+    command = [needs.tool("git", "install git"), "-C", ROOT, "archive", COMMIT, *paths]
+    archive = subprocess.run(command, capture_output=True, check=False)
+    if archive.returncode:
+        needs.skip(f"this checkout lacks the commit {COMMIT}")
+    folder.mkdir(exist_ok=True)
+    subprocess.run([needs.tool("tar", "install tar"), "-x", "-C", folder], input=archive.stdout, check=True)
