@@ -234,12 +234,12 @@ diagrams: ## Draw docs/images/*.dot as SVG; needs Graphviz
 	@for source in docs/images/*.dot; do dot -Tsvg "$$source" -o "$${source%.dot}.svg"; done
 
 .PHONY: compat
-compat: venv ## Fail when something released was removed or changed, or an addition is not in the snapshots
+compat: venv ## Fail when something of the last release was removed or changed, and no reason is given
 	@$(BIN)/python -m tools.compat
 
-.PHONY: compat-update
-compat-update: venv ## Record additions to the public surface in the snapshots; refuses removals
-	@$(BIN)/python -m tools.compat --update
+.PHONY: compat-rebase
+compat-rebase: venv ## At a release: make this checkout the baseline; with SURFACE=dump, record the schema of dumps
+	@$(BIN)/python -m tools.compat --rebase $(SURFACE)
 
 .PHONY: format
 format: venv ## Format the code

@@ -106,10 +106,10 @@ def copy(tmp_path):
     ),
 )
 def test_a_breaking_change_fails_and_cannot_be_recorded(copy, files, pattern, replacement, want):
-    """The check fails with and without --update."""
+    """The check fails with and without --rebase."""
     before, surface = copy.snapshots(), want.partition(":")[0]
     copy.edit(files, pattern, replacement)
-    for result in (copy.check(surface), copy.check(surface, "--update")):
+    for result in (copy.check(surface), copy.check(surface, "--rebase")):
         assert (result.returncode, want in result.stderr) == (1, True), result.stderr
     assert copy.snapshots() == before
 
@@ -125,11 +125,9 @@ def test_a_breaking_change_fails_and_cannot_be_recorded(copy, files, pattern, re
         ]
     ),
 )
-def test_an_addition_is_protected_once_it_is_recorded(copy, surface, files, pattern, addition):
-    """The check asks for the update, passes after it, and then refuses the removal."""
+def test_an_addition_is_protected_once_it_is_released(copy, surface, files, pattern, addition):
     copy.edit(files, pattern, addition)
-    assert "run make compat-update" in copy.check(surface).stderr
-    assert [copy.check(surface, "--update").returncode, copy.check(surface).returncode] == [0, 0]
+    assert [copy.check(surface).returncode, copy.check(surface, "--rebase").returncode] == [0, 0]
     copy.edit(files, re.escape(addition), "")
     assert "break users" in copy.check(surface).stderr
 
@@ -144,7 +142,7 @@ def test_an_accepted_change_can_be_recorded(copy, reason, want_code):
     copy.edit("charts/berth/values.yaml", "replicaCount: 2", "replicaCount: 3")
     entry = f'[[accepted]]\nchange = "chart: values replicaCount changed from 2 to 3"\nreason = "{reason}"\n'
     copy.edit("tools/compat/accepted.toml", r"\Z", entry)
-    assert copy.check("chart", "--update").returncode == want_code
+    assert copy.check("chart", "--rebase").returncode == want_code
 
 
 @pytest.mark.parametrize(

@@ -187,10 +187,10 @@ def test_an_older_value_is_migrated_in_the_state_and_in_the_undo_log(kind, value
 
 
 def test_the_schema_is_the_committed_one():
-    """A rename or a changed default breaks stored dumps. For an addition, run `make compat-update`."""
+    """A rename or a changed default breaks stored dumps."""
     committed, current = snapshot.load("dump"), schema()
     assert list(snapshot.breaking_changes(committed, current)) == []
-    assert current == committed, "run make compat-update"
+    assert current == committed, "run make compat-rebase SURFACE=dump"
 
 
 def test_the_check_of_types_accepts_the_default_of_every_field():

@@ -1,1 +1,1 @@
-"""Checks that everything released keeps working. `python -m tools.compat --help` describes its use."""
+"""Checks that the last release's surface stays. `python -m tools.compat --help` describes its use."""

@@ -1,8 +1,7 @@
-"""Compares the public surface with its snapshots, for `make compat` and `make compat-update`."""
+"""Compares the public surface with that of the last release, for `make compat` and `make compat-rebase`."""
 
 import tomllib
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Iterable
 from importlib import import_module
 from pathlib import Path
 from typing import Final
@@ -16,41 +15,39 @@ SURFACES: Final = ("proto", "sdk", "cli", "config", "chart", "server", "dump")
 _ACCEPTED: Final = Path(__file__).with_name("accepted.toml")
 
 
-@dataclass(frozen=True)
-class Comparison:
-    """The differences between one surface and its snapshot. `save` updates the snapshot."""
-
-    breaking: list[str]
-    is_recorded: bool
-    save: Callable[[], None]
-
-
 @click.command()
 @click.argument("names", nargs=-1, type=click.Choice(SURFACES))
-@click.option("--update", is_flag=True, help="Record additions. Writes nothing if there is a breaking change.")
-def main(names: tuple[str, ...], *, update: bool) -> None:
-    """Fail if something public was removed or changed, or was added and is not yet in the snapshots."""
-    comparisons = {name: _compare(name) for name in names or SURFACES}
+@click.option("--rebase", is_flag=True, help="If the check passes, make this checkout the baseline.")
+def main(names: tuple[str, ...], *, rebase: bool) -> None:
+    """Fail if something of the last release was removed or changed, unless accepted.toml gives a reason."""
     entries = tomllib.loads(_ACCEPTED.read_text(encoding="utf-8")).get("accepted", ())
     accepted = {each["change"] for each in entries if each.get("reason")}
-    changes = [f"{name}: {change}" for name, each in comparisons.items() for change in each.breaking]
+    changes = [f"{name}: {change}" for name in names or SURFACES for change in _breaking_changes(name)]
     if breaking := [change for change in changes if change not in accepted]:
-        advice = "These changes break users. Undo them, or see Compatibility in CONTRIBUTING.md."
+        advice = "These changes may break users. Undo them, or see Compatibility in CONTRIBUTING.md."
         raise SystemExit("\n".join([*breaking, advice]))
-    outdated = [name for name, each in comparisons.items() if each.breaking or not each.is_recorded]
-    if outdated and not update:
-        raise SystemExit(f"Snapshots are out of date ({', '.join(outdated)}): run make compat-update and commit them.")
-    for name in outdated:
-        comparisons[name].save()
-        click.echo(f"updated the snapshot of {name}")
+    if not rebase:
+        return
+
+    for name in names or SURFACES:
+        if name == "proto":
+            proto.save()
+        else:
+            snapshot.save(name, _surface(name))
+    if not names:
+        header, _, _entries = _ACCEPTED.read_text(encoding="utf-8").partition("\n[[accepted]]")
+        _ACCEPTED.write_text(header, encoding="utf-8")
 
 
-def _compare(name: str) -> Comparison:
+def _breaking_changes(name: str) -> Iterable[str]:
     if name == "proto":
-        return Comparison(proto.breaking_changes(), proto.is_recorded(), proto.save)
-    old = snapshot.load(name)
-    new = import_module(f"tools.compat.{name}").surface()
-    return Comparison(list(snapshot.breaking_changes(old, new)), old == new, lambda: snapshot.save(name, new))
+        return proto.breaking_changes()
+    return snapshot.breaking_changes(snapshot.load(name), _surface(name))
+
+
+def _surface(name: str) -> snapshot.Surface:
+    surface: snapshot.Surface = import_module(f"tools.compat.{name}").surface()
+    return surface
 
 
 if __name__ == "__main__":

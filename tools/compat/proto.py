@@ -17,11 +17,6 @@ def breaking_changes() -> list[str]:
     return _buf("breaking", ".", "--against", _IMAGE)
 
 
-def is_recorded() -> bool:
-    """Whether the image is up to date. Comparing in reverse reports each unrecorded addition as a removal."""
-    return not _buf("breaking", _IMAGE, "--against", ".")
-
-
 def save() -> None:
     """Write the image."""
     _buf("build", "--exclude-source-info", "--output", _IMAGE)

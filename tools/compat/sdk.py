@@ -28,11 +28,12 @@ PUBLIC_MODULES: Final = (
     "berth.workload.builder",
     "berth.workload.errors",
     "berth.workload.models",
-    "berth.workload.validation",
     "berth.workload.validation.formats",
     "berth.workload.validation.shapes",
 )
 """`berth.v1` is generated from the proto files, which `buf breaking` checks."""
+_SHOWN_NAMES: Final = {"berth.embedded": ("EmbeddedError",)}
+"""The modules of which the manual shows only some names."""
 _PROTOCOL_METHODS: Final = {"__enter__", "__aenter__", "__iter__", "__aiter__", "__call__"}
 _Entries = Iterator[tuple[str, str]]
 
@@ -46,7 +47,7 @@ def surface() -> Surface:
         module = import_module(path)
         members = loader.modules_collection[path].members
         defined = [name for name, each in members.items() if not (each.is_alias or name.startswith("_"))]
-        for name in getattr(module, "__all__", defined):
+        for name in _SHOWN_NAMES.get(path) or getattr(module, "__all__", defined):
             found.update(_export(f"{path}.{name}", members[name], getattr(module, name)))
     return found
 
