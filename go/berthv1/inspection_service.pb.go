@@ -4077,7 +4077,7 @@ type GetServerInfoResponse struct {
 	Cluster *ClusterInfo `protobuf:"bytes,11,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	// The commit of the server's build, followed by `-dirty` if its tree had changes. Empty if it is not known.
 	Revision string `protobuf:"bytes,12,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Whether Filter and Reserve take an `attempt_id`. False for a server before 0.7.
+	// Always true. Only a driver of 0.10.0 reads it, and a later release removes it.
 	FourCalls     bool `protobuf:"varint,13,opt,name=four_calls,json=fourCalls,proto3" json:"four_calls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

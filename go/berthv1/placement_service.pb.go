@@ -227,8 +227,7 @@ type FilterRequest struct {
 	// what Plan does: it records why, settles a cancelled or invalid item, and may preempt. Go on to Score and Reserve
 	// only if `diagnosis.feasible` is not 0. The call needs the leader, a driver's rights and the item's uid.
 	AttemptId string `protobuf:"bytes,7,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
-	// Leave out `rows`, and the nearest misses and caveats of `diagnosis`, which cost more than its counts. A server
-	// before 0.10 ignores this.
+	// Leave out `rows`, and the nearest misses and caveats of `diagnosis`, which cost more than its counts.
 	CountsOnly    bool `protobuf:"varint,8,opt,name=counts_only,json=countsOnly,proto3" json:"counts_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -405,7 +404,7 @@ type FilterResponse struct {
 	Item *Item `protobuf:"bytes,8,opt,name=item,proto3" json:"item,omitempty"`
 	// In a brief answer, a line for each row: the name, and "fits" or the reasons.
 	Brief []string `protobuf:"bytes,9,rep,name=brief,proto3" json:"brief,omitempty"`
-	// The request's `attempt_id`. A server before 0.7 ignores that field, and leaves this one empty.
+	// The request's `attempt_id`. Only the SDK of 0.10.0 reads it, and a later release removes it.
 	AttemptId     string `protobuf:"bytes,10,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -528,7 +527,7 @@ type ScoreRequest struct {
 	// Let each score say in words what it measured.
 	Details bool `protobuf:"varint,6,opt,name=details,proto3" json:"details,omitempty"`
 	// Leave out the ranking, which costs more than the choice. `rows` and `chosen_because` are empty, and `diagnosis` has
-	// no nearest misses or caveats. A server before 0.10 ignores this.
+	// no nearest misses or caveats.
 	ChosenOnly    bool `protobuf:"varint,7,opt,name=chosen_only,json=chosenOnly,proto3" json:"chosen_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

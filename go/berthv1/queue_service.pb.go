@@ -674,7 +674,7 @@ type DriveCall_Release struct {
 type DriveCall_Bind struct {
 	// A call of Bind. To save a round trip, send it right after the Reserve of an attempt that was popped on this
 	// stream, with the `attempt_id` and no `reservation_id`. It binds what that Reserve returns. It fails with
-	// INVALID_FIELD if the Reserve has failed, or if the server is older than 0.10.
+	// INVALID_FIELD if the Reserve has failed.
 	Bind *BindRequest `protobuf:"bytes,10,opt,name=bind,proto3,oneof"`
 }
 

@@ -2378,7 +2378,7 @@ class GetServerInfoResponse(_message.Message):
     revision: _builtins.str
     """The commit of the server's build, followed by `-dirty` if its tree had changes. Empty if it is not known."""
     four_calls: _builtins.bool
-    """Whether Filter and Reserve take an `attempt_id`. False for a server before 0.7."""
+    """Always true. Only a driver of 0.10.0 reads it, and a later release removes it."""
     @_builtins.property
     def views(self) -> _containers.RepeatedCompositeFieldContainer[Global___ViewInfo]:
         """The state of the view of each kind."""

@@ -146,9 +146,7 @@ class FilterRequest(_message.Message):
     only if `diagnosis.feasible` is not 0. The call needs the leader, a driver's rights and the item's uid.
     """
     counts_only: _builtins.bool
-    """Leave out `rows`, and the nearest misses and caveats of `diagnosis`, which cost more than its counts. A server
-    before 0.10 ignores this.
-    """
+    """Leave out `rows`, and the nearest misses and caveats of `diagnosis`, which cost more than its counts."""
     @_builtins.property
     def item(self) -> _resources_pb2.Item:
         """A Run or Pod of the cluster, or a manifest."""
@@ -232,7 +230,7 @@ class FilterResponse(_message.Message):
     missing_right: _builtins.str
     """Set if `rows` is withheld, because the caller lacks this right. `diagnosis` still has the counts."""
     attempt_id: _builtins.str
-    """The request's `attempt_id`. A server before 0.7 ignores that field, and leaves this one empty."""
+    """The request's `attempt_id`. Only the SDK of 0.10.0 reads it, and a later release removes it."""
     @_builtins.property
     def snapshot(self) -> _resources_pb2.Snapshot:
         """The state that the answer was computed on."""
@@ -306,7 +304,7 @@ class ScoreRequest(_message.Message):
     """Let each score say in words what it measured."""
     chosen_only: _builtins.bool
     """Leave out the ranking, which costs more than the choice. `rows` and `chosen_because` are empty, and `diagnosis` has
-    no nearest misses or caveats. A server before 0.10 ignores this.
+    no nearest misses or caveats.
     """
     @_builtins.property
     def item(self) -> _resources_pb2.Item:

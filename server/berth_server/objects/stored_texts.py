@@ -41,8 +41,7 @@ NO_CALLER: Final = "; no caller waits in line"
 """Ends the condition's message of a rejected item that a caller is to place, while no caller waits in line for it.
 
 After a failover, the new leader does not know who was waiting. It assumes a caller for each such item whose message
-lacks these words. The absence of a caller is marked, and not the presence, because a leader of version 0.2.0 marks
-nothing, and its waiting callers must keep their turns in an upgrade.
+lacks these words.
 """
 
 
