@@ -7,7 +7,6 @@ import pytest
 from berth.workload import (
     DisruptionMode,
     Empty,
-    PodGroupResourceClaim,
     PodGroupSchedulingPolicy,
     SchedulingConstraints,
     TopologyConstraint,
@@ -19,7 +18,6 @@ from berth.workload import (
     topology,
 )
 from berth.workload.validation import (
-    validate_claim_blocks,
     validate_constraints_block,
     validate_disruption_mode_block,
     validate_policy_block,
@@ -51,14 +49,6 @@ BOTH = PodGroupSchedulingPolicy(basic=Empty(), gang=gang(0).gang)
         ),
         pytest.param(validate_disruption_mode_block(single(), "m"), [], id="single"),
         pytest.param(validate_disruption_mode_block(DisruptionMode(), "m"), [("m", "Invalid")], id="no-mode"),
-        pytest.param(
-            validate_claim_blocks([claim("a", claim_name="x")] * 5, "r"), [], id="neither-number-nor-uniqueness"
-        ),
-        pytest.param(
-            validate_claim_blocks([PodGroupResourceClaim(name="A", resource_claim_name="")], "r"),
-            [("r[0].name", "Invalid"), ("r[0].resourceClaimName", "Invalid")],
-            id="bad-claim",
-        ),
     ],
 )
 def test_blocks(errors: Any, want: list[tuple[str, str]]) -> None:

@@ -15,7 +15,6 @@ from berth.workload import (
     PodGroupTemplate,
     UnknownFieldsError,
     Workload,
-    WorkloadPodGroupSchedulingPolicy,
     WorkloadSpec,
     gang,
     read_part,
@@ -74,6 +73,5 @@ def test_unknown_fields_of_a_part_are_reported() -> None:
     assert read_part(PodGroupSchedulingPolicy, body, unknown="drop") == gang()
 
 
-def test_replace_and_the_names_of_blocks_are_exported() -> None:
-    assert WorkloadPodGroupSchedulingPolicy is PodGroupSchedulingPolicy
+def test_replace_is_exported() -> None:
     assert replace(gang(4), gang=GangSchedulingPolicy(min_count=5)) == gang(5)

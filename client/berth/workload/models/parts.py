@@ -74,13 +74,3 @@ class WorkloadReference(Model, frozen=True):
 
     workload_name: str = ""
     template_name: str = ""
-
-
-# The names of these types as building blocks in Kubernetes' Go API.
-WorkloadPodGroupSchedulingPolicy = PodGroupSchedulingPolicy
-WorkloadPodGroupSchedulingConstraints = SchedulingConstraints
-WorkloadPodGroupDisruptionMode = DisruptionMode
-WorkloadPodGroupResourceClaim = PodGroupResourceClaim
-WorkloadCompositePodGroupSchedulingPolicy = CompositePodGroupSchedulingPolicy
-WorkloadCompositePodGroupSchedulingConstraints = SchedulingConstraints
-WorkloadCompositePodGroupDisruptionMode = DisruptionMode

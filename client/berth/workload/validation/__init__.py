@@ -27,7 +27,6 @@ Several fields together:
 """
 
 from berth.workload.validation.blocks import (
-    validate_claim_blocks,
     validate_constraints_block,
     validate_disruption_mode_block,
     validate_policy_block,
@@ -47,7 +46,6 @@ __all__ = [
     "composite_pod_group_status",
     "pod_group",
     "pod_group_status",
-    "validate_claim_blocks",
     "validate_constraints_block",
     "validate_disruption_mode_block",
     "validate_policy_block",

@@ -5,12 +5,9 @@ and what an omitted count means. The rules are those of whole objects, called as
 None for the stored value.
 """
 
-from collections.abc import Sequence
-
 from berth.workload.errors import FieldError, invalid
-from berth.workload.models import DisruptionMode, PodGroupResourceClaim, SchedulingConstraints
+from berth.workload.models import DisruptionMode, SchedulingConstraints
 from berth.workload.validation.case import CREATION, Errors
-from berth.workload.validation.claims import resource_claim
 from berth.workload.validation.scheduling import Policy, disruption_mode, min_count, topology
 from berth.workload.validation.shapes import exactly_one
 
@@ -31,14 +28,6 @@ def validate_constraints_block(constraints: SchedulingConstraints, path: str) ->
 def validate_disruption_mode_block(mode: DisruptionMode, path: str) -> list[FieldError]:
     """Require exactly one of `single` and `all`."""
     return list(disruption_mode(mode, old=None, path=path, case=CREATION))
-
-
-def validate_claim_blocks(claims: Sequence[PodGroupResourceClaim], path: str) -> list[FieldError]:
-    """Require a DNS label as name and exactly one source in each claim. Count and duplicates are not checked."""
-    errors: list[FieldError] = []
-    for index, claim in enumerate(claims):
-        errors += resource_claim(claim, f"{path}[{index}]", CREATION)
-    return errors
 
 
 def _policy_errors(policy: Policy, path: str) -> Errors:
