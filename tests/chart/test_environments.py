@@ -1,11 +1,12 @@
 """The chart on different clusters, as a subchart, and in an upgrade."""
 
 import shutil
-from pathlib import Path
 
 import pytest
 import yaml
 
+from berth_server.kube.memory.edits import merge_patch
+from testkit import release
 from testkit.chart.rendering import CHART
 from testkit.files.markdown import examples
 
@@ -84,9 +85,11 @@ def test_as_a_subchart(chart, tmp_path, alias):
 
 @pytest.mark.parametrize("apis", [pytest.param(KRUNTIMES, id="kruntimes"), pytest.param(OPENSHIFT, id="OpenShift")])
 def test_an_upgrade_that_reuses_the_released_values(chart, tmp_path, apis):
-    """`--reuse-values` replaces the chart's values.yaml. The missing keys act as their defaults."""
+    """`--reuse-values` replaces the chart's values.yaml. The keys that are new since then act as their defaults."""
+    release.export(tmp_path, "charts/berth/values.yaml")
+    released = tmp_path / "charts/berth/values.yaml"
     folder = shutil.copytree(CHART, tmp_path / "berth")
-    shutil.copy(Path(__file__).parent / "released-values.yaml", folder / "values.yaml")
+    shutil.copy(released, folder)
     values = {"tls": {"mode": "secret", "secretName": "ours"}}
     reused = chart.render(values, apis=apis, folder=folder)
-    assert reused.objects == chart.render(values | {"kinds": {"pod": {"mode": "off"}}}, apis=apis).objects
+    assert reused.objects == chart.render(merge_patch(yaml.safe_load(released.read_text()), values), apis=apis).objects

@@ -32,7 +32,6 @@ def test_the_first_name_is_written_on_the_oldest_cluster(chart):
     ("flags", "want"),
     [
         pytest.param([], ["leader-election", "workload-high"], id="by default"),
-        pytest.param(["rbac.flowSchema=null"], ["leader-election", "workload-high"], id="values of an older chart"),
         pytest.param(["leaderElection.flowSchema=false"], [], id="an installer who may create none"),
         pytest.param(["rbac.flowSchema=false"], ["leader-election"], id="off"),
         pytest.param(["leaderElection.flowSchema=false", "rbac.flowSchema=true"], ["workload-high"], id="alone"),

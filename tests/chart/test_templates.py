@@ -256,6 +256,7 @@ def test_the_monitor_scrapes_as_the_server_asks(chart: Chart) -> None:
         pytest.param(
             {"config": {"kinds": {"run": {"mode": "off"}}}}, "set the value kinds.run.mode", id="Runs in config"
         ),
+        pytest.param({"routing": None}, "missing property 'routing'", id="a section without keys"),
         pytest.param({"tls": {"mode": "secret"}}, "tls.secretName: name the Secret", id="no Secret"),
         pytest.param({"tls": {"mode": "certManager"}}, "tls.certManager.issuerRef: name the issuer", id="no issuer"),
         pytest.param({"livenessProbe": {"period": 1}}, "at '/livenessProbe': additional", id="unknown in a probe"),

@@ -57,7 +57,7 @@ async def upgrade(release, *flags):
     old = await release.replicas()
     for name in old:
         await sh(f"kubectl -n berth logs --follow {name} > ~/{name}.log 2> /dev/null &")
-    await sh(f"helm upgrade berth {CHART} -n berth --reuse-values {' '.join(flags)} {WAIT}")
+    await sh(f"helm upgrade berth {CHART} -n berth --reset-then-reuse-values {' '.join(flags)} {WAIT}")
     await release.leader()
     new = await release.replicas()
     assert not old.keys() & new.keys()

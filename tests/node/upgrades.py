@@ -52,7 +52,9 @@ async def callers(request: pytest.FixtureRequest, release: Release) -> AsyncIter
 
 
 async def upgrade(_: Release) -> None:
-    await sh(f"helm upgrade berth charts/berth -n berth --reuse-values --set-string podLabels.next=yes {WAIT}")
+    await sh(
+        f"helm upgrade berth charts/berth -n berth --reset-then-reuse-values --set-string podLabels.next=yes {WAIT}"
+    )
 
 
 async def roll_back(_: Release) -> None:

@@ -16,7 +16,7 @@ spec:
   replicas: {{ empty $node | ternary .Values.replicaCount 1 }}
   {{- /* A deleted Pod has left the Service, but can still win the Lease, and some callers could then not reach the leader.
   So a rollout deletes the next Pod only when the last one has stopped, and its successor has had 3 s to take over. */}}
-  minReadySeconds: {{ add (.Values.preStopSleepSeconds | default 0) 3 }}
+  minReadySeconds: {{ add .Values.preStopSleepSeconds 3 }}
   {{- /* Helm merges in the default rollingUpdate, which the API server refuses beside Recreate. */}}
   strategy: {{- eq .Values.strategy.type "Recreate" | ternary (pick .Values.strategy "type") .Values.strategy | toYaml | nindent 4 }}
   selector:

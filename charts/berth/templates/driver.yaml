@@ -88,7 +88,7 @@ spec:
             - --four-calls
             {{- end }}
             - --log-format={{ .Values.logFormat }}
-            {{- if ne (.Values.logLevel | default "info") "info" }}
+            {{- if ne .Values.logLevel "info" }}
             - --log-level={{ .Values.logLevel }}
             {{- end }}
           resources: {{- toYaml (.Values.driverResources | default .Values.resources) | nindent 12 }}

@@ -1,5 +1,5 @@
 {{- $apiVersion := semverCompare "<1.29.0-0" .Capabilities.KubeVersion.Version | ternary "v1beta3" "v1" | printf "flowcontrol.apiserver.k8s.io/%s" -}}
-{{- if and .Values.rbac.create (eq .Values.role "scheduler") (dig "flowSchema" true .Values.leaderElection) -}}
+{{- if and .Values.rbac.create (eq .Values.role "scheduler") .Values.leaderElection.flowSchema -}}
 # Keeps Lease renewals out of the queues of Berth's own binds. The built-in FlowSchemas for leader election match only
 # the ServiceAccounts of kube-system, and not the verb patch.
 apiVersion: {{ $apiVersion }}
