@@ -3,6 +3,10 @@
 import ssl
 import tempfile
 from pathlib import Path
+from typing import Final
+
+ACCOUNT_FOLDER: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+"""Where each Pod has the CA of its API server, beside the token of its service account."""
 
 
 def client_context(ca: bytes | None, *, verify: bool) -> ssl.SSLContext:

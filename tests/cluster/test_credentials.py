@@ -202,7 +202,7 @@ def inside_pod(shared_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.Monk
     monkeypatch.delenv("KUBECONFIG", raising=False)
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", str(url.hostname))
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(url.port))
-    monkeypatch.setattr(credentials, "FOLDER", tmp_path)
+    monkeypatch.setattr(credentials, "ACCOUNT_FOLDER", tmp_path)
     return given
 
 

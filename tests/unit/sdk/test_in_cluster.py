@@ -1,6 +1,12 @@
 """The errors of `Client.in_cluster`. The scenario of `make node` connects from a real Pod."""
 
+import asyncio
+import ssl
+
 import pytest
+import trustme
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
 import berth
 from berth import in_cluster
@@ -29,6 +35,32 @@ def test_an_unreadable_config_map_is_named(status, want, monkeypatch):
     monkeypatch.setattr(in_cluster, "_get", lambda *_: (status, b"{}"))
     with pytest.raises(berth.BerthError, match=f"ConfigMap berth-system/berth-connection: .*{want}"):
         berth.Client.in_cluster("berth-system")
+
+
+@pytest.mark.parametrize("trusted", ["the root", "the intermediate", "another CA"])
+async def test_the_api_server_is_verified_as_client_go_does(trusted, tmp_path, monkeypatch):
+    root = trustme.CA()
+    authorities = {"the root": root, "the intermediate": root.create_child_ca(), "another CA": trustme.CA()}
+    authorities[trusted].cert_pem.write_to_path(tmp_path / "ca.crt")
+    (tmp_path / "token").write_text("token")
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authorities["the intermediate"].issue_cert("127.0.0.1").configure_cert(tls)
+
+    async def config_map(_request):
+        return web.json_response({"data": {"address": "berth:1", "ca.crt": root.cert_pem.bytes().decode()}})
+
+    server = RawTestServer(config_map)
+    await server.start_server(ssl=tls)
+    monkeypatch.setattr(in_cluster, "ACCOUNT_FOLDER", tmp_path)
+    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
+    monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(server.port))
+    try:
+        found, _ = await asyncio.to_thread(in_cluster.find_target, "in-cluster://system", 10)
+    except berth.BerthError as error:
+        found = str(error)
+    finally:
+        await server.close()
+    assert ("certificate verify failed" if trusted == "another CA" else "berth:1") in found
 
 
 @pytest.mark.costly

@@ -21,7 +21,7 @@ def inside_pod(tmp_path, monkeypatch):
     for name, text in {"token": "of-pod\n", "ca.crt": "", "namespace": "of-pod\n"}.items():
         (tmp_path / name).write_text(text)
     (tmp_path / ".kube").mkdir()
-    monkeypatch.setattr(credentials, "FOLDER", tmp_path)
+    monkeypatch.setattr(credentials, "ACCOUNT_FOLDER", tmp_path)
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", "1")
