@@ -121,10 +121,11 @@ PATH="$(CURDIR)/.venv-proto/bin:$$PATH" .venv-proto/bin/python -m grpc_tools.pro
 endef
 
 .PHONY: proto
-proto: .venv-proto/.installed .venv-proto/.go-plugins ## Regenerate the Python and Go stubs, and the reference in docs/api
+proto: .venv-proto/.installed .venv-proto/.go-plugins ## Regenerate the Python and Go stubs, the blocking client, and the reference in docs/api
 	@rm -f client/berth/v1/*_pb2* go/berthv1/*.pb.go
 	@$(call generate,client)
 	@$(call generate-go,go)
+	@$(BIN)/python -m tools.generators.sync_calls
 	@$(BIN)/python -m tools.reference
 
 .PHONY: proto-check
@@ -132,6 +133,7 @@ proto-check: .venv-proto/.installed .venv-proto/.go-plugins ## Fail when the gen
 	@fresh=$$(mktemp -d); trap 'rm -rf "$$fresh"' EXIT; $(call generate,"$$fresh"); $(call generate-go,"$$fresh"); \
 	  diff -rq -x __init__.py -x __pycache__ "$$fresh/berth/v1" client/berth/v1 && diff -rq "$$fresh/berthv1" go/berthv1 \
 	  || { echo "the stubs are out of date: run make proto and commit them" >&2; exit 1; }
+	@$(BIN)/python -m tools.generators.sync_calls --check
 	@$(BIN)/buf lint
 
 # It follows proto-check, which compiles the same packages.
