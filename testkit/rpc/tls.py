@@ -7,7 +7,7 @@ import grpc
 import trustme
 
 from berth_server.config.addresses import TcpAddress
-from berth_server.config.settings import TlsFiles
+from berth_server.config.tls_files import TlsFiles
 from berth_server.rpc.tls import Certificates
 from testkit.fakes.log import NullLog
 

@@ -12,7 +12,7 @@ from berth import tokens
 from berth.cli.connection.settings import settings_from
 from berth_server.config.resolve import resolve
 from berth_server.kube.client.credentials import Source
-from berth_server.observability.exposition import _token_in
+from berth_server.web.exposition import _token_in
 from testkit.cluster.kubeconfigs import kubeconfig
 from testkit.property.scheduler_configs import scheduler_config
 

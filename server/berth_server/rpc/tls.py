@@ -15,7 +15,7 @@ from typing import Final
 import grpc
 
 from berth.manifests.limits import problem_of, read_bytes
-from berth_server.config.settings import TlsFiles
+from berth_server.config.tls_files import TlsFiles
 from berth_server.objects.frozen import Frozen
 from berth_server.observability.logging import Log
 
@@ -25,14 +25,6 @@ NO_NAME: Final = ""
 
 class ListenerTlsError(Exception):
     """The certificate files are unusable. The message is one sentence for the operator."""
-
-
-class _FileStamp(Frozen):
-    """A fingerprint that changes with a file, including when Kubernetes swaps a symlink to it."""
-
-    modified_ns: int
-    inode: int
-    size: int
 
 
 class _PemContent(Frozen):
@@ -127,19 +119,11 @@ class Certificates:
         self._log.info("loaded a new certificate", file=str(self._files.certificate))
 
 
-def _stamp_files(files: TlsFiles) -> list[_FileStamp]:
-    paths = [files.certificate, files.key]
-    if files.client_ca is not None:
-        paths.append(files.client_ca)
-    return [_stamp_file(path) for path in paths]
-
-
-def _stamp_file(path: Path) -> _FileStamp:
+def _stamp_files(files: TlsFiles) -> object:
     try:
-        stat = path.stat()
+        return files.stamps()
     except OSError as error:
-        raise _unreadable_error(path, error) from None
-    return _FileStamp(stat.st_mtime_ns, stat.st_ino, stat.st_size)
+        raise _unreadable_error(Path(error.filename), error) from None
 
 
 def _read_and_validate(files: TlsFiles) -> _PemContent:

@@ -12,14 +12,14 @@ import trustme
 from berth_server.auth import rights
 from berth_server.auth.rate_limiter import RateLimiter
 from berth_server.config.addresses import TcpAddress
+from berth_server.config.tls_files import TlsFiles
 from berth_server.extender import handler
 from berth_server.extender.handler import CallLimits, Handler
-from berth_server.extender.server import ExtenderError, ExtenderServer
 from berth_server.extender.verbs import Verbs
 from berth_server.objects.access import User
-from berth_server.observability.exposition import Pair
 from berth_server.placement.extender.guard import RESERVED
 from berth_server.rpc.admission import CallLimiter
+from berth_server.web.listener import HttpListenError, Listener
 from testkit.calls.extender import rig_of, theirs
 from testkit.fakes.log import NullLog
 from testkit.fakes.reviewer import FakeReviewer, access_control
@@ -48,7 +48,7 @@ class Served:
         limits = CallLimits(self.admission, RateLimiter(clock, rate, rate))
         verbs = Verbs(rig.extender, may, self.audit)
         self.handler = Handler(verbs, limits, who, lambda: self.leader, rig.harness.metrics, clock, rig.harness.log)
-        self.server = ExtenderServer(self.handler, TcpAddress("127.0.0.1", 0), tls)
+        self.server = Listener("the extender", self.handler, TcpAddress("127.0.0.1", 0), tls, max_connections=64)
         self.url = f"{'https' if tls else 'http'}://{self.server.address}"
 
     async def post(self, verb, body, method="POST", **more):
@@ -207,8 +207,8 @@ async def test_calls_share_the_limit_and_the_shutdown_of_grpc(served):
 
 
 async def test_a_port_in_use_is_one_sentence(served):
-    with pytest.raises(ExtenderError, match=r"^cannot serve the extender on 127.0.0.1:\d+: address already in use$"):
-        ExtenderServer(served.handler, served.server.address, None)
+    with pytest.raises(HttpListenError, match=r"^cannot serve the extender on 127.0.0.1:\d+: address already in use$"):
+        Listener("the extender", served.handler, served.server.address, None, max_connections=64)
 
 
 @pytest.fixture
@@ -219,7 +219,7 @@ def files(tmp_path):
 
 
 def pair_of(files):
-    return Pair(*(files.folder / name for name in ("tls.crt", "tls.key", "ca.crt")))
+    return TlsFiles(*(files.folder / name for name in ("tls.crt", "tls.key", "ca.crt")))
 
 
 def context_of(files, name="scheduler", issuer=None):

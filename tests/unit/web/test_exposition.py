@@ -13,7 +13,10 @@ import pytest
 import trustme
 from prometheus_client import CollectorRegistry, Gauge
 
-from berth_server.observability.exposition import MAX_CONNECTIONS, ExpositionError, Pair, serve_metrics
+from berth_server.config.addresses import TcpAddress
+from berth_server.config.tls_files import TlsFiles
+from berth_server.web.exposition import MAX_CONNECTIONS, serve_metrics
+from berth_server.web.listener import HttpListenError
 
 FIX = "choose another address with --metrics-listen, or give --metrics-listen off"
 
@@ -22,14 +25,14 @@ def test_serves_the_registry_and_gives_the_port_back() -> None:
     """A scrape returns the value that was set, and `close` frees the port."""
     registry = CollectorRegistry()
     Gauge("berth_leader", "1 on the leader.", registry=registry).set(1)
-    exposition = serve_metrics(registry, "127.0.0.1", 0)
+    exposition = serve_metrics(registry, TcpAddress("127.0.0.1", 0))
     try:
         url = f"http://127.0.0.1:{exposition.port}/metrics"
         with urllib.request.urlopen(url) as response:
             assert b"berth_leader 1.0" in response.read()
     finally:
         exposition.close()
-    serve_metrics(registry, "127.0.0.1", exposition.port).close()
+    serve_metrics(registry, TcpAddress("127.0.0.1", exposition.port)).close()
 
 
 @pytest.mark.parametrize("ipv6", [pytest.param(True, id="dual stack"), pytest.param(False, id="IPv6 disabled")])
@@ -46,7 +49,7 @@ def test_the_ipv6_wildcard_serves_every_family_of_the_machine(ipv6, monkeypatch)
         monkeypatch.setattr(socket, "socket", Ipv4Socket)
     elif not Path("/proc/net/if_inet6").is_file() or " lo" not in Path("/proc/net/if_inet6").read_text():
         pytest.skip("this machine has no IPv6 loopback address")
-    exposition = serve_metrics(CollectorRegistry(), "::", 0)
+    exposition = serve_metrics(CollectorRegistry(), TcpAddress("::", 0))
     try:
         for host in ("127.0.0.1", "[::1]") if ipv6 else ("127.0.0.1",):
             assert scrape(f"http://{host}:{exposition.port}/metrics", "")[0] == 200
@@ -54,10 +57,9 @@ def test_the_ipv6_wildcard_serves_every_family_of_the_machine(ipv6, monkeypatch)
         exposition.close()
 
 
-def test_idle_connections_give_way(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_connections_give_way() -> None:
     """Beyond the limit the oldest are closed, and a scrape is answered."""
-    monkeypatch.setattr("berth_server.observability.exposition._Silent.timeout", None)
-    exposition = serve_metrics(CollectorRegistry(), "127.0.0.1", 0)
+    exposition = serve_metrics(CollectorRegistry(), TcpAddress("127.0.0.1", 0))
     with ExitStack() as stack:
         stack.callback(exposition.close)
         address = ("127.0.0.1", exposition.port)
@@ -68,10 +70,10 @@ def test_idle_connections_give_way(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_port_in_use_is_one_sentence() -> None:
     """The error names the address and the cause."""
-    first = serve_metrics(CollectorRegistry(), "127.0.0.1", 0)
+    first = serve_metrics(CollectorRegistry(), TcpAddress("127.0.0.1", 0))
     try:
-        with pytest.raises(ExpositionError) as caught:
-            serve_metrics(CollectorRegistry(), "127.0.0.1", first.port)
+        with pytest.raises(HttpListenError) as caught:
+            serve_metrics(CollectorRegistry(), TcpAddress("127.0.0.1", first.port))
     finally:
         first.close()
     assert str(caught.value) == f"cannot serve metrics on 127.0.0.1:{first.port}: address already in use; {FIX}"
@@ -79,8 +81,8 @@ def test_a_port_in_use_is_one_sentence() -> None:
 
 def test_an_address_of_another_machine_is_one_sentence() -> None:
     """The operating system's error is reported together with the address."""
-    with pytest.raises(ExpositionError) as caught:
-        serve_metrics(CollectorRegistry(), "192.0.2.1", 0)
+    with pytest.raises(HttpListenError) as caught:
+        serve_metrics(CollectorRegistry(), TcpAddress("192.0.2.1", 0))
     assert str(caught.value) == f"cannot serve metrics on 192.0.2.1:0: cannot assign requested address; {FIX}"
 
 
@@ -132,8 +134,8 @@ def test_a_start_without_a_token_is_one_sentence(tmp_path: Path, content: str | 
     file = tmp_path / "token"
     if content is not None:
         file.write_text(content)
-    with pytest.raises(ExpositionError) as caught:
-        serve_metrics(CollectorRegistry(), "127.0.0.1", 0, token_file=file)
+    with pytest.raises(HttpListenError) as caught:
+        serve_metrics(CollectorRegistry(), TcpAddress("127.0.0.1", 0), token_file=file)
     assert str(caught.value) == want.format(file=file)
 
 
@@ -141,7 +143,7 @@ def test_a_start_without_a_token_is_one_sentence(tmp_path: Path, content: str | 
 def test_metrics_over_tls(tmp_path: Path) -> None:
     """The server reloads its certificate, and accepts only clients with a certificate from the configured CA."""
     servers, callers = trustme.CA(), trustme.CA()
-    pair = Pair(tmp_path / "tls.crt", tmp_path / "tls.key", tmp_path / "ca.crt")
+    pair = TlsFiles(tmp_path / "tls.crt", tmp_path / "tls.key", tmp_path / "ca.crt")
     _write(pair, servers)
     callers.cert_pem.write_to_path(tmp_path / "ca.crt")
     with exposed(tls=pair) as url:
@@ -159,7 +161,7 @@ def test_metrics_over_tls(tmp_path: Path) -> None:
 def test_a_caller_that_says_nothing_holds_up_nobody(tmp_path: Path) -> None:
     """An idle connection does not block scrapes, either in plain text or before the TLS handshake."""
     servers = trustme.CA()
-    pair = Pair(tmp_path / "tls.crt", tmp_path / "tls.key")
+    pair = TlsFiles(tmp_path / "tls.crt", tmp_path / "tls.key")
     _write(pair, servers)
     for tls, context in ((None, None), (pair, _trusting(servers, None))):
         with exposed(tls=tls) as url:
@@ -169,11 +171,11 @@ def test_a_caller_that_says_nothing_holds_up_nobody(tmp_path: Path) -> None:
 
 
 @contextmanager
-def exposed(token_file: Path | None = None, tls: Pair | None = None) -> Iterator[str]:
+def exposed(token_file: Path | None = None, tls: TlsFiles | None = None) -> Iterator[str]:
     """Serve one metric, and yield the URL."""
     registry = CollectorRegistry()
     Gauge("berth_leader", "1 on the leader.", registry=registry).set(1)
-    exposition = serve_metrics(registry, "127.0.0.1", 0, token_file=token_file, tls=tls)
+    exposition = serve_metrics(registry, TcpAddress("127.0.0.1", 0), token_file=token_file, tls=tls)
     try:
         yield f"http{'s' if tls else ''}://127.0.0.1:{exposition.port}/metrics"
     finally:
@@ -191,7 +193,7 @@ def scrape(url: str, header: str = "", context: ssl.SSLContext | None = None) ->
             return error.code, error.read()
 
 
-def _write(pair: Pair, authority: trustme.CA) -> None:
+def _write(pair: TlsFiles, authority: trustme.CA) -> None:
     issued = authority.issue_cert("127.0.0.1")
     issued.private_key_pem.write_to_path(pair.key)
     issued.cert_chain_pems[0].write_to_path(pair.certificate)

@@ -1,0 +1,96 @@
+"""Serves Prometheus metrics over HTTP or HTTPS. It has its own thread, so a busy scheduler is still scraped.
+
+With a token file, a scrape must send `Authorization: Bearer TOKEN` (`authorization.credentials_file` in Prometheus).
+The file is read at each scrape, so the token can be rotated at any time.
+"""
+
+import hmac
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from aiohttp import web
+from prometheus_client import CollectorRegistry
+from prometheus_client.aiohttp import make_aiohttp_handler
+
+from berth.loop_thread import LoopThread
+from berth.manifests.limits import problem_of, read_utf8
+from berth_server.config.addresses import TcpAddress
+from berth_server.config.tls_files import TlsFiles
+from berth_server.web.listener import AddressError, HttpListenError, Listener
+
+MAX_CONNECTIONS: Final = 64
+_REFUSED: Final = "the metrics require a token: send Authorization: Bearer TOKEN\n"
+
+
+@dataclass(frozen=True, slots=True)
+class Exposition:
+    """A running metrics endpoint. `port` is the bound port, which matters if port 0 was requested."""
+
+    port: int
+    _listener: Listener
+    _thread: LoopThread
+
+    def close(self) -> None:
+        """Stop serving and release the port."""
+        self._thread.run(self._listener.stop())
+        self._thread.close()
+
+
+def serve_metrics(
+    registry: CollectorRegistry, address: TcpAddress, *, token_file: Path | None = None, tls: TlsFiles | None = None
+) -> Exposition:
+    """Serve `registry` on http(s)://host:port/metrics. Raises HttpListenError.
+
+    `token_file` holds the bearer token that scrapes must send; without it, no token is required. Files are reloaded on
+    each use. While the token file is unreadable, all scrapes are rejected. While the certificate is unreadable, the
+    previous certificate stays in use.
+
+    The host `::` means every IPv6 and IPv4 address. On a machine without IPv6, it means every IPv4 address.
+    """
+    if token_file is not None:
+        _token_in(token_file)  # a missing token must fail at the start, and not at the first scrape
+    expose = make_aiohttp_handler(registry)
+
+    async def handle(request: Any) -> web.StreamResponse:
+        if token_file is None or _is_authorized(request.headers.get("Authorization", ""), token_file):
+            return await expose(request)
+        return web.Response(status=401, headers={"WWW-Authenticate": "Bearer"}, text=_REFUSED)
+
+    async def listen() -> Listener:
+        listener = Listener("metrics", handle, address, tls, max_connections=MAX_CONNECTIONS)
+        await listener.start()
+        return listener
+
+    with ExitStack() as on_error:
+        thread = on_error.enter_context(closing(LoopThread("metrics")))
+        try:
+            listener = thread.run(listen())
+        except AddressError as error:
+            fix = "choose another address with --metrics-listen, or give --metrics-listen off"
+            raise AddressError(f"{error}; {fix}") from None
+        on_error.pop_all()
+    return Exposition(listener.address.port, listener, thread)
+
+
+def _token_in(file: Path) -> bytes:
+    """Return the token in the file. Raises HttpListenError if the file is unreadable or empty."""
+    try:
+        token = read_utf8(file).strip()
+    except OSError as error:
+        raise HttpListenError(f"cannot read the metrics token {file}: {problem_of(error)}") from None
+    if not token:
+        raise HttpListenError(f"the metrics token {file} is empty: write a token into it")
+    return token
+
+
+def _is_authorized(authorization_header: str, token_file: Path) -> bool:
+    scheme, _, given_token = authorization_header.partition(" ")
+    if scheme.lower() != "bearer":
+        return False
+    try:
+        expected_token = _token_in(token_file)
+    except HttpListenError:
+        return False  # reject every scrape while the file is missing
+    return hmac.compare_digest(given_token.strip().encode(errors="replace"), expected_token)
