@@ -14,7 +14,7 @@ from statistics import median
 from typing import Final, NamedTuple
 
 from benchmarks.waits.work import DAY, GPUS_OF_NODE, HOUR, SLOTS_OF_POD, Job, Work, training_job
-from berth.manifests.limits import problem_of, read_utf8
+from berth.manifests.limits import problem_of, read_text
 
 _ADVICE_BY_COLUMN: Final = {
     "submission_time": "give seconds, or a date such as 2026-11-02T09:30:00Z",
@@ -124,7 +124,7 @@ def _format_time(seconds: float) -> str:
 
 def _read_rows(path: Path) -> Iterator[_Row]:
     try:
-        text = read_utf8(path).decode(errors="backslashreplace")  # owners in another encoding stay distinct
+        text = read_text(path)
     except OSError as error:
         raise TraceError(f"{path}: {problem_of(error)}") from None
     lines = io.StringIO(text, newline="").readlines()

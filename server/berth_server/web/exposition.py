@@ -15,7 +15,7 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.aiohttp import make_aiohttp_handler
 
 from berth.loop_thread import LoopThread
-from berth.manifests.limits import problem_of, read_utf8
+from berth.manifests.limits import problem_of, read_text
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.tls_files import TlsFiles
 from berth_server.web.listener import AddressError, HttpListenError, Listener
@@ -77,7 +77,7 @@ def serve_metrics(
 def _token_in(file: Path) -> bytes:
     """Return the token in the file. Raises HttpListenError if the file is unreadable or empty."""
     try:
-        token = read_utf8(file).strip()
+        token = read_text(file).strip().encode()
     except OSError as error:
         raise HttpListenError(f"cannot read the metrics token {file}: {problem_of(error)}") from None
     if not token:
