@@ -2,6 +2,7 @@
 
 import base64
 import json
+import os
 import ssl
 from contextlib import asynccontextmanager
 
@@ -19,13 +20,28 @@ def jwt(expiry, **claims):
 EXPIRED, VALID = jwt(1), jwt(2**33)
 
 
+def fake_kubectl(folder, monkeypatch, then="exit 1"):
+    """Put a kubectl on the PATH that renews the token in the last file of KUBECONFIG. Return its log of calls."""
+    folder.mkdir()
+    script = f"""#!/bin/sh
+        echo "$@" >> {folder}/calls
+        file=${{KUBECONFIG##*:}}
+        sed s/{EXPIRED}/{VALID}/ "$file" > {folder}/new && mv {folder}/new "$file"
+        {then}
+    """
+    (folder / "kubectl").write_text(script)
+    (folder / "kubectl").chmod(0o755)
+    (folder / "calls").touch()
+    monkeypatch.setenv("PATH", str(folder), prepend=os.pathsep)
+    return folder / "calls"
+
+
 class Issuer:
     """`refresh_token` is the one that it accepts next. Every other path is an API server that returns the token."""
 
     def __init__(self):
         self.ca, self.url = trustme.CA(), ""
         self.refresh_token, self.id_token = "secret-0", VALID
-        self.rotates, self.wants_client_in_form = True, False
         self.posts = []
         """The Authorization header and the form of each refresh."""
         self.scripted = {}
@@ -56,13 +72,10 @@ class Issuer:
         return web.Response(text=request.headers.get("Authorization", ""))
 
     def _grant(self, form):
-        if self.wants_client_in_form and "client_id" not in form:
-            return web.json_response({"error": "invalid_client"}, status=401)
         if form["refresh_token"] != self.refresh_token:
             return web.json_response({"error": "invalid_grant", "error_description": str(form)}, status=400)
         grant = {"access_token": "secret", "id_token": self.id_token}
-        if self.rotates:
-            grant["refresh_token"] = self.refresh_token = f"secret-{int(self.refresh_token[-1]) + 1}"
+        grant["refresh_token"] = self.refresh_token = f"secret-{int(self.refresh_token[-1]) + 1}"
         return web.json_response(grant)
 
 

@@ -1,45 +1,59 @@
-"""Berth and the real kubectl refresh the same OIDC login."""
+"""Berth has the real kubectl refresh an OIDC login."""
 
 import asyncio
-import subprocess
+import os
 from pathlib import Path
 
 import pytest
 import yaml
 
-from berth_server.kube.client.credentials import Source
+from berth_server.kube.client.credentials import CredentialsError, Source
 from testkit.cluster.issuer import EXPIRED, VALID, issuing
 from testkit.cluster.kubeconfigs import kubeconfig
 
 pytestmark = pytest.mark.cluster
 
 
-@pytest.mark.parametrize("in_form", [False, True], ids=["client in the header", "client in the form"])
-@pytest.mark.parametrize("more", [{}, {"client-secret": "a b:c/é"}], ids=["public client", "client secret"])
-async def test_berth_and_kubectl_take_turns(tools, tmp_path, more, in_form):
-    """Each continues with the token that the other saved, and both send the same requests."""
+@pytest.fixture
+async def issuer(tools, tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(Path(tools.kubectl).parent), prepend=os.pathsep)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    async with issuing() as running:
+        yield running
 
-    async def kubectl():
-        command = [tools.kubectl, "--kubeconfig", str(path), "get", "--raw", "/me"]
-        done = await asyncio.to_thread(
-            subprocess.run, command, env={"HOME": str(tmp_path)}, capture_output=True, text=True, check=False
-        )
-        return done.stdout or done.stderr
 
-    async def berth():
-        return (await Source(str(path), like_kubectl=True).read()).authorization
+def login(folder, issuer, changes=None):
+    cluster = {"server": issuer.url, "certificate-authority-data": issuer.config["idp-certificate-authority-data"]}
+    user = {"auth-provider": {"name": "oidc", "config": issuer.config | (changes or {})}}
+    return Source(kubeconfig(folder, cluster, jane=user))
 
-    async with issuing() as issuer:
-        issuer.wants_client_in_form = in_form
-        cluster = {"server": issuer.url, "certificate-authority-data": issuer.config["idp-certificate-authority-data"]}
-        user = {"auth-provider": {"name": "oidc", "config": issuer.config | more}}
-        path, requests = Path(kubeconfig(tmp_path, cluster, jane=user)), []
-        for turn, client in enumerate((kubectl, berth, kubectl), 1):
-            assert await client() == f"Bearer {VALID}"
-            text = await asyncio.to_thread(path.read_text)
-            saved = yaml.safe_load(text)["users"][0]["user"]["auth-provider"]["config"]
-            assert saved == issuer.config | more | {"id-token": VALID, "refresh-token": f"secret-{turn}"}
-            requests.append([(header, form | {"refresh_token": ""}) for header, form in issuer.posts])
-            issuer.posts.clear()
-            await asyncio.to_thread(path.write_text, text.replace(VALID, EXPIRED))
-    assert requests[0] == requests[1] == requests[2]
+
+def saved(source):
+    config = yaml.safe_load(Path(source.kubeconfig).read_text())["users"][0]["user"]["auth-provider"]["config"]
+    return config["id-token"], config["refresh-token"]
+
+
+async def test_commands_at_the_same_time_spend_the_token_once(issuer, tmp_path):
+    source = login(tmp_path, issuer)
+    read = await asyncio.gather(*(source.read() for _ in range(4)))
+    assert {credentials.authorization for credentials in read} == {f"Bearer {VALID}"}
+    assert (saved(source), len(issuer.posts)) == ((VALID, "secret-1"), 1)
+
+
+async def test_the_new_token_is_saved_after_a_cancellation(issuer, tmp_path):
+    async def cancel():
+        reading.cancel()
+
+    source = login(tmp_path, issuer)
+    issuer.scripted["/token"] = cancel
+    reading = asyncio.create_task(source.read())
+    with pytest.raises(asyncio.CancelledError):
+        await reading
+    assert saved(source) == (VALID, "secret-1")
+
+
+async def test_an_untrusted_issuer_gets_no_token(issuer, tmp_path):
+    source = login(tmp_path, issuer, {"idp-certificate-authority-data": ""})
+    with pytest.raises(CredentialsError, match="kubectl could not refresh"):
+        await source.read()
+    assert (saved(source), issuer.posts) == ((EXPIRED, "secret-0"), [])

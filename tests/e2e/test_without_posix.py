@@ -5,6 +5,7 @@ import sys
 
 import pytest
 
+from testkit.cluster.issuer import EXPIRED, VALID, fake_kubectl
 from testkit.cluster.kubeconfigs import kubeconfig
 from testkit.e2e.process import environment
 from testkit.fakes.static_api import CAUSE, static_api
@@ -18,14 +19,9 @@ pair, family = socket.socketpair, socket.AF_UNIX
 socket.socketpair = lambda: pair(family)
 del socket.AF_UNIX, os.fchown
 """
-SAVE_TOKENS = """
-from pathlib import Path
-from berth_server.kube.client.kubeconfig import load_context
-from berth_server.kube.client.kubeconfig_writer import one_refresh_at_a_time, save_tokens
-async def refresh(file):
-    async with one_refresh_at_a_time(file):
-        await save_tokens(load_context([file], "").user_entry, {"refresh-token": "second"}, replaces="first")
-asyncio.run(refresh(Path(sys.argv[1])))
+REFRESH = """
+from berth_server.kube.client.credentials import Source
+print(asyncio.run(Source(sys.argv[1]).read()).authorization)
 """
 
 
@@ -44,11 +40,11 @@ def test_why_answers_from_a_kubeconfig(tmp_path):
 
 
 @pytest.mark.costly
-def test_a_refreshed_token_is_saved(tmp_path):
-    user = {"auth-provider": {"name": "oidc", "config": {"refresh-token": "first"}}}
-    done = run(SAVE_TOKENS, kubeconfig(tmp_path, {"server": "https://unused.invalid"}, me=user))
-    assert done.stderr == ""
-    assert "refresh-token: second" in (tmp_path / "config").read_text()
+def test_a_token_is_refreshed(tmp_path, monkeypatch):
+    fake_kubectl(tmp_path / "bin", monkeypatch)
+    user = {"auth-provider": {"name": "oidc", "config": {"id-token": EXPIRED}}}
+    done = run(REFRESH, kubeconfig(tmp_path, {"server": "https://unused.invalid"}, me=user))
+    assert (done.stdout, done.stderr) == (f"Bearer {VALID}\n", "")
 
 
 @pytest.mark.parametrize("verb", ["serve", "drive"])

@@ -19,6 +19,10 @@ class UnreadableError(ValueError):
         super().__init__(f"line {line}: {problem}" if line else problem)
 
 
+class UnreadableValueError(UnreadableError):
+    """The syntax is right, but a value or an alias is not. `problem` quotes it."""
+
+
 @dataclass(frozen=True, slots=True)
 class Fault:
     """A read error: the source's name, the line (NO_LINE for the whole source), and a short description."""

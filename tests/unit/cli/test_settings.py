@@ -65,7 +65,7 @@ def test_the_file_of_the_home_directory(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("content", "context", "want"),
     [
-        pytest.param("a: [", None, "invalid YAML: ", id="broken"),
+        pytest.param("a: [", None, "line 2: broken YAML: ", id="broken"),
         pytest.param("[]", None, "the file: must be an object with names as keys", id="a-list"),
         pytest.param("server: x", None, "server: is not known; known are contexts, current-context", id="unknown-key"),
         pytest.param("contexts: []", None, "", id="no-contexts"),

@@ -15,8 +15,6 @@ KNOWN_KEYS = (
     "metricsTokenFile, metricsTls, auth, ordinaryTokens, extenderListen, extenderClientCaFile, extenderProfile"
 )
 
-TOO_DEEP = "line 1: is nested too deeply, more than 100 levels; check its brackets"
-
 
 @pytest.mark.parametrize(
     ("text", "want"),
@@ -148,7 +146,7 @@ def _plugin(text: str) -> str:
         ),
         pytest.param(
             "profiles: [{name: default, plugins: {LeastLoaded: {}, LeastLoaded: {}}}]",
-            "profiles[0].plugins.LeastLoaded: is given twice, again in line 1",
+            "line 1: duplicate key 'LeastLoaded', first in line 1",
             id="plugin-twice",
         ),
         pytest.param(
@@ -218,31 +216,13 @@ def _plugin(text: str) -> str:
         ),
         pytest.param("profile: []", f"profile: is not known; known are {KNOWN_KEYS}", id="unknown-key"),
         pytest.param("[]", "the file: must be an object with names as keys", id="a-list"),
-        pytest.param("1: 2", "the file: must be an object with names as keys", id="a-number-as-key"),
-        pytest.param("driver: off\n\ndriver: off", "driver: is given twice, again in line 3", id="key-twice"),
-        pytest.param("a: [", "line 1: expected the node content, but found '<stream end>'", id="no-yaml"),
-        pytest.param("a: 1\n---\nb: 1", "line 2: but found another document", id="two-documents"),
-        pytest.param(
-            "a: !!python/name:os.system",
-            "line 1: could not determine a constructor for the tag 'tag:yaml.org,2002:python/name:os.system'",
-            id="python-object",
-        ),
-        *(
-            pytest.param(f"a:\n- !!{tag} {value}", f"line 2: is not a valid {tag}", id=f"no-{tag}-{name}")
-            for tag, name, value in [
-                ("int", "word", "a"),
-                ("int", "empty", "''"),
-                ("int", "base-alone", "0x"),
-                ("float", "word", "x"),
-                ("float", "empty", "''"),
-                ("bool", "word", "x"),
-                ("timestamp", "word", "x"),
-            ]
-        ),
-        pytest.param(f"a: {'9' * 5000}", "line 1: is not a valid int", id="more-digits-than-there-are"),
-        pytest.param('a: 1\nb: "x\x01"', "line 2: has the character 0x1, which YAML does not allow", id="control"),
-        pytest.param("listen: " + "[" * 2000, TOO_DEEP, id="deep-and-open"),
-        pytest.param("listen: " + "[" * 2000 + "]" * 2000, TOO_DEEP, id="deep"),
+        pytest.param("1: 2", f"1: is not known; known are {KNOWN_KEYS}", id="a-number-as-key"),
+        pytest.param("driver: off\n\ndriver: off", "line 3: duplicate key 'driver', first in line 1", id="key-twice"),
+        pytest.param("a:\n\tb: 1", "line 2: broken YAML: found a tab; use spaces instead", id="no-yaml"),
+        pytest.param("a: 1\n---\nb: 1", "line 2: has a second document; remove it", id="two-documents"),
+        pytest.param("a:\n- !!int x", "line 2: 'x' is not of type !!int", id="not-of-its-tag"),
+        pytest.param('a: 1\nb: "x\x01"', "line 2: broken YAML: control characters are not allowed", id="control"),
+        pytest.param("- " * 501, "line 1: nests deeper than 500 levels", id="deep"),
     ],
 )
 def test_names_the_path_of_a_fault(text: str, want: str) -> None:

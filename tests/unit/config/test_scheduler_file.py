@@ -163,7 +163,7 @@ def test_the_profiles_name_the_pods_to_schedule(own, want):
     ("content", "want"),
     [
         pytest.param("profiles: []", "has no KubeSchedulerConfiguration", id="berths-file"),
-        pytest.param("a: [", "line 1: ", id="not-yaml"),
+        pytest.param("a: ]", "line 1: ", id="not-yaml"),
         pytest.param(f"{FILE}---\n{CONFIG_MAP}", "has 2 objects of kind", id="two"),
         pytest.param(CONFIG_MAP + "    a: [", "data.a.yaml: line ", id="not-yaml-in-a-ConfigMap"),
         pytest.param(FILE.replace("/v1", "/v1beta3"), "apiVersion: must be kubescheduler.config.k8s.io/v1", id="old"),

@@ -263,8 +263,8 @@ def test_names_where_a_fault_is(flags: dict[str, Any], environ: dict[str, str], 
         pytest.param(b"listen: []", "listen: must be an address or a list of them", id="no-address"),
         pytest.param(b"context: [a]", "context: must be a string that is not empty", id="list-for-text"),
         pytest.param(b"profiles: 5", "profiles: must be a list", id="profile"),
-        pytest.param(b"\xff", "is not UTF-8 text", id="bytes"),
-        pytest.param(b"\xff\xfea\x00:", "byte 4 is not UTF-16; save it as UTF-8", id="cut-utf-16"),
+        pytest.param(b"\xff", "line 1 is not UTF-8 text; save the file as UTF-8", id="bytes"),
+        pytest.param(b"\xff\xfea\x00:", "line 1 is not UTF-16-LE text; save the file as UTF-8", id="cut-utf-16"),
     ],
 )
 def test_names_the_file_and_the_path_in_it(tmp_path: Path, content: bytes, want: str) -> None:

@@ -76,8 +76,8 @@ def test_byte_order_marks_tell_the_encoding(encoding: str) -> None:
 @pytest.mark.parametrize(
     ("data", "want"),
     [
-        pytest.param(b"a: \xff\n", "f: byte 3 is not UTF-8", id="utf-8"),
-        pytest.param(b"\xff\xfea", "f: byte 0 is not UTF-16", id="utf-16"),
+        pytest.param(b"a: \xff\n", "f: line 1 is not UTF-8 text; save the file as UTF-8", id="utf-8"),
+        pytest.param(b"\xff\xfea", "f: line 1 is not UTF-16-LE text; save the file as UTF-8", id="utf-16"),
     ],
 )
 def test_bytes_that_are_no_text(data: bytes, want: str) -> None:
@@ -117,4 +117,4 @@ def test_lines_of_fields(text: str, path: tuple[str | int, ...], want: int) -> N
 def test_names_of_sources_are_shown_in_one_line() -> None:
     """Control characters are escaped."""
     (fault,) = documents("a\n\x1b[31m", b"\xff")
-    assert str(fault) == "a\\n\\x1b[31m: byte 0 is not UTF-8"
+    assert str(fault) == "a\\n\\x1b[31m: line 1 is not UTF-8 text; save the file as UTF-8"

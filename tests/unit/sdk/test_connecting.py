@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 import threading
+import time
 from pathlib import Path
 
 import pytest
@@ -165,7 +166,7 @@ def test_a_pipe_that_stays_open_is_an_error(tmp_path, content, limit, monkeypatc
 )
 def test_the_output_of_a_command_is_read_whole(script):
     with subprocess.Popen(["/bin/sh", "-c", script], stdout=subprocess.PIPE) as writer:  # noqa: S603
-        assert pipes.read_pipe(Path(f"/dev/fd/{writer.stdout.fileno()}"), 0) == b"ab"
+        assert tokens._Token(Path(f"/dev/fd/{writer.stdout.fileno()}"), time.monotonic).fresh() == "ab"
 
 
 def test_an_endless_pipe_is_refused():

@@ -2,23 +2,20 @@
 
 It is usually an exec plugin. The plugin gets an ExecCredential (client.authentication.k8s.io) in the variable
 KUBERNETES_EXEC_INFO. It prints another ExecCredential, whose `status` has the credentials.
-
-Older files name the command in the auth provider `gcp` instead, which `access_token` runs.
 """
 
 import asyncio
 import os
-import shlex
 from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import Mapping, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from typing import Annotated, Any, Final
 
 import msgspec
 
 from berth.io_log import IO_LOG
 from berth.manifests.limits import SETTINGS_LIMIT
-from berth_server.kube.client.kubeconfig import AuthProvider, Cluster, Exec, KubeconfigError
+from berth_server.kube.client.kubeconfig import Cluster, Exec, KubeconfigError
 
 _EXTENSION: Final = "client.authentication.k8s.io/exec"
 """The name of the cluster's extension in a kubeconfig that is passed on to the plugin."""
@@ -169,52 +166,3 @@ def _is_complete(status: ExecStatus) -> bool:
     if has_certificate or has_key:
         return has_certificate and has_key
     return bool(status.token)
-
-
-# --- the older auth provider of gcloud --------------------------------------------------------------------------------
-
-_EXPIRES_AHEAD: Final = timedelta(minutes=5)
-_FIX: Final = "run gcloud container clusters get-credentials again"
-
-
-class _Credential(msgspec.Struct):
-    access_token: str
-
-
-class _GcloudOutput(msgspec.Struct):
-    """What `gcloud config config-helper --format=json` prints."""
-
-    credential: _Credential
-
-
-async def access_token(provider: AuthProvider) -> str:
-    """Return the stored token, or a new one from `cmd-path` if it has expired. Raises KubeconfigError.
-
-    This is the `gcp` auth provider of older kubeconfig files. kubectl dropped it in 1.26, so new tokens are not saved.
-    """
-    config = provider.settings
-    if config.get("access-token") and not _has_expired(config.get("expiry", "")):
-        return config["access-token"]
-    command = config.get("cmd-path")
-    if not command:
-        raise KubeconfigError(f"gcp: there is no valid access-token and no cmd-path: {_FIX}")
-    try:
-        output = await run_credentials_command("gcp", command, shlex.split(config.get("cmd-args", "")))
-        return msgspec.json.decode(output, type=_GcloudOutput).credential.access_token
-    except OSError as error:
-        raise KubeconfigError(f"gcp: cannot run {command}: {error.strerror}; {_FIX}") from None
-    except msgspec.DecodeError:
-        raise KubeconfigError(f"gcp: {command} did not print credential.access_token in JSON: {_FIX}") from None
-
-
-def _has_expired(expiry: str) -> bool:
-    """Whether the token expires within _EXPIRES_AHEAD. An unreadable time counts as expired, and none as never."""
-    if not expiry:
-        return False
-    try:
-        instant = datetime.fromisoformat(expiry)
-    except ValueError:
-        return True
-    if instant.tzinfo is None:
-        instant = instant.replace(tzinfo=UTC)
-    return instant <= datetime.now(UTC) + _EXPIRES_AHEAD

@@ -104,10 +104,7 @@ NEITHER = "exec: sh gave neither a token nor a client certificate with its key"
         pytest.param({"certificate-authority": "/dev/zero"}, {}, "limit of 16 MiB", id="endless authority"),
         pytest.param({}, {"exec": {"apiVersion": "v1", "command": "yes"}}, "limit of 16 MiB", id="endless plugin"),
         pytest.param({}, provider("azure", {"access-token": "secret"}), "'azure' is not supported", id="azure"),
-        pytest.param({}, provider("gcp", {}), "no valid access-token and no cmd-path", id="gcp without a command"),
-        pytest.param({}, provider("gcp", {"cmd-path": "/none"}), "gcp: cannot run /none", id="no gcloud"),
-        pytest.param({}, provider("gcp", {"cmd-path": "false"}), "gcp: false ended with 1", id="gcloud fails"),
-        pytest.param({}, provider("gcp", {"cmd-path": "echo", "cmd-args": "secret"}), "did not print", id="gcp, text"),
+        pytest.param({}, provider("gcp", {"cmd-path": "echo"}), "'gcp' .* with an exec plugin", id="gcp"),
         pytest.param({}, {"as-uid": "1"}, "user 'c': as-uid, .* need a user name: set as", id="no user to impersonate"),
         pytest.param({}, {"token": ["secret"]}, r"got `array` - at `\$.users\[0\].user.token`", id="wrong type"),
         pytest.param({}, {"exec": {"command": "sh"}}, "set exec.command and exec.apiVersion", id="incomplete exec"),
@@ -205,10 +202,10 @@ async def test_what_is_secret(tmp_path: Path) -> None:
             "context 'a' refers to cluster 'c': add it",
             id="no such cluster",
         ),
-        pytest.param("users: [{user: {token: secret: x}}]", "cannot read .* line 1, column", id="not YAML"),
-        pytest.param("users: [{user: {password: *secret}}]", "column 27: .* in quotes", id="read as an alias"),
-        pytest.param("users: [{user: {password: !secret }}]", "column 27: .* in quotes", id="read as a tag"),
-        pytest.param("a: &a [*a]", "more than 200,000 values", id="endless aliases"),
+        pytest.param("users: [{user: {token: secret: x}}]", "cannot read .* line 1: broken YAML", id="not YAML"),
+        pytest.param("users: [{user: {password: *secret}}]", "line 1: .* in quotes", id="read as an alias"),
+        pytest.param("users: [{user: {password: !!int secret}}]", "line 1: .* in quotes", id="read as a tag"),
+        pytest.param("a: &a [*a]", "line 1: this is not plain YAML", id="endless aliases"),
     ],
 )
 async def test_a_file_without_a_usable_context(tmp_path, text, want):
@@ -224,9 +221,6 @@ async def test_a_file_without_a_usable_context(tmp_path, text, want):
 ID_TOKEN = f"a.{base64.b64encode(json.dumps({'exp': 2**33}).encode()).decode()}.c"
 
 
-GCLOUD = {"cmd-path": "echo", "cmd-args": """'{"credential": {"access_token": "new"}}'""", "access-token": "t"}
-
-
 @pytest.mark.parametrize(
     ("user", "want"),
     [
@@ -235,12 +229,6 @@ GCLOUD = {"cmd-path": "echo", "cmd-args": """'{"credential": {"access_token": "n
         pytest.param(provider("oidc", {"id-token": ID_TOKEN}), f"Bearer {ID_TOKEN}", id="oidc"),
         pytest.param(provider("oidc", {"id-token": ID_TOKEN}) | TOKEN, "Bearer t", id="a token wins over oidc"),
         pytest.param(provider("azure", {}) | TOKEN, "Bearer t", id="a token beside azure"),
-        pytest.param(provider("gcp", GCLOUD), "Bearer t", id="gcp"),
-        pytest.param(provider("gcp", GCLOUD | {"expiry": "2999-01-01T00:00:00Z"}), "Bearer t", id="gcp, valid"),
-        pytest.param(provider("gcp", GCLOUD | {"expiry": "2020-01-01T00:00:00Z"}), "Bearer new", id="gcp, expired"),
-        pytest.param(
-            provider("gcp", GCLOUD | {"expiry": datetime(2999, 1, 1, tzinfo=UTC)}), "Bearer t", id="gcp, unquoted time"
-        ),
     ],
 )
 async def test_older_authentication_methods(tmp_path, user, want):
@@ -280,3 +268,16 @@ async def test_a_kubeconfig_that_is_no_regular_file(tmp_path):
     for path, want in (("/dev/zero", "limit of 16 MiB"), (tmp_path / "pipe", "it is a pipe")):
         with pytest.raises(CredentialsError, match=want):
             await Source(str(path)).read()
+
+
+@pytest.mark.parametrize("name", ["2026-01-01", "12:30", "2026-01-01T10:00:00Z", "="])
+async def test_unquoted_values_mean_what_they_mean_to_kubectl(tmp_path, name):
+    path = tmp_path / "config"
+    path.write_text(f"""
+        current-context: {name}
+        contexts:
+        - name: {name}
+          context: {{cluster: c, namespace: shop}}
+        clusters: [{{name: c, cluster: {{server: "https://unused.invalid", insecure-skip-tls-verify: yes}}}}]
+    """)
+    assert Source(str(path)).context_namespace() == "shop"

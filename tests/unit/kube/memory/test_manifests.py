@@ -392,7 +392,7 @@ def test_faults_of_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Non
     Path("folder").mkdir()
     wants = {
         "none.yaml": "none.yaml: No such file or directory",
-        "binary.yaml": "binary.yaml: byte 3 is not UTF-8",
+        "binary.yaml": "binary.yaml: line 1 is not UTF-8 text; save the file as UTF-8",
         "folder": "folder: no *.yaml, *.yml or *.json file in this folder",
         "-": "stdin: there is no Kubernetes object in it",
     }
