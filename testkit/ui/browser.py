@@ -38,6 +38,10 @@ class Ui:
     def origin(self) -> str:
         return f"http://{urlsplit(self.url).netloc}"
 
+    def url_of(self, path: str) -> str:
+        """Return the URL that logs in, and goes to `path`."""
+        return f"{self.origin}{path}{'&' if '?' in path else '?'}{urlsplit(self.url).query}"
+
 
 @contextmanager
 def ui(*arguments: str, program: Path = _BERTH) -> Iterator[Ui]:
@@ -61,7 +65,7 @@ class Browser:
 
     def open(self, served: Ui, path: str = "/") -> None:
         """Log in with the printed URL, and go to `path`."""
-        self.driver.get(f"{served.origin}{path}{'&' if '?' in path else '?'}{urlsplit(served.url).query}")
+        self.driver.get(served.url_of(path))
 
     def texts(self, selector: str) -> list[str]:
         """Return the text of the visible elements. One script reads them all, so a refresh cannot interfere."""

@@ -15,10 +15,9 @@ pytestmark = pytest.mark.cluster
 def pages(kubeconfig, *paths):
     browser = build_opener(ProxyHandler({}), HTTPCookieProcessor())
     with ui("ui", "--kubeconfig", str(kubeconfig), "--timeout", "60s") as served:
-        browser.open(served.url).close()
         found = []
         for path in paths:
-            with browser.open(served.origin + path) as response:
+            with browser.open(served.url_of(path)) as response:
                 found.append(response.read().decode())
         return found
 

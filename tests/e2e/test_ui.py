@@ -5,6 +5,7 @@ from selenium.webdriver import ActionChains, Keys
 from selenium.webdriver.common.by import By
 
 import berth
+from berth.ui import server
 from testkit.cli import berth as run_berth
 from testkit.e2e.process import ANY_PORT, process
 from testkit.paths import QUICKSTART
@@ -43,9 +44,25 @@ def test_the_demo(browser):
     with ui("demo", "--ui", "--listen", ANY_PORT) as demo:
         every_page_works_at_a_narrow_width(browser, demo)
         a_deep_link_restores_the_view(browser, demo)
-        a_what_if_can_be_typed_and_shared(browser, demo)
         the_keyboard_reaches_the_theme_and_the_content(browser, demo)
         assert browser.errors() == []
+        a_what_if_can_be_typed_and_shared(browser, demo)
+        (refusal,) = browser.errors()  # the shared link lacks the secret path, which the browser then adds
+        assert "403" in refusal
+        a_link_without_secrets_opens_after_the_login(browser, demo)
+
+
+def a_link_without_secrets_opens_after_the_login(browser, demo):
+    browser.driver.execute_script("localStorage.clear()")
+    browser.driver.get(f"{demo.origin}/groups")
+    assert "Open the URL" in browser.text("body")
+    with server._private_link_to(demo.url) as file:
+        browser.driver.get(file)
+        browser.until(browser.text)
+    for path in ("/groups", "/~of-a-colleague/groups"):
+        browser.driver.get(demo.origin + path)
+        browser.until(lambda: "solver" in browser.text())
+        assert browser.driver.current_url == f"{demo.origin}/groups"
 
 
 def every_page_works_at_a_narrow_width(browser, demo):
@@ -60,7 +77,7 @@ def every_page_works_at_a_narrow_width(browser, demo):
 def a_deep_link_restores_the_view(browser, demo):
     path = "/?by=topology.kubernetes.io/zone&resource=memory&domain=zone-b&name=worker-6"
     browser.open(demo, "/what-if")  # any other page would refresh itself without the cookie
-    browser.driver.delete_all_cookies()
+    browser.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
     browser.open(demo, path)
     assert browser.driver.current_url == demo.origin + path
     assert (browser.texts(".domain h3"), browser.texts(".details h2")) == (["zone-b"], ["worker-6"])

@@ -19,14 +19,16 @@ from testkit.paths import QUICKSTART
 
 @dataclass
 class Site:
-    """`http` is logged in. `url` is the printed one."""
+    """`http` is logged in. `url` is the printed one, and `pages` is the origin with the secret path."""
 
     source: Source
     url: URL
     http: aiohttp.ClientSession
+    pages: str
 
     async def html(self, path, status=200, form=None):
-        address = URL(f"{self.url.origin()}{path}", encoded=True)
+        base = self.url.origin() if path.startswith("/static/") else self.pages
+        address = URL(f"{base}{path}", encoded=True)
         async with self.http.request("POST" if form else "GET", address, data=form) as response:
             assert response.status == status
             return await response.text()
@@ -46,7 +48,7 @@ async def serve():
             runner, url = await server.start(source, stack.enter_context(server.listen(0)))
             stack.push_async_callback(runner.cleanup)
             http = await stack.enter_async_context(aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True)))
-            async with http.get(url, allow_redirects=False):
-                return Site(source, URL(url), http)
+            async with http.get(url, allow_redirects=False) as response:
+                return Site(source, URL(url), http, response.headers["Location"].removesuffix("/start"))
 
         yield start

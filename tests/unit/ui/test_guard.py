@@ -3,9 +3,11 @@
 import re
 import socket
 import sys
+from pathlib import Path
 
 import aiohttp
 import pytest
+from yarl import URL
 
 from berth.cli.failures import CliError
 from berth.extras import INSTALL
@@ -24,8 +26,8 @@ REFUSED = {
     "opaque origin": {"Origin": "null"},
     "embedded by a local site": {"Sec-Fetch-Site": "same-site", "Sec-Fetch-Dest": "image"},
     "no token": {"Cookie": ""},
-    "wrong token": {"Cookie": "berth-ui-{port}=wrong"},
-    "token that is not ASCII": {"Cookie": 'berth-ui-{port}="\\351"'},
+    "wrong token": {"Cookie": "berth-ui=wrong"},
+    "token that is not ASCII": {"Cookie": 'berth-ui="\\351"'},
 }
 ADMITTED = {
     "plain": {},
@@ -36,12 +38,13 @@ ADMITTED = {
 
 async def test_only_the_own_browser_is_admitted(serve):
     site = await serve()
-    own = {"Cookie": f"berth-ui-{site.url.port}={site.url.query['token']}"}
-    async with aiohttp.ClientSession(site.url.origin(), cookie_jar=aiohttp.DummyCookieJar()) as http:
+    (cookie,) = site.http.cookie_jar
+    own = {"Cookie": f"berth-ui={cookie.value}"}
+    async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as http:
         for name, changes in (REFUSED | ADMITTED).items():
             headers = own | {key: value.format(port=site.url.port) for key, value in changes.items()}
-            for method, path in (("GET", "/groups"), ("GET", "/static/berth.js"), ("POST", "/what-if")):
-                async with http.request(method, path, headers=headers, allow_redirects=False) as response:
+            for method, path in (("GET", "/groups"), ("POST", "/what-if")):
+                async with http.request(method, site.pages + path, headers=headers, allow_redirects=False) as response:
                     assert (response.status == 403) == (name in REFUSED), (name, path)
                     policy = response.headers["Content-Security-Policy"]
                     assert policy.startswith("default-src 'none'")
@@ -54,11 +57,45 @@ async def test_the_token_becomes_a_cookie_and_leaves_the_url(serve):
     async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as http:
         for path in ("/waiting", "//example.com"):
             async with http.get(f"{site.url.origin()}{path}?a=b&token={token}", allow_redirects=False) as response:
-                assert response.headers["Location"] == f"{site.url.origin()}{path}?a=b"
+                assert response.headers["Location"] == f"{site.pages}{path}?a=b"
                 assert "HttpOnly" in response.headers["Set-Cookie"]
         for url, headers in ((site.url.with_query(token=token[1:]), {}), (site.url, {"Host": "example.com"})):
             async with http.get(url, headers=headers, allow_redirects=False) as response:
                 assert (response.status, "Set-Cookie" in response.headers) == (403, False)
+
+
+async def test_the_cookie_goes_to_no_path_that_another_server_can_know(serve):
+    site = await serve()
+    for path in ("/", "/waiting", "/static/berth.js", "/~", "/~guess/"):
+        assert not site.http.cookie_jar.filter_cookies(URL(f"http://127.0.0.1:1{path}")), path
+    assert URL(site.pages).path not in await site.html("/waiting")
+
+
+@pytest.mark.parametrize(
+    ("referer", "want_status"),
+    [
+        pytest.param("{pages}/groups", 200, id="one of the pages"),
+        pytest.param("", 403, id="none"),
+        pytest.param("{origin}/groups", 403, id="no secret path"),
+        pytest.param("{origin}/~guess/groups", 403, id="another secret path"),
+    ],
+)
+async def test_only_a_request_from_a_page_learns_the_secret_path(serve, referer, want_status):
+    site = await serve()
+    headers = {"Referer": referer.format(pages=site.pages, origin=site.url.origin()), "Accept": "text/html"}
+    async with site.http.get(f"{site.url.origin()}/waiting", headers=headers) as response:
+        assert response.status == want_status
+        assert (URL(site.pages).path in f"{response.url}{await response.text()}") == (want_status == 200)
+
+
+def test_the_browser_gets_the_token_through_a_private_file(monkeypatch, tmp_path):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    with server._private_link_to("http://127.0.0.1:1/?token=secret") as argument:
+        page = Path(URL(argument).path)
+        assert "secret" not in argument
+        assert "token=secret" in page.read_text()
+        assert page.parent.stat().st_mode & 0o077 == 0
+    assert not list(tmp_path.iterdir())
 
 
 @pytest.mark.costly

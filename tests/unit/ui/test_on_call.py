@@ -36,7 +36,7 @@ def gpu_node(name):
 async def test_it_opens_on_what_waits(serve, cluster, pods, path):
     site = await serve(cluster(node_json(), *pods))
     async with site.http.get(site.url) as response:
-        assert (response.status, response.url.path) == (200, path)
+        assert (response.status, str(response.url)) == (200, site.pages + path)
 
 
 @pytest.mark.parametrize(("with_gpus", "resource"), [(1, "cpu"), (2, "cpu"), (3, GPU)], ids=["one", "half", "most"])

@@ -253,7 +253,7 @@ async def test_a_form_too_large_to_receive_names_the_limit(serve, is_upload):
 @pytest.mark.parametrize("method", ["PUT", "DELETE", "POST"])
 async def test_other_methods_are_refused(serve, method):
     site = await serve()
-    async with site.http.request(method, site.url.with_query(None)) as response:
+    async with site.http.request(method, f"{site.pages}/") as response:
         assert response.status == 405
 
 
