@@ -16,7 +16,7 @@ from berth_server.inspection.replay.encoding import Encoder, decode
 from berth_server.objects import steps
 from berth_server.objects.faults import InvalidSpec
 from berth_server.state.journal import Journal
-from testkit.builders import ago, run, runtime_pod
+from testkit.builders import ago, joins, run, runtime_pod, term
 from testkit.calls.replays import check_replay, dump_of
 from testkit.groups.group_objects import member_run, pod_group, stage
 from testkit.harness import Harness
@@ -46,8 +46,8 @@ def test_only_registered_records_are_built(name: str) -> None:
 
 async def test_redaction_hides_what_tenants_wrote(tmp_path: Path) -> None:
     """Redaction also covers the undo log. Each secret is first shown to be in the unredacted dump."""
-    term = {"labelSelector": {"matchLabels": {"secret-1": "secret-2"}}, "topologyKey": "kubernetes.io/hostname"}
-    affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    avoided = {"labelSelector": {"matchLabels": {"secret-1": "secret-2"}}, "topologyKey": "kubernetes.io/hostname"}
+    affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [avoided]}}
     node = node_json()
     node["status"]["images"] = [{"names": ["secret-3"], "sizeBytes": 1}]
     harness = await stage(
@@ -56,6 +56,9 @@ async def test_redaction_hides_what_tenants_wrote(tmp_path: Path) -> None:
         pod_json("x", affinity=affinity, containers=[{"name": "c", "image": "secret-4"}]),
         run("a", labels={"secret-5": "secret-6"}, status={"message": "secret-7", "conditions": [{"type": "secret-8"}]}),
         run("b", requests={"gpu": "secret-9"}),
+        run("held-back", labels={"berth.dev/placed-by": "secret-c"}),
+        run("lonely", affinity=joins(term(team="secret-d"))),
+        pod_json("held-back", labels={"berth.dev/placed-by": "secret-e"}),
         {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "ns", "labels": {"team": "secret-a"}}},
     )
     await harness.label("Pod", "p1", team="secret-b")
@@ -63,7 +66,7 @@ async def test_redaction_hides_what_tenants_wrote(tmp_path: Path) -> None:
     await harness.delete("Run", "a")
     harness.pump()
     plain = (await dump_of(harness, tmp_path, redact=False)).read_text()
-    assert [each for each in "123456789ab" if f"secret-{each}" not in plain] == []
+    assert [each for each in "123456789abcde" if f"secret-{each}" not in plain] == []
     assert "secret" not in (await dump_of(harness, tmp_path)).read_text()
 
 
