@@ -28,6 +28,11 @@ class WorkloadStart(NamedTuple):
     token: str
     """Distinguishes this start from the other starts of the same workload."""
 
+    @property
+    def is_only_a_name(self) -> bool:
+        """Whether a later gang can have this start too. That holds for plain Pods, and for a recreated Deployment."""
+        return not self.workload or not self.token
+
 
 class GangOwner(NamedTuple):
     """The direct controller of some members, such as a Job. All Pods without a controller share `GangOwner()`."""

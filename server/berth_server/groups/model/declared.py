@@ -309,10 +309,7 @@ EXECUTION_INFIX: Final = "-run-"
 
 @lru_cache(maxsize=4096)
 def uid_of(namespace: str, name: str) -> str:
-    """Derive a UID from a group's name. It stands for whichever execution has that name now.
-
-    A declared gang has no PodGroup to take a UID from.
-    """
+    """Derive a UID from a text. A declared gang has no PodGroup to take a UID from."""
     return str(uuid.uuid5(uuid.NAMESPACE_URL, f"{LABEL}/{namespace}/{name}"))
 
 
@@ -321,8 +318,6 @@ def execution_uid(namespace: str, gang: str, founder: WorkloadStart) -> str:
 
     The UID stays the same when the gang's name passes to the next execution.
     """
-    if not founder.workload:
-        return uid_of(namespace, gang)  # Pods without a controller have only the name
     return uid_of(namespace, "/".join((gang, *founder)))
 
 

@@ -15,7 +15,7 @@ tests/unit/groups/model and tests/unit/placement/context, and testkit/soaks/live
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from berth_server.groups.model.gang_execution import GangExecution, Membership
@@ -331,12 +331,16 @@ def waits_as_copy(part: GangExecution, execution: GangExecution) -> bool:
 
 
 def by_founder(
-    executions: Sequence[GangExecution], before: Mapping[WorkloadStart, GangExecution]
+    executions: Sequence[GangExecution],
+    before: Mapping[WorkloadStart, GangExecution],
+    first_pod_of: Callable[[GangExecution], str],
 ) -> dict[WorkloadStart, GangExecution]:
     """Return the executions by their founders, in the same order. `before` is the previous result for this gang.
 
     The founder gives the execution's group its UID, so it must not change. An execution therefore keeps its founder
     when that workload is deleted, or when an older workload turns out to belong to the execution.
+
+    A founder must also never return. If the first start is only a name, the UID of the first Pod becomes its token.
     """
     execution_index_by_start = {
         start: index for index, execution in enumerate(executions) for start in execution.starts
@@ -351,6 +355,16 @@ def by_founder(
 
     execution_by_founder = {}
     for index, execution in enumerate(executions):
-        founder = old_founder_by_index.get(index, execution.starts[0])
+        founder = old_founder_by_index.get(index)
+        if founder is None or _follows_ended_namesake(execution, before[founder]):
+            founder = execution.starts[0]
+            if founder.is_only_a_name:
+                founder = founder._replace(token=first_pod_of(execution))
         execution_by_founder[founder] = execution
     return execution_by_founder
+
+
+def _follows_ended_namesake(execution: GangExecution, old: GangExecution) -> bool:
+    """Whether new Pods have come under the name of a gang whose Pods have all ended, or are being deleted."""
+    has_namesakes = any(start.is_only_a_name for start in old.starts)
+    return has_namesakes and not old.has_live_member and execution.has_live_member

@@ -3,7 +3,8 @@
 Several executions can share one gang name, such as two Jobs of a CronJob. `groups.model.executions` decides which Pods
 form an execution. Each execution is a group of its own, which exists while it has a member:
 
-- The group's UID is derived from the workload that founded the execution. The UID never changes.
+- The group's UID is derived from the workload that founded the execution. The UID never changes, and no later
+  gang gets it.
 - The latest execution has the gang's name. When a newer one appears, the earlier one is renamed, and so is the `group`
   of its members in the state.
 - If a PodGroup of the Workload API has the gang's name, no group is derived, and all members belong to that PodGroup.
@@ -14,7 +15,7 @@ An update has two steps. The caller stores the result of `find_executions` in `G
 
 from bisect import bisect_left, insort
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from itertools import chain
 from typing import TYPE_CHECKING
@@ -25,6 +26,7 @@ from berth_server.groups.model.foreign_groups import stored_key, stored_minimum
 from berth_server.groups.model.gang_execution import GangExecution, Membership
 from berth_server.objects.gang_owners import WorkloadStart
 from berth_server.objects.group import POD_GROUP, Group
+from berth_server.objects.item import Item
 from berth_server.placement.context.updates import UpdatePublisher
 from berth_server.state.cluster import ClusterState
 
@@ -57,7 +59,15 @@ class ExecutionGroups:
         `GangMembers`).
         """
         sample = self._members.take_sample()  # also resets `has_new_sample`, by which the caller sees an update is due
-        return by_founder(self._divide_into_executions(sample), previous_executions)
+        return by_founder(self._divide_into_executions(sample), previous_executions, self._first_pod_of)
+
+    def _first_pod_of(self, execution: GangExecution) -> str:
+        pods = self._pods_of(execution)
+        return min(pods, key=lambda pod: (not Membership.of(pod).is_live, pod.arrival, pod.uid)).uid
+
+    def _pods_of(self, execution: GangExecution) -> list[Item]:
+        uids = chain.from_iterable(self._members.uids_by_owner[owner] for owner in execution.owners)
+        return [self._state.items[uid] for uid in uids]
 
     def _divide_into_executions(self, sample: list[Membership]) -> list[GangExecution]:
         if not sample or _is_of_workload_api(self._group_named(self._gang)):
@@ -163,10 +173,19 @@ class ExecutionGroups:
 
         # Another replica may have seen the workloads in another order, and so have chosen another founder.
         for founder, execution in self._members.executions.items():
-            possible_founders = (founder, *execution.starts)
+            possible_founders = chain([founder], self._possible_founders(execution))
             if any(uid == self._uid_of_execution(start) for start in possible_founders):
                 return self._uid_of_execution(founder)
         return ""
+
+    def _possible_founders(self, execution: GangExecution) -> Iterator[WorkloadStart]:
+        for start in execution.starts:
+            if not start.is_only_a_name:
+                yield start
+                continue
+            # A Pod that has ended may be left from an earlier gang.
+            live_pods = (pod for pod in self._pods_of(execution) if Membership.of(pod).is_live)
+            yield from (start._replace(token=pod.uid) for pod in live_pods)
 
     def _uid_of_execution(self, founder: WorkloadStart) -> str:
         return execution_uid(self._namespace, self._gang, founder)

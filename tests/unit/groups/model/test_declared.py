@@ -292,6 +292,6 @@ def test_names_and_uids_are_the_same_in_every_release():
         return str(uuid.uuid5(uuid.NAMESPACE_URL, f"berth.dev/pod-group-name/{path}"))
 
     founder = WorkloadStart("Job/j", "token")
-    assert uid_of("ns", "g") == execution_uid("ns", "g", WorkloadStart("", "")) == hashed("ns/g")
+    assert uid_of("ns", "g") == hashed("ns/g")
     assert execution_uid("ns", "g", founder) == hashed("ns/g/Job/j/token")
     assert earlier_execution_name("g" * 253, founder) == f"{'g' * 240}-run-{hashed('Job/j/token')[:8]}"

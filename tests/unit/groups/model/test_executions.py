@@ -185,9 +185,12 @@ def test_only_the_pod_of_a_custom_controller_has_a_likeness():
     ],
 )
 def test_a_run_keeps_its_founder(before, now, want):
-    runs = [GangExecution(starts=list(starts)) for starts in now]
-    earlier = {founder: GangExecution(starts=list(starts)) for founder, starts in before.items()}
-    assert by_founder(runs, earlier) == dict(zip(want, runs, strict=True))
+    def starts_of(names):
+        return [WorkloadStart(f"Job/{name}", "token") for name in names]
+
+    runs = [GangExecution(starts=starts_of(names)) for names in now]
+    earlier = {starts_of(founder)[0]: GangExecution(starts=starts_of(names)) for founder, names in before.items()}
+    assert by_founder(runs, earlier, first_pod_of=repr) == dict(zip(starts_of(want), runs, strict=True))
 
 
 @pytest.mark.parametrize(

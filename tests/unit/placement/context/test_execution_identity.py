@@ -1,15 +1,18 @@
 """A run of a gang keeps its UID, its hold and its own verdict, whatever the other runs do."""
 
+from contextlib import suppress
+from functools import partial
+
 import pytest
 
-from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.errors import PlacementError
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.requests import BindGroupRequest, GroupRef, PlanGroupRequest, ReserveGroupRequest
 from testkit.calls.holders import ME, successor
 from testkit.calls.replays import check_replay
 from testkit.groups.arrivals import FIRST, SECOND, add, placed, start
 from testkit.groups.declared_gangs import LABEL, VOLCANO
-from testkit.groups.gang_owners import job_json, pods_of
+from testkit.groups.gang_owners import job_json, joined, pods_of
 from testkit.groups.group_objects import pod_group
 from testkit.pods import named, node_json, pod_json
 
@@ -72,16 +75,65 @@ async def test_the_uid_outlasts_changes_of_the_first_workload():
     assert await bind(await successor(harness), ref) == pod_names("a")
 
 
-async def test_the_uid_of_a_deleted_run_does_not_name_the_next():
-    harness = await start(node_json("a", cpu="4"), *run(FIRST, LABEL, **CALLERS))
-    ref = await hold(harness)
-    await add(harness, *run(SECOND, LABEL, age=9, **CALLERS))
-    for name in sorted(pod_names(FIRST)):
-        await harness.delete("Pod", name)
-    harness.pump()
-    with pytest.raises(PlacementError) as raised:
+def plain_pods(name):
+    return [joined(pod_json(pod, **CALLERS), 2, LABEL) for pod in sorted(pod_names(name))]
+
+
+def pods_of_deployment(name):
+    """Both gangs have the same Deployment and ReplicaSet by name."""
+    labels = CALLERS["labels"] | {"pod-template-hash": "abc"}
+    return pods_of("web-abc", 2, 2, kind="ReplicaSet", uid=name, labels=labels)
+
+
+GANGS = {"plain Pods": plain_pods, "a Deployment": pods_of_deployment, "a Job": partial(run, way=LABEL, **CALLERS)}
+
+
+async def end_object(harness, kind, name, end):
+    if end == "deleted" or kind == "Job":
+        await harness.delete(kind, name)
+    elif end == "failed":
+        await harness.set_status(kind, name, phase="Failed")
+    else:
+        await harness.change(kind, name, {"metadata": {"deletionTimestamp": "2030-01-01T00:00:00Z"}})
+
+
+@pytest.mark.parametrize("is_failover", [False, True], ids=["same leader", "next leader"])
+@pytest.mark.parametrize("end", ["deleted", "terminating", "failed"])
+@pytest.mark.parametrize(
+    ("first", "second"), [*zip(GANGS, GANGS, strict=True), ("plain Pods", "a Job"), ("a Job", "plain Pods")]
+)
+async def test_the_uid_of_a_gang_that_is_over_does_not_reserve_the_next(first, second, end, is_failover):
+    objects = GANGS[first](FIRST)
+    harness = await start(node_json("a", cpu="4"), *objects)
+    ref = GroupRef("PodGroup", "ns", "g", uids(harness)["g"])
+    for each in objects:
+        await end_object(harness, each["kind"], each["metadata"]["name"], end)
+    await add(harness, *GANGS[second](SECOND))
+    if is_failover:
+        harness = await successor(harness)
+
+    with suppress(PlacementError):
         await harness.service.reserve_group(ReserveGroupRequest(ref, ME))
-    assert raised.value.reason is Reason.STALE_ITEM
+    assert not harness.service.state.reserved
+    (own_uid,) = {group.uid for group in harness.service.state.groups} - {ref.uid}
+    assert await harness.service.reserve_group(ReserveGroupRequest(GroupRef("PodGroup", "ns", "g", own_uid), ME))
+    assert len(harness.service.state.reserved) == 2
+
+
+@pytest.mark.parametrize("gang", ["plain Pods", "a Deployment"])
+async def test_a_gang_without_a_uid_of_its_own_keeps_one_while_it_lasts(gang):
+    """The next leader lists the Pods in another order, and the first Pod is replaced."""
+    first, second = GANGS[gang](FIRST)
+    harness = await start(node_json("a", cpu="4"))
+    await add(harness, second, first)
+    ref = GroupRef("PodGroup", "ns", "g", uids(harness)["g"])
+    harness = await successor(harness)
+    assert (await harness.service.reserve_group(ReserveGroupRequest(ref, ME))).held
+
+    before = uids(harness)
+    await harness.delete("Pod", first["metadata"]["name"])
+    await add(harness, GANGS[gang](SECOND)[0])
+    assert uids(harness) == before
 
 
 @pytest.mark.parametrize(("stuck", "sound"), [(FIRST, SECOND), (SECOND, FIRST)], ids=["older", "newer"])
