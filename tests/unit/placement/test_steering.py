@@ -326,7 +326,7 @@ async def test_kept_capacity_is_judged_alike_for_one_row_and_for_all():
         for nominated in (None, view.used // 2):
             view.nominated = nominated
             want = plugin.filter(prepared, view, slice(None)).tolist()
-            assert [plugin.filter_row(prepared, view, row) for row in range(len(want))] == want
+            assert [plugin.filter(prepared, view, slice(row, row + 1)).item() for row in range(len(want))] == want
             verdicts.update(want)
     assert verdicts == {0, 1}
 
