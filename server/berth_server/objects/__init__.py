@@ -56,6 +56,7 @@ Helpers:
 - `tasks`: keeps track of background tasks.
 - `token_bucket`: limits a rate.
 - `heap`: a priority queue whose keys can be removed.
+- `truncation`: shortens a text to a number of bytes.
 - `plural`: formats `2 Pods`.
 - `installed`: looks up installed packages.
 """

@@ -13,6 +13,7 @@ import msgspec
 
 from berth_server.objects.frozen import read_only
 from berth_server.objects.sensitive import PSEUDONYM
+from berth_server.objects.truncation import truncate
 
 _MESSAGE_BYTES: Final = 1024
 _PATH_BYTES: Final = 384
@@ -66,17 +67,17 @@ class Faults:
         """Report a value that this version does not know. The message shows the value as JSON."""
         if self._unsupported is not None:
             return
-        short_path = _truncate(path, _PATH_BYTES)
+        short_path = truncate(path, _PATH_BYTES, "…")
         problem = f"this version does not support the value {shown(value, _MESSAGE_BYTES)}"
-        message = _truncate(f"{short_path}: {problem}", _MESSAGE_BYTES)
+        message = truncate(f"{short_path}: {problem}", _MESSAGE_BYTES, "…")
         self._unsupported = UnsupportedField(UNSUPPORTED_FIELD, short_path, message)
 
     def invalid(self, reason: str, path: str, problem: str) -> None:
         """Report an invalid value. The message is `path: problem`."""
         if self._invalid is not None:
             return
-        short_path = _truncate(path, _PATH_BYTES)
-        message = _truncate(f"{short_path}: {problem}", _MESSAGE_BYTES)
+        short_path = truncate(path, _PATH_BYTES, "…")
+        message = truncate(f"{short_path}: {problem}", _MESSAGE_BYTES, "…")
         self._invalid = InvalidSpec(reason, short_path, message)
 
     def first(self) -> Fault | None:
@@ -87,15 +88,6 @@ class Faults:
 def shown(value: object, limit: int = 128) -> str:
     """Format a value as JSON of at most `limit` bytes, or name its type if it cannot be encoded. Never raises."""
     try:
-        return _truncate(msgspec.json.encode(value).decode(), limit)
+        return truncate(msgspec.json.encode(value).decode(), limit, "…")
     except (TypeError, ValueError, RecursionError):  # too deep, too many digits, a lone surrogate
         return f"of type {type(value).__name__}"
-
-
-def _truncate(text: str, limit: int) -> str:
-    """Truncate text to at most `limit` bytes of UTF-8, ending with an ellipsis if it was cut."""
-    data = text.encode(errors="replace")
-    if len(data) <= limit:
-        return data.decode()
-    # The ellipsis takes three bytes. "ignore" drops a character that the cut has split.
-    return data[: limit - 3].decode(errors="ignore") + "…"

@@ -19,6 +19,7 @@ from grpc_status import rpc_status
 from berth_server.api.errors import PASSING, FieldViolation, PlacementError, Reason, is_passing, plugin_failed
 from berth_server.framework.extension_points import CustomPluginError
 from berth_server.objects.frozen import Frozen
+from berth_server.objects.truncation import truncate
 from berth_server.observability.logging import StdlibLog
 
 DOMAIN: Final = "berth.dev"
@@ -71,19 +72,19 @@ def _missing_reservation(error: PlacementError) -> Detail:
 
 
 def _resource_info(error: PlacementError, resource_type: str, name: str) -> Detail:
-    short_name = _truncate(name, _MAX_VALUE_BYTES)
+    short_name = truncate(name, _MAX_VALUE_BYTES, "...")
     namespace = error.metadata.get("namespace")
     return details_pb.ResourceInfo(
         resource_type=resource_type,
         resource_name=f"{namespace}/{short_name}" if namespace else short_name,
-        description=_truncate(error.message, _MAX_VALUE_BYTES),
+        description=truncate(error.message, _MAX_VALUE_BYTES, "..."),
     )
 
 
 def _quota_failure(error: PlacementError) -> Detail:
     violation = {
         "subject": error.metadata.get("subject", "server"),
-        "description": _truncate(error.message, _MAX_VALUE_BYTES),
+        "description": truncate(error.message, _MAX_VALUE_BYTES, "..."),
     }
     return details_pb.QuotaFailure(violations=[violation])
 
@@ -138,7 +139,7 @@ def message_of(error: PlacementError) -> Detail:
     rule = TABLE[error.reason]
     return status_pb2.Status(
         code=number_of(rule.code),
-        message=_truncate(error.message, _MAX_MESSAGE_BYTES),
+        message=truncate(error.message, _MAX_MESSAGE_BYTES, "..."),
         details=[_pack_as_any(detail) for detail in _details_of(error, rule)],
     )
 
@@ -156,7 +157,7 @@ def _details_of(error: PlacementError, rule: _Rule) -> list[Detail]:
 
 def _error_info(error: PlacementError) -> Detail:
     metadata = sent_metadata(error.reason, error.metadata)
-    truncated = {key: _truncate(value, _MAX_VALUE_BYTES) for key, value in metadata.items()}
+    truncated = {key: truncate(value, _MAX_VALUE_BYTES, "...") for key, value in metadata.items()}
     return details_pb.ErrorInfo(reason=error.reason.value, domain=DOMAIN, metadata=truncated)
 
 
@@ -215,8 +216,8 @@ def _violations_that_fit(violations: Sequence[FieldViolation]) -> list[Detail]:
     bytes_left = _MAX_VIOLATIONS_BYTES
     for index, violation in enumerate(violations):
         row = details_pb.BadRequest.FieldViolation(
-            field=_truncate(violation.field, _MAX_VALUE_BYTES),
-            description=_truncate(violation.description, _MAX_VALUE_BYTES),
+            field=truncate(violation.field, _MAX_VALUE_BYTES, "..."),
+            description=truncate(violation.description, _MAX_VALUE_BYTES, "..."),
         )
         bytes_left -= row.ByteSize()
         if bytes_left < 0:
@@ -225,12 +226,3 @@ def _violations_that_fit(violations: Sequence[FieldViolation]) -> list[Detail]:
             break
         fitting.append(row)
     return fitting
-
-
-def _truncate(text: str, max_bytes: int) -> str:
-    """Shorten `text` to at most `max_bytes` of UTF-8, ending in "..." if anything was cut."""
-    raw = text.encode()
-    if len(raw) <= max_bytes:
-        return text
-    kept = raw[: max_bytes - len("...")]
-    return kept.decode(errors="ignore") + "..."  # the cut may have split a character

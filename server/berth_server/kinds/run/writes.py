@@ -16,6 +16,7 @@ from berth_server.objects.candidate import Candidate
 from berth_server.objects.conditions import OwnCondition
 from berth_server.objects.item import Item
 from berth_server.objects.stored_texts import NO_CALLER, says_no_caller
+from berth_server.objects.truncation import truncate
 from berth_server.objects.writes import NOW, StatusPatch
 
 _MAX_MESSAGE_BYTES: Final = 1024
@@ -93,7 +94,4 @@ def _taken_back_from(pods: list[str]) -> OwnCondition:
 
 def _shorten(message: str, ending: str = "") -> str:
     """Return `message` plus `ending`, with `message` shortened so that both fit into the limit."""
-    bytes_left = _MAX_MESSAGE_BYTES - len(ending.encode())
-    kept_bytes = message.encode()[:bytes_left]
-    # The cut may split a character, whose remaining bytes are then dropped.
-    return kept_bytes.decode(errors="ignore") + ending
+    return truncate(message, _MAX_MESSAGE_BYTES - len(ending.encode())) + ending
