@@ -45,6 +45,8 @@ FORMAT_2 = [
     "dump-2-472ea432-quickstart",
     "dump-2-24c0d3a7-pack",
     "dump-2-5b387a36-standing",
+    "dump-2-1d1710de-full-cluster",
+    "dump-2-1d1710de-records",  # the record types that no earlier dump has
 ]
 NOT_IN_THE_QUEUE = {"PENDING_STATE_OTHER_SCHEDULER", "PENDING_STATE_NOT_QUEUED"}
 
@@ -142,6 +144,7 @@ async def test_format_2_is_read_whole(name):
         pytest.param("dump-2-quickstart-living", {"identical": 60, "feasible": 1}, id="quickstart"),
         pytest.param("dump-2-24c0d3a7-pack", {"identical": 62, "feasible": 1}, id="packing"),
         pytest.param("dump-2-5b387a36-standing", {"identical": 2}, id="a standing reservation"),
+        pytest.param("dump-2-1d1710de-records", {"identical": 34}, id="volumes, devices, gangs and pauses"),
     ],
 )
 def test_format_2_replays_as_it_did_when_written(name, want_comparisons):
@@ -184,6 +187,20 @@ def test_an_older_value_is_migrated_in_the_state_and_in_the_undo_log(kind, value
     raw["journal"] = [[1, {"$type": "JournalTable", "name": "RELATED"}, ["Pod", kind, "", "x"], raw["related"][0]]]
     dump = read(json.dumps(raw).encode(), RECORDS)
     assert dump.related[0].value == dump.journal[0][-1].value == want
+
+
+def test_the_fields_that_older_versions_lacked_are_completed():
+    raw = json.loads(stored("dump-2-1d1710de-records"))
+    (stalled,) = (item for item in raw["items"] if item["name"] == "stalled")
+    del stalled["status"]["obstacles"], raw["shared"][stalled["spec"]["$ref"]]["running_containers"]
+    raw["queue"][0]["key"] = {key: value for key, value in raw["queue"][0]["key"].items() if key != "requests"}
+    raw["queue"][0]["key"]["slots"] = 3
+
+    dump = read(json.dumps(raw).encode(), RECORDS)
+    (pod,) = (item for item in dump.items if item.name == "stalled")
+    assert [obstacle.reason for obstacle in pod.status.obstacles] == ["ImagePullBackOff"]
+    assert pod.spec.running_containers == 1
+    assert dump.queue[0].entry.requests == (("runs", 3),)
 
 
 def test_the_schema_is_the_committed_one():

@@ -67,7 +67,7 @@ class QueueEntry:
     share: str | None = field(default=None, metadata=PSEUDONYM)
     """See `Item.share`. A tree has the share of its oldest waiting member."""
     slots: int = 0
-    """Takes the place of `requests` in a dump of Berth 0.5."""
+    """Only stored dumps have this. Their migration turns it into `requests`."""
     requests: Requests = ()
     """What the entry would add to the use of its share."""
     is_exclusive: bool = False

@@ -30,12 +30,12 @@ from berth_server.app.errors import StartError
 from berth_server.app.metrics import build_metrics, observe_plugins
 from berth_server.app.wiring import Parts
 from berth_server.config.faults import ConfigError
-from berth_server.config.file import Config, PluginConfig, PreemptionConfig, ProfileConfig
+from berth_server.config.file import Config, PreemptionConfig
 from berth_server.config.settings import Settings
 from berth_server.framework.extension_points import CustomPluginError, PluginError
 from berth_server.framework.kinds import Kinds
 from berth_server.inspection.inspector import Inspector
-from berth_server.inspection.replay.dump import Dump, DumpError, Header, read
+from berth_server.inspection.replay.dump import Dump, DumpError, read
 from berth_server.inspection.replay.replay import Replayed, replay
 from berth_server.inspection.replay.restore import load_dump
 from berth_server.kube.memory.store import EmbeddedStore
@@ -199,21 +199,6 @@ def _failing_with_start_error(source: str) -> Iterator[None]:
         raise StartError(f"{name}: the dump is inconsistent ({error!r}); was it edited?") from error
 
 
-def _dumped_config(header: Header) -> Config:
-    """Return the dump's configuration, with the defaults that the dumped server had."""
-    config = header.config
-    if header.detects_workspace_binding or config.run_mode == "off":
-        return config
-    return replace(config, profiles=tuple(map(_ignoring_unbound_workspaces, config.profiles)))
-
-
-def _ignoring_unbound_workspaces(profile: ProfileConfig) -> ProfileConfig:
-    plugins = {plugin.name: plugin for plugin in profile.plugins}
-    given = plugins.get("WorkspacePlacement", PluginConfig("WorkspacePlacement"))
-    plugins[given.name] = replace(given, arguments={"unbound": "ignore", **given.arguments})
-    return replace(profile, plugins=tuple(plugins.values()))
-
-
 def _with_user_settings(dumped_config: Config, user_config: Config | None) -> Config:
     """Return the dump's configuration with the user's profiles and packing, and any settings of preemption."""
     if user_config is None:
@@ -229,7 +214,7 @@ def _build_empty_parts(dump: Dump, user_config: Config | None, clock: StoppedClo
     """Build a service into which a dump can be loaded. It never evicts."""
     header = dump.header
     settings = Settings(cluster="-")  # the defaults for a cluster from files; standard input is not read
-    config = _with_user_settings(_dumped_config(header), user_config)
+    config = _with_user_settings(header.config, user_config)
     had_extender = extender_marker(POD) in dump.related
     kinds = Kinds(build_kinds(settings, config, had_extender=had_extender), groups_of(settings, config))
     engines = engines_of(config, kinds)

@@ -181,9 +181,7 @@ def _step_size(resource: str) -> int:
 
 def _limit_range_minimums(pod: Item, view: View) -> _Amounts:
     """Return the smallest requests that the LimitRanges of the Pod's namespace admit."""
-    needs = needs_of(pod)
-    # An old dump lacks the number of containers. That of the images is never lower.
-    container_count = needs.running_containers or len(needs.images)
+    container_count = needs_of(pod).running_containers
     # A minimum for containers applies to each of them. One for another type, such as claims, does not apply.
     factor_by_type = {"Pod": 1, "Container": container_count}
 

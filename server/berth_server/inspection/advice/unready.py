@@ -156,7 +156,7 @@ def _cause_of_ready_pod(pod: Item) -> Cause | None:
 
 def _cause_from_pod_status(pod: Item) -> Cause:
     """Return the cause that the Pod's own status shows, whatever the state of its Node."""
-    obstacles = _obstacles_of(pod)
+    obstacles = routing_of(pod).obstacles
     described_containers = {obstacle.container for obstacle in obstacles}
     other_restarts = [restart for restart in restarts_of(pod) if restart.container not in described_containers]
     facts = list(_describe_stalls(pod, [*obstacles, *other_restarts]))
@@ -172,14 +172,6 @@ def _cause_from_pod_status(pod: Item) -> Cause:
         return Cause("NotStarted", clause, summary="bound, but not started by the kubelet")
     summary = "not ready, though no container reports why"
     return Cause("NotReady", f"it is {_location(pod)}, and is not ready", facts, summary=summary)
-
-
-def _obstacles_of(pod: Item) -> Sequence[Stall]:
-    """Return the problems that keep the Pod from being ready."""
-    status = routing_of(pod)
-    if status.stall and not status.obstacles and pod.phase == "Pending":
-        return (status.stall,)  # the dump of an earlier version has only this one
-    return status.obstacles
 
 
 def _cause_of_first_obstacle(pod: Item, obstacle: Stall, facts: list[str]) -> Cause:

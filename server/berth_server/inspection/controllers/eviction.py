@@ -37,7 +37,7 @@ class BudgetModel:
             may_be_unavailable = max_unavailable.of(self.expected, round_up=True)
             return max(self.expected - may_be_unavailable, 0)
 
-        # An older dump has only the budget's status.
+        # Without either field, only the budget's status is known.
         return self.healthy - self.budget.allowed
 
     @property

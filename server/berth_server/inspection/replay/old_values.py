@@ -1,22 +1,33 @@
-"""Migrates the values of related objects that older versions stored in a shorter form, so that plugins see one form.
+"""Completes what older versions of Berth stored in a shorter form, so that the scheduler sees one form.
 
-It works on the parsed JSON, with the record names of format 2. The kinds and names below are stored data.
+`migrate` works on the parsed JSON, with the record names of format 2. The kinds and names below are stored data.
 """
 
+from dataclasses import replace
 from typing import Any
 
 import msgspec
 
+from berth_server.api.decisions import Result
+from berth_server.config.file import Config, PluginConfig, ProfileConfig
 from berth_server.inspection.replay.encoding import TYPE_KEY
 
 
 def migrate(raw: dict[str, Any]) -> None:
-    """Rewrite the related objects of a parsed document in place, also those in its undo log."""
+    """Rewrite the records of a parsed document in place, also those in its undo log."""
     # The last part of an entry in the undo log is the value that the change replaced.
     replaced = (entry[-1] for entry in raw.get("journal", ()))
-    for record in (*raw.get("related", ()), *replaced):
-        if type(record) is dict and record.get(TYPE_KEY) == "RelatedObject":
-            record["value"] = _current(record["kind"], record["value"])
+    stored = (record for section in ("related", "shared", "items", "queue") for record in raw.get(section, ()))
+    for record in (*stored, *replaced):
+        match record:
+            case {"$type": "RelatedObject"}:
+                record["value"] = _current(record["kind"], record["value"])
+            case {"$type": "PodSpec", "images": list(images)} if images:
+                record.setdefault("running_containers", len(images))  # a Pod never has fewer images
+            case {"$type": "Item", "phase": "Pending", "status": {"stall": dict(stall)} as status}:
+                status.setdefault("obstacles", [stall])
+            case {"$type": "QueueEntry", "key": {"slots": int(slots)} as key}:
+                key.setdefault("requests", [["runs", slots]])
 
 
 def _current(kind: str, value: Any) -> Any:
@@ -33,3 +44,28 @@ def _current(kind: str, value: Any) -> Any:
             spec = {"extendedResourceName": resource, "selectors": [{}]}
             return {TYPE_KEY: "DeviceObject", "json": msgspec.json.encode({"spec": spec}).decode()}
     return value
+
+
+# --- the versions up to 0.4.0, which did not detect whether kruntimes binds workspaces --------------------------------
+
+
+def ignoring_unbound_workspaces(config: Config) -> Config:
+    """Return the configuration with the default that these versions had."""
+    if config.run_mode == "off":
+        return config
+    return replace(config, profiles=tuple(map(_with_unbound_ignored, config.profiles)))
+
+
+def _with_unbound_ignored(profile: ProfileConfig) -> ProfileConfig:
+    plugins = {plugin.name: plugin for plugin in profile.plugins}
+    given = plugins.get("WorkspacePlacement", PluginConfig("WorkspacePlacement"))
+    plugins[given.name] = replace(given, arguments={"unbound": "ignore", **given.arguments})
+    return replace(profile, plugins=tuple(plugins.values()))
+
+
+def without_lost_workspace(result: Result) -> Result:
+    """Drop a clause of the message that these versions did not write, so that a replay compares the rest."""
+    if result.diagnosis is None:
+        return result
+    message = result.diagnosis.message.replace("; its workspace was lost", "")
+    return replace(result, diagnosis=replace(result.diagnosis, message=message))

@@ -13,7 +13,6 @@ How much can be repeated depends on the decision:
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from dataclasses import replace
 from enum import Enum
 from typing import Final, NamedTuple
 
@@ -28,6 +27,7 @@ from berth_server.groups.algorithm.evaluation import evaluate
 from berth_server.groups.model.assembly import ReadyTree
 from berth_server.groups.model.outcome import Placed
 from berth_server.inspection.replay.dump import Dump
+from berth_server.inspection.replay.old_values import without_lost_workspace
 from berth_server.inspection.replay.restore import StateRewinder, load_dump
 from berth_server.objects.clock import StoppedClock
 from berth_server.objects.frozen import Frozen
@@ -94,7 +94,7 @@ async def replay(
         results[decision.id] = await _run_step(service, step, result_so_far)
 
     if not dump.header.detects_workspace_binding:
-        results = {decision_id: _in_earlier_words(result) for decision_id, result in results.items()}
+        results = {decision_id: without_lost_workspace(result) for decision_id, result in results.items()}
     return [_compare(decision, results.get(decision.id)) for decision in dump.decisions]
 
 
@@ -150,14 +150,6 @@ async def _run_step(service: PlacementService, step: _ReplayStep, result_so_far:
     if root is not None:
         return await _decide_group(service, root, decision)
     return _decide_item(service, decision)
-
-
-def _in_earlier_words(result: Result) -> Result:
-    """Drop the clause about a lost workspace, which the versions up to 0.4.0 did not write."""
-    if result.diagnosis is None:
-        return result
-    message = result.diagnosis.message.replace("; its workspace was lost", "")
-    return replace(result, diagnosis=replace(result.diagnosis, message=message))
 
 
 def _compare(decision: Decision, result: Result | None) -> Replayed:

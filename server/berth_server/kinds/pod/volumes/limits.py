@@ -224,7 +224,7 @@ def _kind_that_hides_limits(view: View) -> str | None:
 def limit_caveats(item: Item, view: View) -> Iterator[str]:
     """Yield a caveat if Berth lacks the right to list CSIDrivers or VolumeAttachments.
 
-    This caveat does not stop a binding, so that a Berth with an older ClusterRole keeps scheduling.
+    This caveat does not stop a binding, so that a Berth without this optional right keeps scheduling.
     """
     resources = []
     for kind in (CSIDriver.kind, VolumeAttachment.kind):

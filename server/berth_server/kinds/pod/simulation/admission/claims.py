@@ -206,9 +206,7 @@ def usage_of_stored_claim(claim: Related) -> Counter[str]:
     if claim.kind == ResourceClaim.kind:
         stored = msgspec.json.decode(claim.value.json, type=StoredClaim)
         return usage_of_device_claim(stored.devices)
-    if isinstance(claim.value, ClaimFacts):
-        return usage_of_volume_claim(claim.value)
-    return Counter()  # a dump of format 1 has only the name of the claim's volume
+    return usage_of_volume_claim(claim.value)
 
 
 def usage_of_volume_claim(claim: ClaimFacts) -> Counter[str]:
