@@ -17,7 +17,7 @@ from functools import partial
 from typing import Final, NamedTuple
 from zlib import crc32
 
-from berth_server.api.errors import PlacementError
+from berth_server.api.errors import PlacementError, Reason
 from berth_server.framework.cycle import Cycle
 from berth_server.framework.eligibility import Ineligible
 from berth_server.framework.extension_points import PluginError
@@ -26,10 +26,12 @@ from berth_server.kinds.pod.devices.reserved import is_published, is_tainted
 from berth_server.kinds.pod.model.spec import DYNAMIC_RESOURCES
 from berth_server.kinds.pod.preemption import blocking_keys
 from berth_server.objects.candidate import POD, Candidate
+from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.descriptions import conflict, not_eligible, stale_item, stale_target
 from berth_server.placement.cycle.result_builders import plugin_and_reason, rejection_at
+from berth_server.queue.entry_info import DRIVER_RESPONSE_SECONDS
 from berth_server.state.reservation_records import End, Reservation, State
 from berth_server.state.reservations import Reservations
 from berth_server.state.trial import Trial
@@ -81,6 +83,44 @@ def revalidate(reader: Reader, reservations: Reservations, reservation: Reservat
     if not reservation.is_callers:
         return invalid  # a driver's item simply goes back to the queue
     return _resolve_conflict(reader, reservations, reservation)
+
+
+def find_unsent_target(
+    reader: Reader, reservations: Reservations, hold: Sequence[Reservation], *, only_lasting: bool = False
+) -> PlacementError | None:
+    """Return an error if a Run of the hold fits only thanks to another reservation, whose bind has not been sent.
+
+    That reservation may still end, as when its driver dies, and the Run would then start without the Run that it
+    requires. A caller's own reservations do not count, because it chooses the order of its binds. Pods are bound beside
+    reserved Pods, as in kube-scheduler.
+
+    `only_lasting` ignores the reservations of drivers that are about to bind them.
+    """
+    first = hold[0]
+    if first.item.kind == POD:
+        return None
+    is_independent = reader.kind(first.item).eligibility.is_independent
+    dependent = [member for member in hold if not is_independent(member.item)]
+    if not dependent:
+        return None
+    recently = reader.clock.wall() - DRIVER_RESPONSE_SECONDS * SECOND
+    unsent_uids = set()
+    for other in reservations:
+        if not other.state.is_unsent or other.item.namespace != first.item.namespace:
+            continue
+        is_of_same_caller = first.is_callers and other.is_callers and other.owner == first.owner
+        is_own = other.hold_id == first.hold_id or is_of_same_caller
+        is_ignored = only_lasting and bool(other.attempt_id) and other.created_at > recently
+        if not is_own and not is_ignored:
+            unsent_uids.add(other.item.uid)
+    if not unsent_uids:
+        return None
+    for member in dependent:
+        is_valid_alone = _fits_without(reader, member, reader.state.items[member.item.uid], unsent_uids)
+        if not is_valid_alone and why_invalid(reader, member) is None:
+            message = f"{member.item.title} requires a Run that is reserved, but not bound yet."
+            return PlacementError(Reason.RESERVATION_CONFLICT, message, metadata={"candidate": member.candidate.name})
+    return None
 
 
 def _resolve_conflict(reader: Reader, reservations: Reservations, own: Reservation) -> Invalidity | None:

@@ -1,0 +1,71 @@
+"""No Run is bound on the strength of a reservation whose bind has not been sent."""
+
+import pytest
+
+from berth_server.api.errors import KEPT, PlacementError
+from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
+from testkit.builders import joins, run, runtime_pod, term
+from testkit.groups.group_objects import member_run, pod_group, stage
+from testkit.harness import Harness
+
+CACHE = run("cache", labels={"app": "cache", "berth.dev/placed-by": "me"})
+NEEDS_CACHE = {"affinity": joins(term(app="cache"))}
+
+
+@pytest.mark.parametrize("is_gang", [False, True], ids=["a Run", "a gang"])
+@pytest.mark.parametrize("is_cache_bound", [True, False], ids=["bound", "released"])
+async def test_the_driver_starts_a_worker_only_after_a_callers_cache(is_cache_bound, is_gang):
+    harness = await stage(runtime_pod(), CACHE)
+    cache = await harness.reserve("cache", owner="me")
+    workers = [pod_group("g", 1), member_run("worker", **NEEDS_CACHE)] if is_gang else [run("worker", **NEEDS_CACHE)]
+    for each in workers:
+        harness.put(each)
+    harness.pump()
+    await harness.drive()
+    assert harness.placements() == {}
+
+    if is_cache_bound:
+        await harness.bind(cache.id, owner="me")
+    await harness.advance(10 if is_cache_bound else 60)
+    await harness.drive()
+    assert set(harness.placements()) == ({"ns/cache", "ns/worker"} if is_cache_bound else set())
+
+
+@pytest.mark.parametrize("is_gang", [False, True], ids=["a Run", "a gang"])
+async def test_another_caller_keeps_its_place_until_the_target_is_bound(is_gang):
+    workers = [pod_group("g", 1), member_run("worker", **NEEDS_CACHE)] if is_gang else [run("worker", **NEEDS_CACHE)]
+    harness = await stage(runtime_pod(), CACHE, *workers)
+    cache = await harness.reserve("cache", owner="me")
+    group = GroupRef("PodGroup", "ns", "g", "")
+    if is_gang:
+        await harness.service.reserve_group(ReserveGroupRequest(group, "you", hold=30))
+    else:
+        worker = await harness.reserve("worker", owner="you")
+
+    async def bind_worker():
+        if is_gang:
+            await harness.service.bind_group(BindGroupRequest(group, "you"))
+        else:
+            await harness.bind(worker.id, owner="you")
+
+    with pytest.raises(PlacementError, match="reserved, but not bound yet") as raised:
+        await bind_worker()
+    assert KEPT in raised.value.metadata
+    await harness.bind(cache.id, owner="me")
+    await bind_worker()
+    assert set(harness.placements()) == {"ns/cache", "ns/worker"}
+
+
+@pytest.mark.parametrize(
+    ("others", "owner"),
+    [
+        pytest.param([], "me", id="one caller holds both"),
+        pytest.param([run("old", labels={"app": "cache"}, on=runtime_pod())], "you", id="another target is bound"),
+    ],
+)
+async def test_a_reserved_target_does_not_hold_back_a_run(others, owner):
+    harness = await Harness(runtime_pod(capacity={"runs": 8}), CACHE, run("worker", **NEEDS_CACHE), *others).start()
+    await harness.reserve("cache", owner="me")
+    worker = await harness.reserve("worker", owner=owner)
+    await harness.bind(worker.id, owner=owner)
+    assert "ns/worker" in harness.placements()
