@@ -1,8 +1,8 @@
-"""Runs `berth-server drive` and sends it SIGKILL when the answer to its n-th Plan or Bind arrives.
+"""Runs `berth-server drive` and sends it SIGKILL when the answer to its n-th Plan, Reserve or Bind arrives.
 
 A signal from outside would nearly always find a driver that is idle or still starting.
 
-    python -m testkit.e2e.doomed_driver plan|bind N berth-server drive ...
+    python -m testkit.e2e.doomed_driver plan|reserve|bind N berth-server drive ...
 """
 
 import itertools

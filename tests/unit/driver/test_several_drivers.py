@@ -135,3 +135,15 @@ async def test_only_bystanders_pass_the_long_evaluation_of_a_gang():
         await harness.advance(MOMENT)
         await evaluate_a_step()
     assert [key.item.name for key in await pop(harness, "b", 9)] == ["apart"]
+
+
+@pytest.mark.parametrize("has_reserved", [False, True], ids=["popped", "reserved"])
+async def test_a_run_keeps_its_turn_when_its_driver_dies(has_reserved):
+    runs = (team_run("urgent", priority="high"), team_run("ordinary"))
+    harness = await Harness(runtime_pod(capacity={"runs": 1}), priority_class("high", 10), *runs).start()
+    (popped,) = await harness.service.pop(max_items=1, wait=0)
+    if has_reserved:
+        await harness.plan("urgent", attempt_id=popped.attempt_id)
+    harness.service.abandon([popped.attempt_id])
+    await harness.drive()
+    assert harness.placements() == {"ns/urgent": "ns/p1"}
