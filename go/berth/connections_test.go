@@ -219,6 +219,18 @@ func TestAReplicaIsLeftIfAnotherMayDoBetter(t *testing.T) {
 	}
 }
 
+func TestTheLeaderIsNotLeftWhileTheAPIServerIsDown(t *testing.T) {
+	t.Parallel()
+	_, leader := serveReplica(t, refusal(codes.Unavailable, "ACCESS_UNKNOWN", map[string]string{"from_leader": "true"}))
+	_, standby := serveReplica(t, nil)
+	client, connections := behindService(t, leader, standby)
+	client.config.Timeout = 3 * spareInterval
+	_, err := client.Score(t.Context(), nil)
+	if got := connections.Load(); got != 1 || err == nil {
+		t.Errorf("%d connections, and %v", got, err)
+	}
+}
+
 func TestAHoldLeavesAReplicaThatAnswersNoRenewal(t *testing.T) {
 	t.Parallel()
 	_, silent := serveReplica(t, errSilence)

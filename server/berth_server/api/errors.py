@@ -17,6 +17,8 @@ POSTPONED: Final = "Postponed"
 """`metadata["why"]` of a RESERVATION_CONFLICT that only asks a driver to let an entry of higher priority go first."""
 KEPT: Final = "kept"
 """The key in the metadata of a failed bind whose reservation stays, so that the caller can repeat the call."""
+FROM_LEADER: Final = "from_leader"
+"""The key that is "true" in the metadata of the leader's ACCESS_UNKNOWN. No other replica would serve better."""
 PASSING: Final = "passing"
 """The key that is "true" in the metadata of every transient error that a client receives."""
 

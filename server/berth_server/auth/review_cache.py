@@ -7,9 +7,10 @@ server is unavailable, a lookup can choose to accept an expired answer.
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable
+from contextlib import suppress
 from typing import Final, Generic, TypeVar
 
-from berth_server.api.errors import PlacementError, Reason
+from berth_server.api.errors import FROM_LEADER, PlacementError, Reason
 from berth_server.api.ports import KubeError, NotFoundError, RefusedError
 from berth_server.objects.clock import Clock
 from berth_server.objects.frozen import Frozen
@@ -27,6 +28,8 @@ RECHECK_SECONDS: Final = 1.0
 """How often an open call looks up its reviews again."""
 _AHEAD_SECONDS: Final = RECHECK_SECONDS + 3.0
 """How long before its expiry the review of an open call is repeated. A request may take 3 s."""
+_RENEWAL_WAIT_SECONDS: Final = 0.25
+"""How long a renewal waits for a review if it may use an expired one. An SDK leaves a replica whose renewals hang."""
 Key = TypeVar("Key", bound=Hashable)
 Value = TypeVar("Value")
 
@@ -48,7 +51,8 @@ class _FailedReview(Frozen):
 class ReviewCache(Generic[Key, Value]):
     """Caches each review for `fresh_seconds`."""
 
-    def __init__(self, fresh_seconds: float, clock: Clock, log: Log) -> None:
+    def __init__(self, fresh_seconds: float, clock: Clock, log: Log, is_leader: Callable[[], bool]) -> None:
+        self._is_leader = is_leader
         self._fresh_seconds = fresh_seconds
         self._clock = clock
         self._log = log
@@ -66,6 +70,7 @@ class ReviewCache(Generic[Key, Value]):
         *,
         stale_seconds: float = 0.0,
         is_recheck: bool = False,
+        is_renewal: bool = False,
     ) -> Value:
         """Return the cached review, or call `send_review` if it is missing or has expired.
 
@@ -76,8 +81,14 @@ class ReviewCache(Generic[Key, Value]):
         cached = self._cached_within(key, self._fresh_seconds - seconds_ahead)
         if cached is not None:
             return cached.verdict
+        expired = self._cached_within(key, stale_seconds) if is_renewal else None
         try:
-            return await self._request_or_join(key, send_review)
+            if expired is None:
+                return await self._request_or_join(key, send_review)
+            # The request goes on, and its answer applies to the next renewal.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_RENEWAL_WAIT_SECONDS):
+                    return await self._request_or_join(key, send_review)
         except KubeError as error:
             # After an early request, the last review may still last until the next recheck.
             cached = self._cached_within(key, self._fresh_seconds - RECHECK_SECONDS)
@@ -86,6 +97,7 @@ class ReviewCache(Generic[Key, Value]):
             if cached is None:
                 raise self._unavailable(error) from None
             return cached.verdict
+        return expired.verdict
 
     def _is_api_server_unavailable(self) -> bool:
         """Whether the last request has met an outage. A 403 is none, and neither is a flood of pending requests."""
@@ -102,7 +114,9 @@ class ReviewCache(Generic[Key, Value]):
                 "cannot review callers: check that Berth has the ClusterRole system:auth-delegator", reason=str(error)
             )
         problem = "is unavailable" if self._is_api_server_unavailable() else "has not reviewed the caller"
-        return PlacementError(Reason.ACCESS_UNKNOWN, f"Cannot authorize the call: the API server {problem}. Try again.")
+        message = f"Cannot authorize the call: the API server {problem}. Try again."
+        metadata = {FROM_LEADER: "true"} if self._is_leader() else {}
+        return PlacementError(Reason.ACCESS_UNKNOWN, message, metadata=metadata)
 
     async def _request_or_join(self, key: Key, send_review: Callable[[], Awaitable[Value]]) -> Value:
         request = self._pending.get(key)

@@ -6,7 +6,8 @@ from typing import Any
 import pytest
 
 from berth_server.api.errors import PlacementError, Reason
-from berth_server.auth.access import RIGHT_SECONDS, STALE_SECONDS, TOKEN_SECONDS, AccessControl
+from berth_server.auth import review_cache
+from berth_server.auth.access import RIGHT_SECONDS, STALE_SECONDS, TOKEN_SECONDS, AccessControl, Authenticator
 from berth_server.auth.callers import Caller
 from berth_server.objects.access import Right, User
 from berth_server.rpc.callers import identity_of, token_of
@@ -250,3 +251,34 @@ async def test_what_is_remembered_is_bounded() -> None:
     known = access.authenticator._users._known
     assert len(known) == 4096
     assert not any(b"guess" in key for key in known)
+
+
+@pytest.mark.parametrize("is_leader", [True, False], ids=["leader", "standby"])
+async def test_only_the_leader_asks_its_callers_to_stay_during_an_outage(is_leader) -> None:
+    authenticator = Authenticator(FakeReviewer(away=True), FakeClock(), NullLog(), {}, is_leader=lambda: is_leader)
+    with pytest.raises(PlacementError) as raised:
+        await authenticator.authenticate("", "good")
+    assert ("from_leader" in raised.value.metadata) == is_leader
+
+
+async def test_a_renewal_does_not_wait_for_a_silent_api_server(monkeypatch) -> None:
+    monkeypatch.setattr(review_cache, "_RENEWAL_WAIT_SECONDS", 0.001)
+    reviewer = reviewer_of(BIND)
+    clock = FakeClock()
+    access = access_of(reviewer, clock)
+    answers = asyncio.Event()
+
+    async def renew() -> None:
+        await access.authenticator.authenticate("", "good", is_renewal=True)
+        await access.authorizer.check(BIND, is_renewal=True)
+
+    async def deny_late(*_) -> None:
+        await answers.wait()
+
+    await renew()
+    clock.advance(STALE_SECONDS - 1)
+    reviewer.authenticate = deny_late
+    reviewer.allows = deny_late
+    await asyncio.wait_for(renew(), 30)
+    answers.set()
+    assert await reason_of(renew()) is Reason.UNAUTHENTICATED

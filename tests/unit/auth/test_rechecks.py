@@ -177,7 +177,7 @@ async def test_an_old_review_serves_only_in_an_outage(error, pending, want_serve
         raise error
 
     clock = FakeClock()
-    cache = ReviewCache(RIGHT_SECONDS, clock, NullLog())
+    cache = ReviewCache(RIGHT_SECONDS, clock, NullLog(), is_leader=lambda: False)
     await cache.ask("me", lambda: asyncio.sleep(0, result=True))
     clock.advance(RIGHT_SECONDS)
     answered = asyncio.Event()

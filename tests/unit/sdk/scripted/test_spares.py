@@ -30,6 +30,7 @@ def open_channels(server):
     [
         pytest.param(NO_LEADER, [1], id="cut off from the leader"),
         pytest.param(refusal("UNAVAILABLE", "ACCESS_UNKNOWN"), [1], id="cut off from the API server"),
+        pytest.param(refusal("UNAVAILABLE", "ACCESS_UNKNOWN", from_leader="true"), [0], id="the API server is down"),
         pytest.param(refusal("UNAVAILABLE", "NOT_SYNCED"), [1], id="restarted without the API server"),
         pytest.param(refusal("UNAVAILABLE", "SHUTTING_DOWN"), [1], id="stopping"),
         pytest.param(refusal("RESOURCE_EXHAUSTED", "OVER_LIMIT"), [0], id="busy"),
