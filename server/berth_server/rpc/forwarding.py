@@ -89,6 +89,21 @@ class Forwarder:
                 call.cancel()  # the leader then requeues what was popped on the stream
             return True
 
+    async def raise_if_stream_can_be_forwarded(self, context: Context) -> None:
+        """End a stream that was not forwarded, if a new one would be. Raises PlacementError NO_LEADER.
+
+        A stream that was opened before there was a leader would otherwise have all its calls refused, for ever.
+        """
+        if not self._may_forward(context):
+            return
+        previous = self._current
+        leader = self._channel_to_current_leader()
+        # This does not wait for the connection, which would delay every redirect of a standby that is cut off.
+        is_connected = leader.channel.get_state(try_to_connect=True) is ChannelConnectivity.READY
+        await self._close_if_unused(previous)
+        if is_connected:
+            raise PlacementError(Reason.NO_LEADER, "this stream does not reach the leader: open it again.")
+
     async def close(self) -> None:
         """Close the channel once no call uses it."""
         last_channel = self._current
@@ -117,10 +132,12 @@ class Forwarder:
 
     def _may_forward(self, context: Context) -> bool:
         """Whether the call may go to the leader, which would identify the caller as this replica does."""
+        if not self._leader_address():
+            return False
         try:
             address = parse_tcp_address(self._leader_address())
         except ValueError:
-            return False  # there is no address, or it is a unix socket, where every caller is trusted
+            return False  # it is a unix socket, where every caller is trusted
         if _was_forwarded(context):
             return False
 

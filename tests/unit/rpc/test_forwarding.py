@@ -11,8 +11,10 @@ import trustme
 
 import berth
 from berth.channel import NAME_OVERRIDE, open_channel
+from berth.stream import Pipe
 from berth.v1.placement_service_pb2 import PlanRequest
 from berth.v1.placement_service_pb2_grpc import PlacementServiceStub
+from berth.v1.queue_service_pb2_grpc import QueueServiceStub
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.auth import rights
 from berth_server.objects.access import User
@@ -192,3 +194,31 @@ async def test_a_sidecars_client_verifies_the_leader_by_name(replica, files, tmp
         client.waits_for_leader = False
         await asyncio.gather(client.plan(RUN), return_exceptions=True)
     assert len(leader.service.asked) == want_calls
+
+
+@pytest.mark.parametrize("can_forward", [True, False], ids=["anonymous", "on a socket"])
+async def test_a_stream_from_before_the_election_ends_if_a_new_one_is_forwarded(replica, tmp_path, can_forward):
+    leader = await replica()
+    standby = await replica(of=leader, address=ANY_PORT if can_forward else socket_in(tmp_path))
+    standby.leader = ""
+    async with open_channel(standby.address) as channel:
+        pipe = Pipe(QueueServiceStub(channel).Drive)
+
+        async def ask():
+            try:
+                await pipe.ask("plan", PlanRequest(item=RUN), 60)
+            except berth.BerthError as error:
+                return error.reason
+            return "OK"
+
+        assert await ask() == "NOT_LEADER"
+        first_stream = pipe._stream
+        standby.leader = leader.address
+        if can_forward:
+            async with asyncio.timeout(60):
+                while await ask() != "OK":
+                    continue
+        else:
+            assert {await ask() for _ in range(20)} == {"NOT_LEADER"}
+        assert (pipe._stream is not first_stream) == can_forward
+        pipe.close()
