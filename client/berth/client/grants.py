@@ -345,6 +345,9 @@ class Grant(ABC, Generic[Bound]):
         self.is_bound = not has_reserved_members
         return bound
 
+    def raise_if_partly_bound(self) -> None:
+        """Raise BerthError if the binds so far have left a member unbound."""
+
     async def release(self, *, has_ended: bool) -> None:
         """End all that the server keeps for this hold. `has_ended` says that the known reservations are gone."""
         if not self.is_bound:

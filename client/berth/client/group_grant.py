@@ -4,10 +4,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 import grpc
+from typing_extensions import override
 
 from berth.client.grants import Grant, candidates_by_item
 from berth.client.groups import NEW_LEADER, latest_of
 from berth.client.placement import item_of, not_placed_error
+from berth.client.transport import KEPT
 from berth.client.uids import group_with_uid, name_of
 from berth.errors import BerthError
 from berth.items import GroupLike
@@ -23,6 +25,24 @@ class GroupGrant(Grant[group_pb.BindGroupResponse]):
     named: GroupLike
     _group: group_pb.PlanGroupRequest = field(init=False)
     """The same group or member with its UID, by which every call names the tree."""
+    _results: group_pb.BindGroupResponse = field(init=False, default_factory=group_pb.BindGroupResponse)
+    """The last result of each member in all binds. A later response omits a member that was refused for good."""
+
+    @override
+    async def bind(self) -> group_pb.BindGroupResponse:
+        bound = await super().bind()
+        self._results = latest_of([*self._results.members, *bound.members])
+        return bound
+
+    @override
+    def raise_if_partly_bound(self) -> None:
+        failures = [member.failure for member in self._results.members if member.HasField("failure")]
+        if not failures:
+            return
+        error = BerthError.from_failure(failures[0])
+        message = f"{len(failures)} of {len(self._results.members)} members are not bound: {error}"
+        error.metadata.pop(KEPT, None)  # the hold has ended
+        raise BerthError(error.code, message, reason=error.reason, metadata=error.metadata)
 
     async def _identify(self, *, will_wait: bool) -> None:  # noqa: ARG002 - a group can always wait
         self._group = await group_with_uid(self.client, self.named)

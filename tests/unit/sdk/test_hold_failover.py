@@ -1,16 +1,20 @@
 """A hold ends between two tries of BindGroup, such as when a new leader has not inherited it."""
 
+from contextlib import nullcontext
+
 import grpc
 import pytest
 
 import berth
 from berth.client import groups
 from berth.testing import Cluster
-from berth_server.api.ports import FencedError
+from berth_server.api.ports import FencedError, RefusedError
 from berth_server.kube.memory.store import EmbeddedStore
 from berth_server.placement.callers.end_causes import EndCauses
 from testkit.groups.group_objects import member_pod, pod_group
 from testkit.pods import pod_json
+
+PARTLY_BOUND = "of 2 members are not bound"
 
 
 def fence(monkeypatch, names):
@@ -50,8 +54,9 @@ async def test_the_holder_gets_the_same_places_or_the_cause(fenced, is_free, wan
     with Cluster() as cluster:
         cluster.add_node("n1")
         pod = berth.ref([cluster.create(thing) for thing in (pod_group(), member_pod("b"), member_pod("a"))][-1])
-        async with berth.Client(cluster.target) as client, client.hold_group(pod) as held:
-            answer = await held.bind()
+        with nullcontext() if "NewLeader" not in want.values() else pytest.raises(berth.BerthError, match=PARTLY_BOUND):
+            async with berth.Client(cluster.target) as client, client.hold_group(pod) as held:
+                answer = await held.bind()
     got = {one.item.name: one.bound.candidate.name or one.failure.metadata.get("cause") for one in answer.members}
     assert (got, answer.failed) == (want, list(want.values()).count("NewLeader"))
 
@@ -74,8 +79,9 @@ async def test_the_rest_is_released_if_the_answer_of_the_new_leader_is_lost(monk
     with Cluster() as cluster:
         cluster.add_node("n1")
         pod = berth.ref([cluster.create(thing) for thing in (pod_group(), member_pod("b"), member_pod("a"))][-1])
-        async with berth.Client(cluster.target) as client, client.hold_group(pod) as held:
-            answer = await held.bind()
+        with pytest.raises(berth.BerthError, match=PARTLY_BOUND):
+            async with berth.Client(cluster.target) as client, client.hold_group(pod) as held:
+                answer = await held.bind()
         left = [one.item.name for one in cluster.client.list_reservations().reservations if one.HasField("held_until")]
     assert (answer.failed, left) == (1, [])
 
@@ -99,7 +105,27 @@ async def test_a_member_beyond_the_minimum_is_not_called_kept_after_its_loss(fen
         cluster.create(pod_group("g", 1))
         members = [cluster.create(member_pod(name)) for name in "ab"]
         bound = next(berth.ref(member) for member in members if member["metadata"]["name"] != fenced)
-        async with berth.Client(cluster.target) as client, client.hold_group(bound) as held:
-            answer = await held.bind()
+        with pytest.raises(berth.BerthError, match=PARTLY_BOUND):
+            async with berth.Client(cluster.target) as client, client.hold_group(bound) as held:
+                answer = await held.bind()
     failures = {one.item.name: (one.failure.reason, groups.is_kept(one)) for one in answer.members if one.failure.code}
     assert (failures, answer.failed) == ({fenced: ("UNKNOWN_RESERVATION", False)}, 1)
+
+
+@pytest.mark.parametrize("binds", [1, 2], ids=["one bind", "a second bind omits the member"])
+def test_a_blocking_hold_raises_at_its_end_if_a_member_was_refused(binds, monkeypatch):
+    bind = EmbeddedStore.bind
+
+    async def refuse_one(store, ref, *args, **kwargs):
+        if ref.name == "b":
+            raise RefusedError("a policy forbids it", code=403, reason="Forbidden")
+        await bind(store, ref, *args, **kwargs)
+
+    monkeypatch.setattr(EmbeddedStore, "bind", refuse_one)
+    with Cluster() as cluster:
+        cluster.add_node("n1")
+        members = [cluster.create(thing) for thing in (pod_group("g", 1), member_pod("b"), member_pod("a"))]
+        hold = cluster.client.hold_group(berth.ref(members[-1]))
+        with pytest.raises(berth.BerthError, match=PARTLY_BOUND) as raised, hold as held:
+            answers = [held.bind() for _ in range(binds)]
+    assert (answers[0].failed, raised.value.reason) == (1, "BIND_REFUSED")
