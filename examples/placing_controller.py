@@ -52,8 +52,8 @@ async def place(client: berth.Client, manifest: Manifest, prepare: Prepare = war
             holding = client.hold(item, min(fitting, key=lambda candidate: candidate.name, default=None))
         async with holding as held:
             await prepare(held.reservations)
-            bound = await held.bind()
-        print(f"{name}: {bound.failed} members wait" if gang and bound.failed else f"{name}: bound")
+            await held.bind()
+        print(f"{name}: bound")
     except berth.BerthError as error:
         print(f"{name}: waits: {error}")
 
