@@ -24,6 +24,7 @@ if find_spec("grpc_health") is None:
 import click
 
 from berth_server.config import drive as drive_settings
+from berth_server.config import guard as guard_settings
 from berth_server.config.faults import ConfigError
 from berth_server.config.options import flag_of, options_of
 from berth_server.config.settings import Settings
@@ -101,6 +102,24 @@ def drive(**flags: Any) -> None:
 
         run_driver(settings)
     except ConfigError as error:
+        _exit_with_error(error)
+
+
+@main.command(params=_options_for(guard_settings.GuardSettings))
+def guard(**flags: Any) -> None:
+    """Make evictions and rollouts wait for Runs.
+
+    This admission webhook closes a Runtime Pod to new Runs, and delays its removal until its tasks and sessions have
+    ended. The chart runs it with guard.enabled.
+    """
+    _require_uvloop()
+    _end_at_once_on_signals()
+    from berth_server.app.errors import StartError  # noqa: PLC0415
+    from berth_server.app.guard import guard as run_guard  # noqa: PLC0415
+
+    try:
+        run_guard(guard_settings.resolve(flags, os.environ))
+    except (ConfigError, StartError) as error:
         _exit_with_error(error)
 
 

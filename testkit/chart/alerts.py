@@ -69,4 +69,5 @@ def _promtool(folder: Path, *arguments: str) -> None:
 
 def _of_release(series: str) -> str:
     name, _, labels = series.rstrip("}").partition("{")
-    return f"{name}{{{', '.join(filter(None, (labels, RELEASE)))}}}"
+    release = RELEASE.replace("metrics", "guard") if name.startswith("berth_guard_") else RELEASE
+    return f"{name}{{{', '.join(filter(None, (labels, release)))}}}"

@@ -23,7 +23,7 @@ def server_kubeconfig(cluster, folder):
 
 def write_server_files(rendered, folder):
     """Write the certificates and the configuration that a kubelet would mount."""
-    for file, data in rendered["Secret"]["data"].items():
+    for file, data in rendered.named("Secret", "berth-tls")["data"].items():
         (folder / file).write_bytes(base64.b64decode(data))
     for file, text in rendered.named("ConfigMap", "berth")["data"].items():
         (folder / file).write_text(re.sub(r"/etc/berth/\w+", str(folder), text).replace("[::]:8888", ANY_PORT))

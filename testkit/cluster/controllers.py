@@ -26,6 +26,8 @@ VOLUMES: Final = (
 )
 DEVICES: Final = ("resourceclaim",)
 CLEANUP: Final = ("garbage-collector", "namespace")
+OWN_ACCOUNTS: Final = ("--use-service-account-credentials",)
+"""The flags with which the ReplicaSet controller has the user that the guard answers."""
 
 
 @contextmanager

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from testkit.cluster.binaries import find
+from testkit.cluster.controllers import OWN_ACCOUNTS
 from testkit.cluster.gates import workload_flags
 from testkit.cluster.processes import CRDS, Cluster, Process, install
 from testkit.node.binaries import program
@@ -64,7 +65,7 @@ def running_node() -> Iterator[Node]:
         for archive in folder.glob("*.tar"):
             subprocess.run(["ctr", "images", "import", archive], check=True, stdout=subprocess.DEVNULL)
         alone = (kubeconfig, "--leader-elect=false", "--secure-port=0")
-        start(program("kube-controller-manager"), *alone, f"--root-ca-file={cluster.certificate}")
+        start(program("kube-controller-manager"), *alone, *OWN_ACCOUNTS, f"--root-ca-file={cluster.certificate}")
         scheduler = start(str(binaries.scheduler), *alone)
         addresses = (f"--node-ip={BRIDGE.ip}", f"--cluster-dns={BRIDGE.ip}")
         kubelet = start(program("kubelet"), kubeconfig, f"--config={_CONFIG / 'kubelet.yaml'}", *addresses)

@@ -107,6 +107,8 @@ def group_decisions(quick):
         pytest.param({"berth_partly_bound_oldest_age_seconds": "30x60"}, set(), id="gangs that replace members"),
         pytest.param({"berth_device_conflicts": "1x60"}, {"BerthFoundADeviceInTwoClaims"}, id="a device twice"),
         pytest.param({'berth_undecodable_objects{resource="runs"}': "1x60"}, {"BerthCannotReadObjects"}, id="unread"),
+        pytest.param({"berth_guard_lost_runs_total": "0x50 2x10"}, {"BerthGuardLostRuns"}, id="Runs are lost"),
+        pytest.param({"berth_guard_lost_runs_total": "0x10 2x50"}, set(), id="Runs were lost long ago"),
     ],
 )
 def test_alerts_fire_on_what_they_are_for(chart: Chart, series: Json, firing: set[str], tmp_path: Path) -> None:

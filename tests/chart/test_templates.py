@@ -87,7 +87,7 @@ def test_what_is_rendered(chart: Chart, values: Json, want_more: set[str], want_
 
 def test_every_template_is_covered(chart: Chart) -> None:
     """The values in `ALL`, with the remote driver, askers and the policies, render every template that has objects."""
-    policies = "--set=routing.enabled=true,kinds.pod.runtimePods=true,rescuePolicy.enabled=true"
+    policies = "--set=routing.enabled=true,kinds.pod.runtimePods=true,rescuePolicy.enabled=true,guard.enabled=true"
     text = chart.render(ALL | ASKERS | {"driver": "remote"}, flags=[policies]).text
     sources = set(re.findall(r"^# Source: berth/(.+)$", text, re.MULTILINE))
     files = {str(path.relative_to(CHART)) for path in (CHART / "templates").rglob("*.yaml")}

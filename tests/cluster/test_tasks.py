@@ -63,8 +63,9 @@ async def test_the_workload_guide_ends_with_a_running_gang(chart, bare_cluster_o
 
 
 def commands_of(page):
-    """Return a page's calls of kubectl and helm. No kubelet starts Berth's Pods here, so Helm does not wait."""
+    """Return a page's calls of kubectl and helm. No kubelet starts Pods here, so Helm waits for no Pod or Job."""
     text = (TASKS / page).read_text().replace("\\\n", "").replace(" --wait", "")
+    text = re.sub(r"helm (uninstall|upgrade) berth ", r"\g<0>--no-hooks ", text)
     return re.findall(r"^ *(?:\$ )?((?:kubectl|helm) .*)", text, re.MULTILINE)
 
 
@@ -89,9 +90,9 @@ async def test_the_commands_for_kruntimes(bare_cluster_of, tmp_path):
     find_account, allow_account = commands_of("ask-from-a-pod.md")
 
     assert (await terminal.output(find_account)).split() == ["data", "kruntimes-runtimed"]
-    # test_runtime_scaler.py runs the other commands of these two pages.
+    # test_guard.py and test_runtime_scaler.py run the other commands of these two pages.
     install_scaler = commands_of("scale-a-runtime.md")[-3:]
-    scaling = *commands_of("change-a-runtime.md")[:2], *install_scaler
+    scaling = *commands_of("change-a-runtime.md")[-2:], *install_scaler
     for command in (*there_and_back, allow_account, *scaling, keep_for_pods, uninstall):
         await terminal.output(command)
     assert "hello" in await terminal.output("berth get runs -A --cluster cluster.json")

@@ -28,7 +28,7 @@ def host() -> dict[str, object]:
 @pytest.mark.slow
 @pytest.mark.programs
 @pytest.mark.timeout(2400)
-@pytest.mark.parametrize("name", ["scenario", "separate_driver"])
+@pytest.mark.parametrize("name", ["scenario", "separate_driver", "guard"])
 def test_a_release_on_a_real_node(name: str, tmp_path: Path) -> None:
     """Every step of the scenario passes, and the host is as it was."""
     if reason := missing():

@@ -13,6 +13,7 @@ from berth_server.config.settings import Settings
 from berth_server.framework.eligibility import IneligibleReason
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.assembly import IncompleteReason
+from berth_server.guard.metrics import GuardMetrics
 from berth_server.inspection.explain.reason import FitReason
 from berth_server.kinds.pod.messages import PHRASES
 from berth_server.rpc import errors
@@ -70,6 +71,7 @@ def metrics() -> Iterator[str]:
     """Yield every family of metrics with its label values and buckets."""
     registry = CollectorRegistry()
     built = build_metrics(registry, _KINDS, _ENGINES)
+    GuardMetrics(registry)
     built.create_all_series()
     built.set_build("")
     built.call_observer("", "")("OK", 0.0)

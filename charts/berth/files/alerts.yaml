@@ -156,3 +156,10 @@ groups:
           summary: Runs have been waiting for a Runtime Pod for over ten minutes.
           description: The labels name the runtime. `berth why -n NAMESPACE` says what the Runs lack, and how many more Runtime Pods would start them.
           runbook: docs/tasks/alerts.md#berthrunswaitlong
+      - alert: BerthGuardLostRuns
+        expr: max(increase(berth_guard_lost_runs_total{job="berth-guard",namespace="berth"}[30m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A Runtime Pod was removed with Runs that had outlasted the guard's timeout.
+          description: "`kubectl get events -A --field-selector reason=RunsLost` names the Runs. Raise guard.timeout above your longest task."
+          runbook: docs/tasks/alerts.md#berthguardlostruns

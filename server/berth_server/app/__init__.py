@@ -1,6 +1,6 @@
 """The composition root: it wires the server together.
 
-The scheduler does not import `kube`: this package connects the two. The only other user of `kube` is `inspection.gate`.
+The scheduler does not import `kube`: this package connects the two. `inspection.gate` and `guard` use `kube` too.
 
 Building and running a server:
 
@@ -29,6 +29,7 @@ The other commands of `berth-server`:
 - `doctor`: checks a cluster. `needs` lists the rights to check, and `neighbours` looks for other schedulers.
 - `drive`: runs the scheduling loop against a remote server.
 - `extender_config`: prints kube-scheduler's configuration for the extender.
+- `guard`: runs the webhook that empties Runtime Pods. `guard_check` is its check in `doctor`.
 - `untaint`: removes the taints that preemption has left.
 
 `demo` has `--play`, `--show` and `--welcome`. `embedded` runs a server inside another program.

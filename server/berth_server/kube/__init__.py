@@ -1,6 +1,7 @@
 """Access to Kubernetes: a real API server or an in-memory one.
 
-`app` imports this package to wire the server, and `inspection.gate` for its dry runs. The scheduler does not.
+`app` imports this package to wire the server, and `inspection.gate` and `guard` for their own requests. The scheduler
+does not.
 
 The scheduler reads and writes objects through a `Store` (see `api.ports`). There are three of them:
 

@@ -15,10 +15,9 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.aiohttp import make_aiohttp_handler
 
 from berth.loop_thread import LoopThread
-from berth.manifests.limits import problem_of, read_text
 from berth_server.config.addresses import TcpAddress
 from berth_server.config.tls_files import TlsFiles
-from berth_server.web.listener import AddressError, HttpListenError, Listener
+from berth_server.web.listener import AddressError, HttpListenError, Listener, token_in
 
 MAX_CONNECTIONS: Final = 64
 _REFUSED: Final = "the metrics require a token: send Authorization: Bearer TOKEN\n"
@@ -50,7 +49,7 @@ def serve_metrics(
     The host `::` means every IPv6 and IPv4 address. On a machine without IPv6, it means every IPv4 address.
     """
     if token_file is not None:
-        _token_in(token_file)  # a missing token must fail at the start, and not at the first scrape
+        token_in(token_file, "the metrics token")  # a missing token must fail at the start, and not at the first scrape
     expose = make_aiohttp_handler(registry)
 
     async def handle(request: Any) -> web.StreamResponse:
@@ -74,23 +73,12 @@ def serve_metrics(
     return Exposition(listener.address.port, listener, thread)
 
 
-def _token_in(file: Path) -> bytes:
-    """Return the token in the file. Raises HttpListenError if the file is unreadable or empty."""
-    try:
-        token = read_text(file).strip().encode()
-    except OSError as error:
-        raise HttpListenError(f"cannot read the metrics token {file}: {problem_of(error)}") from None
-    if not token:
-        raise HttpListenError(f"the metrics token {file} is empty: write a token into it")
-    return token
-
-
 def _is_authorized(authorization_header: str, token_file: Path) -> bool:
     scheme, _, given_token = authorization_header.partition(" ")
     if scheme.lower() != "bearer":
         return False
     try:
-        expected_token = _token_in(token_file)
+        expected_token = token_in(token_file, "the metrics token")
     except HttpListenError:
         return False  # reject every scrape while the file is missing
     return hmac.compare_digest(given_token.strip().encode(errors="replace"), expected_token)

@@ -14,6 +14,10 @@ pytestmark = pytest.mark.costly
 POD = runtime_pod(capacity={"runs": 1})
 FULL = [POD, team_run("busy", "red", on=POD)]
 DRAINING = runtime_pod("p2", capacity={"runs": 0})
+LEAVING = runtime_pod("p2")
+LEAVING["metadata"]["annotations"] = {"berth.dev/leaving": "2099-01-01T00:00:00.5Z"}
+OVERDUE = runtime_pod("p2")
+OVERDUE["metadata"]["annotations"] = {"berth.dev/leaving": "not a time"}
 BUSY = [*FULL, DRAINING, team_run("a", "blue"), team_run("b", "blue"), run("c", requests={"gpu": 1})]
 UNCLAIMED = [POD, run(on=POD, phase="Scheduled", status=scheduled_ago(301))]
 ANNOTATED = run(annotations={"berth.dev/priority-class": "urgent"})
@@ -31,6 +35,16 @@ ANNOTATED = run(annotations={"berth.dev/priority-class": "urgent"})
         pytest.param(BUSY, "describe runtimepod/p2", "State: Drained Next step: Remove it", id="a Pod's state"),
         pytest.param(BUSY, "why", "insufficient slots", id="no slot"),
         pytest.param([POD], "simulate --drain candidate/p1", "Nothing would move", id="an empty drain"),
+        pytest.param([LEAVING], "get runtimes", "1 Leaving", id="leaving"),
+        pytest.param([LEAVING], "describe runtimepod/p2", "State: Leaving Next step: Wait", id="leaving, in time"),
+        pytest.param([OVERDUE], "describe runtimepod/p2", "p2 -n ns berth.dev/leaving-", id="leaving, overdue"),
+        pytest.param([LEAVING, run()], "why a", "Leaving, and closed to new Runs", id="only a leaving Pod"),
+        pytest.param(
+            [LEAVING, run(on=LEAVING, phase="Running")],
+            "simulate --drain candidate/p2",
+            "already leaving, and the guard waits for its tasks and sessions until 2099-01-01T00:00:00Z",
+            id="the drain of a leaving Pod",
+        ),
         pytest.param(UNCLAIMED, "why a", "has not claimed it for 5m", id="unclaimed"),
         pytest.param(UNCLAIMED, "why", "kubectl logs p1", id="unclaimed, in the overview"),
         pytest.param(

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from berth.commands import command
+from berth.durations import span
 from berth_server.objects.candidate import Candidate
 from berth_server.objects.clock import SECOND
 from berth_server.objects.item import Item
@@ -42,6 +43,8 @@ def state_of(reader: Reader, pod: Candidate, now: int) -> PodState:
     if unclaimed := [run for run in runs if is_long_unclaimed(reader, run, now)]:
         fact = f"It has left {counted(len(unclaimed), 'Run')} unclaimed for over a minute."
         return PodState("Unclaimed", f"{fact} {step_for_unclaimed(unclaimed[0])}")
+    if pod.leaves_by is not None:
+        return _state_of_leaving(pod, (pod.leaves_by - now) / SECOND)
     if pod.is_draining:
         check_drain = command("berth simulate --drain candidate/{} -n {} --strict", pod.name, pod.namespace)
         return _state_of_drain(len(runs), f"`{check_drain}`")
@@ -50,6 +53,13 @@ def state_of(reader: Reader, pod: Candidate, now: int) -> PodState:
         logs = command(_LOGS, pod.name, pod.namespace)
         return PodState("Paused", f"{fact} Read `{logs}`, and repair or replace the Pod.")
     return PodState()
+
+
+def _state_of_leaving(pod: Candidate, seconds_left: float) -> PodState:
+    if seconds_left > 0:
+        return PodState("Leaving", f"Wait: it can go once it is empty, or in {span(seconds_left)}.")
+    reopen = command("kubectl annotate pod {} -n {} berth.dev/leaving-", pod.name, pod.namespace)
+    return PodState("Leaving", f"Its time is up. If it stays, check the guard's Pods, or reopen it with `{reopen}`.")
 
 
 def _state_of_drain(run_count: int, check: str) -> PodState:
