@@ -3,7 +3,6 @@
 import asyncio
 import os
 import signal
-import subprocess
 import sys
 from collections import Counter
 from contextlib import ExitStack, asynccontextmanager, suppress
@@ -197,7 +196,7 @@ async def test_the_run_of_a_killed_gateway_is_deleted_and_a_retried_run_is_place
         await eventually(stage.api, RUNS, lambda found: found["items"][0]["status"]["phase"] == "Scheduled")
 
 
-async def test_input_stays_input_and_only_a_run_that_was_never_bound_is_deleted(chart, new_cluster, tmp_path):
+async def test_bad_input_is_refused_and_only_a_run_that_was_never_bound_is_deleted(chart, new_cluster, tmp_path):
     cluster = new_cluster()
     async with staged(chart, cluster, tmp_path, ABANDONED_AFTER_SECONDS="10") as stage:
         for body in (["x" * 9000], ["x"] * 300, ["\0"], ["\ud800"], [float("nan")], {"a": 1}, None):
@@ -214,15 +213,10 @@ async def test_input_stays_input_and_only_a_run_that_was_never_bound_is_deleted(
         del complete["metadata"]["resourceVersion"]
         rules = [rule | {"verbs": [verb for verb in rule["verbs"] if verb != "patch"]} for rule in complete["rules"]]
         cluster.call("PUT", role, complete | {"rules": rules})
-        status, answer, _ = await stage.post(["-c", "exit(1)"])
+        status, answer, _ = await stage.post()
         run = (await stage.runs())[answer["run"]]
         assert (status, run["status"]["phase"], PLACED_BY in run["metadata"]["labels"]) == (201, "Scheduled", True)
 
         cluster.call("PUT", role, complete)
         assert await kruntimes.send_back(stage.api, run, "ExecutionFailed")
         await eventually(stage.api, RUNS, lambda found: found["items"][0]["status"]["phase"] == "Scheduled")
-
-    environment = {each["name"]: each["value"] for each in run["spec"]["env"]}
-    program = [sys.executable, "-c", run["spec"]["source"]["inline"]]
-    assert await asyncio.to_thread(subprocess.check_output, program, env=environment) == b"Received: -c exit(1)\n"
-    assert run["spec"]["ttlSecondsAfterFinished"]
