@@ -12,6 +12,7 @@ import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 import berth
+from berth_server.kube.election.lease import LEASES
 from testkit.cluster.api import path_of
 from testkit.cluster.berth import PATIENCE
 from testkit.cluster.kruntimes import add_pod, beating, run_manifest
@@ -78,6 +79,8 @@ class Servers:
 
     async def aclose(self):
         await self._stack.aclose()
+        if self._lease_namespace:  # the next server would give way to this Lease until it expires
+            await self.api.send("DELETE", LEASES.path(self._lease_namespace))
 
 
 async def until(ask, want):
@@ -127,9 +130,9 @@ class World:
 
     # --- objects ------------------------------------------------------------------------------------------------------
 
-    async def pod(self, name, **capacity):
+    async def pod(self, name, node="", **capacity):
         """Create a Runtime Pod that sends heartbeats, and return its UID."""
-        pod = await add_pod(self.api, self.namespace, name, capacity)
+        pod = await add_pod(self.api, self.namespace, name, capacity, node)
         self._heartbeats[name] = await self._stack.enter_async_context(AsyncExitStack())
         await self._heartbeats[name].enter_async_context(beating(self.api, [pod]))
         uid = pod["metadata"]["uid"]

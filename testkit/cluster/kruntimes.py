@@ -67,11 +67,13 @@ def alive(stamp: str | None = None) -> JSON:
     return {"phase": "Running", "conditions": conditions}
 
 
-async def add_pod(api: Api, namespace: str, name: str, capacity: Mapping[str, int]) -> JSON:
+async def add_pod(api: Api, namespace: str, name: str, capacity: Mapping[str, int], node: str = "") -> JSON:
     """Create a Runtime Pod of runtime py that is up."""
     annotations = {f"kruntimes.io/capacity.{resource}": str(units) for resource, units in capacity.items()}
     metadata = {"namespace": namespace, "name": name, "labels": {"runtime": "py"}, "annotations": annotations}
-    spec = {"containers": [{"name": "runtimed", "image": "runtimed"}]}
+    spec: JSON = {"containers": [{"name": "runtimed", "image": "runtimed"}]}
+    if node:
+        spec |= {"nodeName": node, "terminationGracePeriodSeconds": 0}  # no kubelet would end it
     await api.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
     return await api.patch("Pod", namespace, name, {"status": alive()})
 

@@ -109,6 +109,14 @@ def group_decisions(quick):
         pytest.param({'berth_undecodable_objects{resource="runs"}': "1x60"}, {"BerthCannotReadObjects"}, id="unread"),
         pytest.param({"berth_guard_lost_runs_total": "0x50 2x10"}, {"BerthGuardLostRuns"}, id="Runs are lost"),
         pytest.param({"berth_guard_lost_runs_total": "0x10 2x50"}, set(), id="Runs were lost long ago"),
+        pytest.param({"berth_oldest_run_wait_seconds": "0+60x60"}, {"BerthRunsWaitLong"}, id="a Run waits"),
+        pytest.param({"berth_oldest_run_wait_seconds": "500x60"}, set(), id="Runs wait a little"),
+        pytest.param({"berth_pool_oldest_wait_seconds": "0+60x60"}, {"BerthRunsWaitLong"}, id="a pool is short"),
+        pytest.param(
+            {"berth_oldest_run_wait_seconds": "0+60x60", 'berth_pool_oldest_wait_seconds{runtime="py"}': "0x60"},
+            set(),
+            id="the gauges of pools decide",
+        ),
     ],
 )
 def test_alerts_fire_on_what_they_are_for(chart: Chart, series: Json, firing: set[str], tmp_path: Path) -> None:
@@ -143,3 +151,11 @@ def test_the_alert_of_the_migration_guide(waiting: str, blocked: str, *, want_fi
     series = {f"berth_pool_waiting_runs{pool}": waiting, f"berth_pool_blocked_runs{pool}": blocked}
     query = 'count by (runtime_namespace, runtime) (ALERTS{alertstate="firing"})'
     assert_result(tmp_path, series, query, [{"labels": pool, "value": 1}] if want_firing else [], "rules.yaml")
+
+
+@pytest.mark.parametrize("url", ["https://docs.example.com/tasks/alerts/", "", None], ids=["set", "empty", "missing"])
+def test_alerts_link_to_the_manual_once_its_address_is_given(chart, url):
+    rendered = chart.render({"metrics": {"prometheusRule": {"enabled": True, "runbookUrl": url}}})
+    for rule in rendered["PrometheusRule"]["spec"]["groups"][0]["rules"]:
+        section = rule["annotations"]["runbook"].partition("#")[2]
+        assert rule["annotations"].get("runbook_url") == (f"{url}#{section}" if url else None)

@@ -100,23 +100,28 @@ def test_helm_refuses_to_pack_an_invalid_name(chart):
 
 
 @pytest.mark.parametrize(
-    ("setting", "want_warning"),
+    ("setting", "want_policy", "want_switch"),
     [
-        ("rescuePolicy.enabled=false", True),
-        ("rescuePolicy=null", True),
-        ("rescuePolicy.enabled=true", False),
-        ("kinds.run.mode=auto", False),
-        ("kinds.run.mode=off", False),
-        ("role=reader", False),
-        ("config.rescueScheduled=false", False),
-        ("extraArgs={--rescue-scheduled,off}", False),
-        ("extraEnv[0].name=BERTH_RESCUE_SCHEDULED,extraEnv[0].value=off", False),
-        ("config.rescueScheduled=false,extraArgs={--rescue-scheduled=on}", True),
+        pytest.param("kinds.run.mode=schedule", True, True, id="Runs"),
+        pytest.param("kinds.run.mode=schedule,kinds.pod.mode=schedule", True, True, id="Runs and Pods"),
+        pytest.param("kinds.run.mode=auto", True, False, id="kruntimes may come later"),
+        pytest.param("kinds.run.mode=schedule,rescuePolicy.enabled=false", False, True, id="turned off"),
+        pytest.param("kinds.run.mode=off", False, False, id="only Pods"),
+        pytest.param("kinds.run.mode=schedule,role=reader", False, False, id="a reader"),
     ],
 )
-def test_the_notes_warn_of_rescues_without_the_policy(chart, setting, want_warning):
-    flags = ["--dry-run=client", "--kubeconfig", os.devnull, "--set=kinds.run.mode=schedule", f"--set={setting}"]
-    assert ("no policy protects rescued Runs" in chart.run(["install", "berth", str(CHART), *flags])) == want_warning
+def test_the_policy_and_the_notes_follow_who_places_runs(chart, setting, want_policy, want_switch):
+    flags = ["--dry-run=client", "--kubeconfig", os.devnull, f"--set={setting}"]
+    manifests, notes = chart.run(["install", "berth", str(CHART), *flags]).split("\nNOTES:\n")
+    assert ("\nkind: ValidatingAdmissionPolicy\n" in manifests) == want_policy
+    assert ("scale deployment kruntimes-scheduler" in notes) == want_switch
+    assert ("policy for rescued Runs" in notes) == (want_switch and not want_policy)
+
+
+@pytest.mark.parametrize(("given", "want"), [({}, True), ({"pauseFailingPods": False}, False)], ids=["default", "off"])
+def test_failing_pods_are_paused_unless_turned_off(chart, tmp_path, given, want):
+    _, config = understood(chart.render({"kinds": {"run": given}}), tmp_path)
+    assert config.pause_failing_pods == want
 
 
 @pytest.mark.parametrize(

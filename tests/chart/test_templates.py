@@ -28,7 +28,9 @@ ALL: Final[Json] = {
     "extraObjects": [{"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "{{ .Release.Name }}-more"}}],
 }
 ASKERS: Final[Json] = {"askers": [{"namespace": "a", "name": "python"}, {"namespace": "b", "name": "bash"}]}
+POLICY: Final = {"ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding"}
 USUAL: Final = {
+    *POLICY,
     "ServiceAccount",
     "Secret",
     "ConfigMap",
@@ -49,7 +51,7 @@ USUAL: Final = {
     [
         pytest.param({}, set(), set(), id="defaults"),
         pytest.param(ALL, {"ServiceMonitor", "PrometheusRule", "NetworkPolicy", "Job"}, set(), id="everything"),
-        pytest.param({"role": "reader"}, set(), {"FlowSchema"}, id="readers write no Lease"),
+        pytest.param({"role": "reader"}, set(), {"FlowSchema", *POLICY}, id="readers write nothing"),
         pytest.param({"leaderElection": {"flowSchema": False}}, set(), {"FlowSchema"}, id="no FlowSchema"),
         pytest.param({"replicaCount": 1}, set(), {"PodDisruptionBudget"}, id="one replica"),
         pytest.param(
@@ -82,7 +84,9 @@ def test_what_is_rendered(chart: Chart, values: Json, want_more: set[str], want_
         if each["metadata"]["name"] == "berth-more":
             continue
         assert each["metadata"]["labels"]["helm.sh/chart"] == f"berth-{version('berth-scheduler')}"
-        assert ("namespace" in each["metadata"]) == (not each["kind"].startswith(("ClusterRole", "FlowSchema")))
+        assert ("namespace" in each["metadata"]) == (
+            not each["kind"].startswith(("ClusterRole", "FlowSchema", *POLICY))
+        )
 
 
 def test_every_template_is_covered(chart: Chart) -> None:

@@ -19,6 +19,7 @@ from pathlib import Path
 import pytest
 import uvloop
 
+from berth_server.kube.election.lease import LEASES, RUNS_LABEL
 from testkit.cluster.binaries import RELEASE, Binaries, require
 from testkit.cluster.gates import workload_flags
 from testkit.cluster.processes import CRDS, Cluster, running
@@ -52,7 +53,7 @@ def shared_cluster(session_cluster: Cluster) -> Iterator[Cluster]:
     """An API server shared by all tests that use only their own namespaces and do not disrupt the server.
 
     It serves the Workload API with all its feature gates on. Requests of the user `reader` are in its `audit.log`.
-    Runs, Pods and Nodes are deleted after each test, because the next test's Berth would see them.
+    Runs, Pods, Nodes and Berth's Leases are deleted after each test, because the next test's Berth would see them.
     """
     yield session_cluster
     for api, plural in (("/apis/kruntimes.io/v1alpha1", "runs"), ("/api/v1", "pods")):
@@ -60,6 +61,8 @@ def shared_cluster(session_cluster: Cluster) -> Iterator[Cluster]:
         for namespace in {each["metadata"]["namespace"] for each in left}:
             session_cluster.call("DELETE", f"{api}/namespaces/{namespace}/{plural}", {"gracePeriodSeconds": 0})
     session_cluster.call("DELETE", "/api/v1/nodes")
+    for lease in session_cluster.call("GET", f"{LEASES.path()}?labelSelector={RUNS_LABEL}")["items"]:
+        session_cluster.call("DELETE", LEASES.path(lease["metadata"]["namespace"], lease["metadata"]["name"]))
 
 
 @pytest.fixture(scope="session")

@@ -15,6 +15,7 @@ import pytest
 import pytest_asyncio
 
 import berth
+from berth_server.api.ports import ObjectRef
 from testkit.builders import avoids, joins, term
 from testkit.cluster.api import admin
 from testkit.cluster.design import Servers, until
@@ -414,6 +415,35 @@ async def test_the_oldest_run_gets_a_free_slot(world):
     await world.waiting_run("a-newer")
     await world.pod("a", runs=1)
     assert await world.pod_of("z-older") == "a"
+
+
+async def test_a_pod_whose_runs_keep_failing_is_used_last(world):
+    """In the design, it is the emptiest Pod, and so gets the next Run too."""
+    await world.pod("a", runs=2)
+    await world.pod("b", runs=2)
+    for name in ("x", "y", "z"):
+        await world.active_run(name, "a")
+        await world.api.patch("Run", world.namespace, name, {"status": {"phase": "Failed"}})
+    await world.run("next")
+    assert await world.pod_of("next") == "b"
+
+
+async def test_a_pod_on_a_cordoned_node_is_used_last(world):
+    """The design does not look at Nodes."""
+    node = f"{world.namespace}-leaving"
+    await world.api.create({"apiVersion": "v1", "kind": "Node", "metadata": {"name": node}})
+    try:
+        await world.pod("a", node=node, runs=2)
+        await world.pod("b", runs=2)
+
+        async def chosen():
+            return (await world.client.score(world.probe())).chosen.name
+
+        await until(chosen, "a")
+        await world.api.patch("Node", "", node, {"spec": {"unschedulable": True}}, status=False)
+        await until(chosen, "b")
+    finally:
+        await world.api.delete(ObjectRef("Node", "", node))
 
 
 async def test_an_event_that_cannot_help_wakes_no_run(world):

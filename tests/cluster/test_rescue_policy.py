@@ -14,13 +14,13 @@ from berth_server.config.settings import Settings
 from berth_server.kinds.run.item import item_of
 from berth_server.kinds.run.writes import RunWrites
 from testkit.builders import candidate, decoded
-from testkit.chart.rendering import CHART
+from testkit.chart.rendering import CHART, RefusedError
 from testkit.cluster.api import admin, connected
 from testkit.cluster.kruntimes import run_manifest
 from testkit.cluster.processes import CRDS, running
 
 pytestmark = pytest.mark.cluster
-VALUES = {"rescuePolicy": {"enabled": True}}
+VALUES = {}
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 PODS = {
     "a": ("default", "a"),
@@ -133,9 +133,25 @@ async def test_doctor_names_the_right_without_which_it_cannot_look(shared_cluste
     assert "found no policy" not in said
 
 
-def test_the_notes_warn_where_kruntimes_is_installed(shared_cluster, chart):
+def test_the_notes_of_a_plain_install_have_no_warning(shared_cluster, chart):
     flags = ["--dry-run=server", "--kubeconfig", str(shared_cluster.kubeconfig())]
-    assert "no policy protects rescued Runs" in chart.run(["install", "unprotected", str(CHART), *flags])
+    notes = chart.run(["install", "plain", str(CHART), *flags]).split("\nNOTES:\n")[1]
+    assert "places no Run while the scheduler of kruntimes" in notes
+    assert "WARNING" not in notes
+    assert "policy" not in notes
+
+
+def test_an_installer_without_rights_on_policies_is_told_what_to_set(cluster, chart):
+    groups = ["", "apps", "policy", "batch", "rbac.authorization.k8s.io", "flowcontrol.apiserver.k8s.io"]
+    role = {"metadata": {"name": "installer"}, "rules": [{"apiGroups": groups, "resources": ["*"], "verbs": ["*"]}]}
+    cluster.call("POST", f"{RBAC}/clusterroles", role)
+    subjects = [{"kind": "User", "name": "installer"}]
+    binding = {"metadata": role["metadata"], "roleRef": {"kind": "ClusterRole", "name": "installer"}}
+    cluster.call("POST", f"{RBAC}/clusterrolebindings", {**binding, "subjects": subjects})
+    install = ["install", "limited", str(CHART), "--kubeconfig", str(cluster.kubeconfig()), "--kube-as-user=installer"]
+    with pytest.raises(RefusedError, match=r"set rescuePolicy\.enabled=false"):
+        chart.run(install)
+    assert "STATUS: deployed" in chart.run([*install, "--set=rescuePolicy.enabled=false"])
 
 
 @pytest.mark.parametrize(

@@ -121,6 +121,7 @@ async def test_the_switch_back_outlasts_the_next_deployment_of_kruntimes(bare_cl
 
         before_commands = (TASKS / "migrating.md").read_text().partition("## Switch back")[2].partition("```")[0]
         restored = 2 if "restore the old scheduler's replicas" in before_commands else 0
+        await deploy_kruntimes(replicas=restored)
         for command in switch_back:
             await terminal.output(command)
         await deploy_kruntimes(replicas=restored)

@@ -149,12 +149,18 @@ groups:
           description: Berth's log has the API server's reason. Check its right to delete Pods, admission webhooks, and Pods that stay Terminating.
           runbook: docs/tasks/alerts.md#berthcannotevict
       - alert: BerthRunsWaitLong
-        expr: max by (runtime_namespace, runtime) (berth_pool_oldest_wait_seconds{job="berth-metrics",namespace="berth"}) > 600
+        # The gauges of the pools name the runtime, but exist only with kinds.run.poolMetrics.
+        expr: >-
+          max by (runtime_namespace, runtime) (berth_pool_oldest_wait_seconds{job="berth-metrics",namespace="berth"}) > 600
+          or (max(berth_oldest_run_wait_seconds{job="berth-metrics",namespace="berth"}) > 600
+          unless on () berth_pool_oldest_wait_seconds{job="berth-metrics",namespace="berth"})
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: Runs have been waiting for a Runtime Pod for over ten minutes.
-          description: The labels name the runtime. `berth why -n NAMESPACE` says what the Runs lack, and how many more Runtime Pods would start them.
+          description: >-
+            `berth why -A` says what the Runs lack, and how many more Runtime Pods would start them. With
+            kinds.run.poolMetrics, the labels name the runtime.
           runbook: docs/tasks/alerts.md#berthrunswaitlong
       - alert: BerthGuardLostRuns
         expr: max(increase(berth_guard_lost_runs_total{job="berth-guard",namespace="berth"}[30m])) > 0

@@ -21,6 +21,8 @@ Background tasks:
 - `catch_up`: waits until its watches show the previous leader's writes.
 - `upkeep`: runs the periodic checks.
 - `other_schedulers`: reads the Leases of kube-scheduler and of the scheduler of kruntimes.
+- `other_berths`: decides which of several Berths places Runs.
+- `rescue_policy`: finds out whether the admission policy for rescued Runs is installed.
 - `workspace_binding`: finds out whether kruntimes binds workspaces.
 - `decision_log`: logs each decision.
 

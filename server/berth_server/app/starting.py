@@ -19,6 +19,8 @@ async def start_service(parts: Parts, *, builds_indexes: bool) -> None:
 
     if parts.kruntimes_watch is not None:
         await parts.kruntimes_watch.check()
+    if parts.policy_watch is not None:
+        await parts.policy_watch.check()
     if parts.workspace_watch is not None:
         await parts.workspace_watch.check()
 

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from prometheus_client.metrics import MetricWrapperBase
 
 CALL_BUCKETS: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
-WAIT_BUCKETS: Final = (0.01, 0.1, 0.5, 1.0, 5.0, 15.0, 60.0, 300.0, 900.0, 3600.0, 14_400.0, 86_400.0)
+WAIT_BUCKETS: Final = (0.01, 0.1, 0.5, 1, 5, 15, 30, 60, 90, 120, 180, 240, 300, 600, 900, 3600, 14_400, 86_400)
 
 SYNC_RESULTS: Final = ("scheduled", "no_pods", "selection_error", "invalid", "cancelled", "conflict", "error")
 CONFLICT_STAGES: Final = ("reserve", "bind")
@@ -345,7 +345,10 @@ class Metrics:
         )
         self.runs_left_to_kruntimes = self._gauge(
             "berth_runs_left_to_kruntimes",
-            "Pending Runs that Berth does not place, because the scheduler of kruntimes holds its Lease.",
+            "Pending Runs that Berth does not place, because the scheduler of kruntimes or another Berth does.",
+        )
+        self.oldest_run_wait = self._gauge(
+            "berth_oldest_run_wait_seconds", "Seconds since the oldest Run that waits for a Pod was created, or 0."
         )
 
     def _add_pools(self) -> None:

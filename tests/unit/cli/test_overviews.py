@@ -17,6 +17,7 @@ from berth.cli.get.command import Changes
 from berth.cli.top.dashboard import Frame, lines_of
 from berth.v1 import inspection_service_pb2 as pb
 from berth_server.api.errors import PlacementError, Reason
+from berth_server.app.other_schedulers import describe_pause
 from berth_server.framework.kinds import Kinds
 from testkit.builders import run, runtime_pod, scheduled_ago
 from testkit.cli import Cluster, Terminal, berth
@@ -94,6 +95,24 @@ async def test_a_refused_list(
     assert (result.exit_code, want in result.stdout) == (want_code, True), result.output
 
 
+async def test_doctor_has_one_line_on_placement_beside_the_old_scheduler(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with serving() as rig:
+        standby = replace(await rig.service.server_info(), leader=False, brake=describe_pause("kruntimes-system"))
+
+        async def server_info() -> object:
+            return standby
+
+        async def refuse(*_: object) -> None:
+            raise PlacementError(Reason.NOT_LEADER, standby.brake)
+
+        monkeypatch.setattr(rig.service, "server_info", server_info)
+        monkeypatch.setattr(rig.service, "queue_stats", refuse)
+        result = await Terminal(str(rig.server.addresses[0]))("doctor")
+    (line,) = [line for line in result.stdout.splitlines() if " placement " in line]
+    assert line.startswith("failed")
+    assert "migrating.md" in result.stdout
+
+
 async def test_doctor_on_a_standby_reports_the_leaders_brake(monkeypatch: pytest.MonkeyPatch) -> None:
     async with serving() as rig:
         standby = replace(await rig.service.server_info(), leader=False, brake="")
@@ -161,6 +180,10 @@ def test_doctor_without_a_server() -> None:
             id="trouble-in-a-named-cluster",
         ),
         pytest.param({"brake": "403"}, {"placement": "failed"}, id="brake"),
+        pytest.param({"views": [{"kind": "Run", "absent": "NotServed"}]}, {"runs": "failed"}, id="no-crd"),
+        pytest.param(
+            {"views": [{"kind": "Run", "absent": "NotServed"}, {"kind": "Namespace"}]}, {}, id="pods-need-no-crd"
+        ),
     ],
 )
 def test_doctor_judges_the_server(change: dict[str, Any], want: dict[str, str]) -> None:

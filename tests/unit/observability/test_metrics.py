@@ -52,6 +52,7 @@ WANT_FAMILIES = {
     "berth_pool_wanted_pods": "gauge",
     "berth_pool_busy_pods": "gauge",
     "berth_pool_blocked_runs": "gauge",
+    "berth_oldest_run_wait_seconds": "gauge",
     "berth_pool_oldest_wait_seconds": "gauge",
     "berth_pools_omitted": "gauge",
     "berth_overcommitted_candidates": "gauge",

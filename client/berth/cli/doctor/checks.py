@@ -75,6 +75,7 @@ def check_health(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
     yield _check_version(info.version)
     yield _check_views_are_current(info)
     yield from _check_missing_views(info)
+    yield from _check_runs_are_served(info)
     yield from _check_undecodable_objects(info)
     serves_files = bool(info.cluster.name) and not info.cluster.api_server
     for trouble in check_trouble_counts(info):
@@ -124,6 +125,19 @@ def _check_missing_views(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
             cannot_or_may_not = "cannot" if view.absent == "Unavailable" else "may not"
             message = f"the server {cannot_or_may_not} list {view.kind} objects, so {view.limitation}"
             yield Finding("view", State.WARNING, message, SERVER_DOCTOR_REMEDY)
+
+
+def _check_runs_are_served(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:
+    """A server for Pods looks for Runs too by default, so there a cluster without kruntimes is no fault."""
+    absences = {view.kind: view.absent for view in info.views}
+    if absences.get("Run") != "NotServed":
+        return
+    message = "the cluster lacks the CRD runs.kruntimes.io, so Berth places no Run"
+    handles_pods = "Namespace" in absences  # a server for Runs alone watches Pods too, but no Namespaces
+    if handles_pods:
+        yield Finding("runs", State.OK, message)
+    else:
+        yield Finding("runs", State.FAILED, message, "install kruntimes with its CRDs")
 
 
 def _check_undecodable_objects(info: "pb.GetServerInfoResponse") -> Iterator[Finding]:

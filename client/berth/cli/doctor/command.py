@@ -91,7 +91,8 @@ async def _examine_server(session: Session, client: "Client") -> AsyncIterator[F
             info.brake = await _leaders_brake(session, client)
         except BerthError as error:  # `check_access` reports a missing leader or right
             why = "" if is_leader_unreachable(error) else f": {error.message}"
-            yield Finding("placement", State.OK, f"not checked, because this is not the leader{why}")
+            if not info.brake:  # a standby knows by itself that another scheduler holds the Lease
+                yield Finding("placement", State.OK, f"not checked, because this is not the leader{why}")
     for finding in check_health(info):
         yield finding
 

@@ -22,6 +22,7 @@ from berth_server.objects.item import Item
 from berth_server.placement.context.parts import Telemetry
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.queueing.group_entries import GroupEntries
+from berth_server.placement.recovery.rescue import why_not_taken_back
 from berth_server.placement.writes.dispatcher import AT_ONCE, Dispatcher, Lane
 from berth_server.placement.writes.requests import change_item, ref_of
 from berth_server.queue.entry import GroupBoost
@@ -138,7 +139,7 @@ class PartialGroups:
         self._telemetry.log.warning("a group was partly bound for too long", group=group.title, members=count)
 
     def _unstarted_members(self, group: Group) -> list[Item]:
-        """Return the assigned members that have not started and whose kind supports unassigning."""
+        """Return the assigned members that have not started and can safely be unassigned."""
         unassignable_kinds = {kind.name for kind in self._reader.kinds if kind.writes.can_unassign}
         unstarted = []
         for uid in members_below(self._reader.state, group):
@@ -146,7 +147,11 @@ class PartialGroups:
             if item.kind not in unassignable_kinds or not item.uses_capacity:
                 continue
             eligibility = self._reader.kind(item).eligibility
-            if eligibility.is_unstarted(item) and eligibility.is_ours(item):
+            if (
+                eligibility.is_unstarted(item)
+                and eligibility.is_ours(item)
+                and not why_not_taken_back(self._reader, item)
+            ):
                 unstarted.append(item)
         return unstarted
 

@@ -299,12 +299,10 @@ def pod_scheduled(status: PodStatus) -> PodCondition | None:
 # --- Nodes and Namespaces -----------------------------------------------------------------------------------------
 
 
-class NodeSpec(msgspec.Struct, frozen=True, rename="camel"):
+class NodeSpec(resources.BaseNodeSpec, frozen=True, rename="camel"):
     """The fields that Berth reads from the `spec` of a Node."""
 
-    unschedulable: bool | None = None
     pod_preemption_policy: dict[str, Any] | None = None
-    taints: Any = None
 
 
 class ContainerImage(msgspec.Struct, frozen=True, rename="camel"):

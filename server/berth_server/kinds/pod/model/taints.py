@@ -13,6 +13,7 @@ from typing import Any, Final
 from berth_server.kinds.pod.model.node_selectors import parse_int64
 from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen, read_only
+from berth_server.objects.resources import REMOVAL_TAINTS
 
 NO_SCHEDULE: Final = "NoSchedule"
 NO_EXECUTE: Final = "NoExecute"
@@ -46,11 +47,8 @@ An agent, such as Cilium's, or a controller removes such a taint once the Node i
 _TRANSITION_PREFIXES: Final = (
     "node.cloudprovider.kubernetes.io/",
     "status-taint.cluster-autoscaler.kubernetes.io/",
-    "ToBeDeletedByClusterAutoscaler",
     "DeletionCandidateOfClusterAutoscaler",
-    "karpenter.sh/disrupt",
-    "cloud.google.com/impending-node-termination",
-    "aws-node-termination-handler/",
+    *REMOVAL_TAINTS,
 )
 """The prefixes of the taints with which clouds and autoscalers mark a Node that is coming or going."""
 

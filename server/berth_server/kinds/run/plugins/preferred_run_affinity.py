@@ -24,19 +24,7 @@ class PreferredRunAffinity(ScorePlugin, WordedScore):
 
     @override
     def prepare(self, item: Item, view: View) -> Int64s | None:
-        """Sum the weights of the satisfied terms for each row. Return None if the Run has no preferred terms."""
-        spec = parsed(item)
-        if not spec.preferred_affinity and not spec.preferred_anti:
-            return None
-
-        weight_sums = np.zeros(len(view.columns), np.int64)
-        for weight, selector in spec.preferred_affinity:
-            has_matching_run = view.counts(selector, item.namespace) > 0
-            weight_sums += weight * has_matching_run
-        for weight, selector in spec.preferred_anti:
-            has_no_matching_run = view.counts(selector, item.namespace) == 0
-            weight_sums += weight * has_no_matching_run
-        return weight_sums
+        return preferred_weights(item, view)
 
     @override
     def class_key(self, item: Item) -> Hashable:
@@ -68,3 +56,19 @@ class PreferredRunAffinity(ScorePlugin, WordedScore):
     @override
     def measured(self, prepared: Int64s, view: View, row: int) -> str:
         return f"meets preferences of weight {self.raw(prepared, view, row)}"
+
+
+def preferred_weights(item: Item, view: View) -> Int64s | None:
+    """Sum the weights of the satisfied terms for each row. Return None if the Run has no preferred terms."""
+    spec = parsed(item)
+    if not spec.preferred_affinity and not spec.preferred_anti:
+        return None
+
+    weight_sums = np.zeros(len(view.columns), np.int64)
+    for weight, selector in spec.preferred_affinity:
+        has_matching_run = view.counts(selector, item.namespace) > 0
+        weight_sums += weight * has_matching_run
+    for weight, selector in spec.preferred_anti:
+        has_no_matching_run = view.counts(selector, item.namespace) == 0
+        weight_sums += weight * has_no_matching_run
+    return weight_sums
