@@ -61,5 +61,5 @@ async def test_score_and_why_say_so():
     score = await harness.service.score(ScoreRequest(harness.run("a")))
     assert score.chosen_because == "goes is on a Node that is cordoned or about to be removed, so it is used last"
     answer = await explain(harness, "a")
-    assert answer.private_notes == ["On a Node that is cordoned or about to be removed, and so used last: goes."]
+    assert answer.private_notes == [f"{score.chosen_because}."]
     assert answer.private_notes[0] in answer.notes
