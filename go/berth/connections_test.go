@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"strings"
 	"sync"
@@ -53,7 +54,9 @@ func (r replica) WatchQueueStats(_ *berthv1.WatchQueueStatsRequest, stream berth
 
 func refusal(code codes.Code, reason string, metadata map[string]string) error {
 	if code == codes.Unavailable {
-		metadata = map[string]string{"passing": "true"} // as the server does
+		marked := map[string]string{"passing": "true"} // as the server does
+		maps.Copy(marked, metadata)
+		metadata = marked
 	}
 	return must(status.New(code, "refused").WithDetails(&errdetails.ErrorInfo{Reason: reason, Metadata: metadata})).Err()
 }
