@@ -152,7 +152,7 @@ async def test_the_other_schedulers_lease_is_waited_for(shared_cluster: Cluster)
             await waiting.until("leading")
             await until_scheduled(api, namespace)
         taken = await api.send("GET", f"{LEASES.format(namespace)}/{name}")
-        assert taken["metadata"]["labels"] == {"theirs": "kept"}
+        assert taken["metadata"]["labels"] == {"theirs": "kept", "berth.dev/places-runs": "true"}
         assert taken["spec"]["leaseTransitions"] == 1
         await api.clear(namespace)
 
