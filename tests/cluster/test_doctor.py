@@ -60,7 +60,7 @@ async def test_what_is_well(shared_cluster: Cluster) -> None:
     assert {line.split()[0] for line in lines} == {"ok"}
     assert f"ok       connection   {shared_cluster.url} is v1." in said
     assert f"{namespace}/berth is held by berth-0_uuid, renewed " in said
-    assert [line.split()[1] for line in lines] == ["connection", "clock", "lease", "served", "rights"]
+    assert [line.split()[1] for line in lines] == ["connection", "clock", "lease", "guard", "served", "rights"]
     settings = Settings(auth="kubernetes")
     rights = list(needed_rights(settings, Config(), Kinds(build_kinds(settings, Config())), namespace))
     assert lines[-1].endswith(f"needs and has: {len(rights)}")

@@ -16,7 +16,7 @@ from berth.manifests.limits import read_pem
 from berth_server.config.faults import ConfigError
 from berth_server.config.resolve import resolve
 from berth_server.kube.client.credentials import CredentialsError, Source
-from berth_server.web.exposition import _token_in
+from berth_server.web.listener import token_in
 from testkit.cluster.kubeconfigs import kubeconfig
 from testkit.property.scheduler_configs import scheduler_config
 
@@ -39,7 +39,7 @@ def test_the_files_of_the_server(saved):
     }
     settings, config = resolve(flags, {})
     assert (settings.context, config.pods.scheduler_names) == ("zürich", ("packer",))
-    assert _token_in(Path(saved("token", "abc"))) == b"abc"
+    assert token_in(Path(saved("token", "abc")), "the token") == b"abc"
 
 
 def test_the_files_of_a_client(saved, monkeypatch):
