@@ -7,7 +7,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from berth.commands import command
+from berth.commands import command, shown
 from berth_server.api import results
 from berth_server.api.requests import ExistingItem
 from berth_server.config.addresses import ListenAddress, TcpAddress
@@ -19,9 +19,10 @@ def grpcurl_call(item: results.ItemSummary | ExistingItem, target: str, method: 
     hint = ""
     if grpcurl is None:
         grpcurl, hint = _missing_grpcurl()
-    request = {"item": {item.kind.lower(): {"namespace": item.namespace, "name": item.name}}, **fields}
-    body = json.dumps(request, separators=(",", ":"))
-    first_line = command("{} -plaintext -d {}", grpcurl, body)
+    # `command` takes no value with quotes, so only the names in the JSON are checked.
+    request = {"item": {item.kind.lower(): {"namespace": shown(item.namespace), "name": shown(item.name)}}, **fields}
+    body = json.dumps(request, separators=(",", ":"), ensure_ascii=False)
+    first_line = command("{} -plaintext -d", grpcurl) + f" '{body}'"
     second_line = command("{} berth.v1.{}", target, method)
     return f"{hint}\n  {first_line} \\\n    {second_line}"
 
