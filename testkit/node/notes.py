@@ -13,7 +13,9 @@ BERTH: Final = (
 async def follow_the_notes(namespace: str = "berth") -> str:
     """Run the commands in Helm's notes, replacing any earlier port-forward, and return their output."""
     notes = await sh(f"helm get notes berth -n {namespace}")
-    commands = "\n".join(re.findall(r"^  (.+)$", notes, re.MULTILINE))
+    lines = re.findall(r"^  (.+)$", notes, re.MULTILINE)
+    # kruntimes does not run here, so there is no old scheduler to stop.
+    commands = "\n".join(line for line in lines if "deployment kruntimes-scheduler" not in line)
     forward, calls = commands.split(" &\n")
     await forward_port(forward)
     return await until_prints(f"cd ~\n{calls}", "leader)")
