@@ -15,7 +15,7 @@ from berth_server.objects.item import Item, Stage
 from berth_server.objects.stored_texts import RESERVED_BY_CALLER
 from berth_server.placement.context.ingest import Ingest
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.status.wanted_status import StatusComparer, WantedStatus
+from berth_server.placement.status.wanted_status import WAITING_FOR_CLAIMS, StatusComparer, WantedStatus, reason_to_show
 from berth_server.placement.writes.dispatcher import Lane
 from berth_server.placement.writes.reconciler import Reconciler
 from berth_server.placement.writes.requests import WriteRequest, note_item
@@ -25,8 +25,6 @@ from berth_server.state.reservations import Reservations
 
 STATUS_MESSAGE: Final = "a status message"
 """With an item's UID, the key of its write in the reconciler."""
-WAITING_FOR_CLAIMS: Final = "WaitingForClaims"
-"""The reason of a reserved item whose bind waits for its claims."""
 WITHDRAWN_NOMINATION: Final = KeptPlace("", KeepCause.WITHDRAWN)
 """Stands in the table of kept places for a nomination that has ended, but that the item's status may still show."""
 NOTE_PAUSE_SECONDS: Final = 60.0
@@ -114,7 +112,7 @@ class ItemStatusWrites:
         nomination = self._reader.state.kept_places.nomination(item)
         nominated_candidate = nomination.candidate if nomination else None
         message = self._comparer.full_message(item, wanted)
-        patch = self._reader.kind(item).writes.waiting(message, wanted.reason, nominated_candidate)
+        patch = self._reader.kind(item).writes.waiting(message, reason_to_show(item, wanted), nominated_candidate)
         return note_item(item, patch).then(partial(self._write_ended, uid, wanted))
 
     def is_still_true(self, item: Item, wanted: WantedStatus) -> bool:

@@ -11,7 +11,7 @@ from typing import Final
 
 from berth_server.groups.model.assembly import IncompleteReason
 from berth_server.kinds.pod.devices.reasons import WORDS, DeviceReason
-from berth_server.kinds.pod.writes import shows_reason
+from berth_server.kinds.pod.writes import shows_reason, shows_rejection
 from berth_server.objects.candidate import POD
 from berth_server.objects.conditions import without_counts
 from berth_server.objects.frozen import Frozen
@@ -20,6 +20,8 @@ from berth_server.objects.stored_texts import NO_CALLER, note_in, says_no_caller
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.groups.trees import Trees
 
+WAITING_FOR_CLAIMS: Final = "WaitingForClaims"
+"""The reason of a reserved item whose bind waits for its claims."""
 _, _CLAIM_NOT_FOUND, _ = WORDS[DeviceReason.NOT_FOUND]
 """The words with which a message says that a ResourceClaim was not found."""
 _REASONS_OF_INCOMPLETE_TREE: Final = frozenset(
@@ -54,6 +56,16 @@ class WantedStatus(Frozen):
         return bool(self.reason) and not self.waits_for_group
 
 
+def reason_to_show(item: Item, wanted: WantedStatus) -> str:
+    """Return the reason for the item's status. An empty one means Unschedulable.
+
+    As under kube-scheduler, that reason stays while a Pod waits for its claims. Without it, Cluster Autoscaler up to
+    1.35 takes the Node that it has added for the Pod as unneeded.
+    """
+    keeps_rejection = wanted.reason == WAITING_FOR_CLAIMS and shows_rejection(item)
+    return "" if keeps_rejection else wanted.reason
+
+
 class StatusComparer:
     """Says what text a wanted status has, and whether it is worth a write."""
 
@@ -72,7 +84,7 @@ class StatusComparer:
         if is_first_message:
             return True
 
-        has_new_reason_or_generation = not shows_reason(item, wanted.reason)
+        has_new_reason_or_generation = not shows_reason(item, reason_to_show(item, wanted))
         if has_new_reason_or_generation:
             return True
 

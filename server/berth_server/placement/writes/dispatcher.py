@@ -37,6 +37,8 @@ class Lane(IntEnum):
 
     BIND = auto()
     """Assignments, their claims and their dry runs."""
+    NOMINATE = auto()
+    """The nomination that precedes the order of a volume. A slow webhook on `pods/status` must not delay binds."""
     EVICT = auto()
     """Evictions, and the nominations and taints that must precede them."""
     URGENT = auto()
@@ -52,7 +54,7 @@ class Lane(IntEnum):
 
     @property
     def is_for_status(self) -> bool:
-        """Whether this is one of the three lanes for status, which share the rate. The others bind and evict."""
+        """Whether this is one of the three lanes for status, which share the rate."""
         return self >= Lane.URGENT
 
 
