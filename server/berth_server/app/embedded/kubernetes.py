@@ -96,8 +96,11 @@ async def serving(
             as_of = await _server_time(connection)
 
             # Find out which resources to list.
-            routed_config, routing_warning = await with_routing(user_config, connection)
-            config = replace(routed_config, groups=await _discover_group_versions(connection))
+            config, routing_warning = await with_routing(user_config, connection)
+            served_groups = await _discover_group_versions(connection)
+            # If the installed Berth ignores the cluster's PodGroups, no answer may promise that their gangs start.
+            ignores_groups = served_groups.pod_group is not None and config.groups.pod_group == OFF
+            config = replace(config, groups=GroupsConfig(OFF) if ignores_groups else served_groups)
             connection.accepts_gzip = await _is_far(connection)
             kinds = Kinds(build_kinds(_SETTINGS, config), groups_of(_SETTINGS, config))
 
@@ -244,7 +247,7 @@ _EFFECT_OF_UNKNOWN_ROUTING: Final = (
 
 
 async def with_routing(user_config: Config, connection: Connection) -> tuple[Config, str]:
-    """Return `user_config` with the settings of Pods and preemption of the Berth that gets routed Pods, if any.
+    """Return `user_config` with the settings of Pods, groups and preemption of the Berth that gets routed Pods.
 
     The second value is a warning if the routing cannot be found out, and otherwise "".
 
@@ -265,7 +268,7 @@ async def with_routing(user_config: Config, connection: Connection) -> tuple[Con
     user_has_set_preemption = user_config.preemption != PreemptionConfig()
     preemption = user_config.preemption if user_has_set_preemption else installed.preemption
     pods = replace(installed.pods, pack=user_config.pods.pack or installed.pods.pack)
-    return replace(user_config, pods=pods, preemption=preemption), ""
+    return replace(user_config, pods=pods, groups=installed.groups, preemption=preemption), ""
 
 
 async def _read_installed_config(connection: Connection) -> Config | None:

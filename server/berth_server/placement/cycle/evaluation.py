@@ -30,17 +30,19 @@ from berth_server.framework.kind import Kind
 from berth_server.framework.recheck import not_judged_reason
 from berth_server.framework.score_overrides import choose_final_row
 from berth_server.framework.steering import ranking
+from berth_server.groups.model.assembly import IncompleteReason
 from berth_server.objects.group import POD_GROUP
 from berth_server.objects.item import Item
 from berth_server.objects.related import CANDIDATES
 from berth_server.placement.context.reader import Reader
-from berth_server.placement.cycle.descriptions import not_eligible
+from berth_server.placement.cycle.descriptions import group_not_found, not_eligible
 from berth_server.placement.cycle.diagnosis import diagnose, summarize
 from berth_server.placement.cycle.resource_quotas import ResourceQuotaCheck
 from berth_server.state.view import Rows
 
 ASSIGNED: Final = "Assigned"
 RESERVED: Final = "Reserved"
+GROUP_NOT_FOUND: Final = IncompleteReason.GROUP_NOT_FOUND.value
 MEMBER_OF_GROUP: Final = "MemberOfGroup"
 
 
@@ -88,6 +90,12 @@ class Evaluation:
         """Whether the candidates, or some of the items on them, are not known. Then no verdict says that it fits."""
         return self.cycle.view.is_forbidden(CANDIDATES)  # true whenever Berth cannot list them
 
+    @property
+    def names_unwatched_group(self) -> bool:
+        """Whether the item names a PodGroup, and this server watches none. A declared gang needs no PodGroup."""
+        item = self.item
+        return bool(item.group) and item.declaration is None and POD_GROUP not in self.reader.kinds.followed
+
     def verdict(self) -> Verdict:
         """Return whether the item would be placed. Raises PluginError."""
         return self.obstacle() or self.as_member() or self.by_filters()
@@ -99,6 +107,8 @@ class Evaluation:
         ineligibility = self.kind.eligibility.lasting_ineligibility(item)
         if ineligibility is not None:
             return verdict_of_ineligible(item, ineligibility)
+        if self.names_unwatched_group and self.kind.eligibility.is_ours(item):
+            return Verdict(VerdictCode.INELIGIBLE, GROUP_NOT_FOUND, f"{group_not_found(reader, item)}.")
         if item.admitted is not None:  # the item comes from a manifest, which the API server might refuse
             admission = self._admission or ResourceQuotaCheck(reader)
             return admission.refusal([item])
@@ -113,9 +123,8 @@ class Evaluation:
             return None
         if self.lacks_candidate_list:
             return None  # without the candidates, the group's evaluation could not tell either
-        # A declared gang needs no PodGroup, because Berth derives its group from the Pods.
-        if POD_GROUP not in self.reader.kinds.followed and item.declaration is None:
-            return None  # this server does not watch its PodGroup, so no evaluation of the group will follow
+        if self.names_unwatched_group:
+            return None  # the item is another scheduler's, and no evaluation of its group will follow
         return Verdict(VerdictCode.WITH_GROUP, MEMBER_OF_GROUP, f"{item.title} is placed with its group {item.group}.")
 
     def by_filters(self) -> Verdict:
