@@ -3,16 +3,9 @@
 routing:
   enabled: true
 
-# kube-scheduler does all of this by default.
 kinds:
-  pod:
-    mode: schedule
-    runtimePods: true  # otherwise Berth skips every Pod with the label `runtime`
-    allocateDevices: true
+  pod: {mode: schedule}
   run: {mode: "off"}
-preemption:
-  enabled: true
-  taintNodes: true  # keeps exempt Pods, such as placeholders in kube-system, out of the capacity that a preemption frees
 
 # 5,000 Nodes and 150,000 Pods, the most that Kubernetes supports, take under half of this.
 # See docs/reference/performance.md.

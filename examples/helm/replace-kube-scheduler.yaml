@@ -11,14 +11,8 @@ leaderElection:
   leaseNamespace: kube-system
   leaseName: kube-scheduler
 
-# kube-scheduler does all of this by default.
 kinds:
-  pod:
-    mode: schedule
-    runtimePods: true  # otherwise Berth skips every Pod with the label `runtime`
-    allocateDevices: true
-preemption:
-  enabled: true
+  pod: {mode: schedule}
 
 # 5,000 Nodes and 150,000 Pods, the most that Kubernetes supports, take under half of this.
 # See docs/reference/performance.md.

@@ -30,7 +30,8 @@ IDS = {"runAsUser": 65532, "runAsGroup": 65532, "fsGroup": 65532}
 )
 def test_the_pod_mode_follows_the_cluster(chart, apis, run, pod, want):
     """The configuration, the ClusterRole and the test Pod all use the same mode."""
-    rendered = chart.render({"kinds": {"run": {"mode": run}, "pod": {"mode": pod}}}, apis=apis)
+    values = {"kinds": {"run": {"mode": run}, "pod": {"mode": pod}}, "acceptSharedNodes": True}
+    rendered = chart.render(values, apis=apis)
     kinds = yaml.safe_load(rendered.config)["kinds"]
     assert kinds["pod"]["mode"] == want
     assert kinds.get("run") == (None if run == "auto" else {"mode": run})

@@ -23,7 +23,7 @@ BIND, EVICT, ASSIGN = ("pods/binding", "create"), ("pods", "delete"), ("runs/sta
 SETUPS = {
     "only-ask": (set(), ""),
     "all-pods": ({BIND, EVICT}, ""),
-    "second-scheduler": ({BIND}, "Dedicate Nodes"),
+    "second-scheduler": ({BIND}, ""),
     "extender": ({BIND}, "bind through the extender"),
     "replace-kube-scheduler": ({BIND, EVICT, ASSIGN}, ""),
     "kruntimes": ({ASSIGN}, ""),
@@ -40,7 +40,7 @@ def test_rights_and_warning(chart, name):
 
     flags = ["--dry-run=client", "--kubeconfig", os.devnull, "--values", str(FILES[name])]
     notes = chart.run(["install", "berth", str(CHART), *flags]).split("\nNOTES:\n")[1]
-    assert ("WARNING: on Nodes that they share" in notes) == bool(want_remedy)
+    assert "WARNING" not in notes
     assert want_remedy in notes
 
 

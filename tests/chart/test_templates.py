@@ -24,6 +24,7 @@ ALL: Final[Json] = {
     "extender": {"enabled": True},
     "preemption": {"enabled": True, "taintNodes": True},
     "kinds": {"pod": {"mode": "schedule"}},
+    "acceptSharedNodes": True,
     "groups": {"podGroup": "v1beta1", "compositePodGroup": "v1beta1"},
     "extraObjects": [{"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "{{ .Release.Name }}-more"}}],
 }

@@ -15,7 +15,7 @@ from testkit.e2e.process import ANY_PORT, process
 from testkit.programs.ports import free_port
 
 pytestmark = pytest.mark.cluster
-VALUES = {"kinds": {"pod": {"mode": "schedule"}}}
+VALUES = {"acceptSharedNodes": True, "kinds": {"pod": {"mode": "schedule"}}}
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 FAULTS = {
     "BerthHasNoLeader": ((f"{RBAC}/namespaces/{NAMESPACE}/roles/berth-lease", "leases"), (), "berth_build_info"),

@@ -38,6 +38,7 @@ MORE = {
     "networkPolicy": {"enabled": True},
     "grafanaDashboard": {"enabled": True},
     "kinds": {"pod": {"mode": "schedule"}},
+    "acceptSharedNodes": True,
 }
 
 
@@ -147,7 +148,7 @@ def record_responses(monkeypatch):
 
 async def test_renewals_have_another_priority_level_than_binds(bare_cluster, chart, tmp_path, monkeypatch):
     cluster = bare_cluster
-    chart.install(cluster.kubeconfig(), NAMESPACE, {"kinds": {"pod": {"mode": "schedule"}}})
+    chart.install(cluster.kubeconfig(), NAMESPACE, {"kinds": {"pod": {"mode": "schedule"}}, "acceptSharedNodes": True})
     add_pod(cluster, "ours", "berth", "1")
     levels = cluster.call("GET", f"{FLOW_CONTROL}/prioritylevelconfigurations")["items"]
     level_of = {each["metadata"]["uid"]: each["metadata"]["name"] for each in levels}

@@ -11,7 +11,7 @@ metadata:
     berth.dev/routing: "true"
   annotations:
     # For the command line, when it answers from a kubeconfig.
-    berth.dev/config: {{ pick $config "kinds" "preemption" | toJson | quote }}
+    berth.dev/config: {{ pick $config "kinds" "groups" "preemption" | toJson | quote }}
 spec:
   failurePolicy: Ignore
   reinvocationPolicy: Never

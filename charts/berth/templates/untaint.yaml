@@ -1,4 +1,4 @@
-{{- if and (include "berth.taintsNodes" .) .Values.rbac.create -}}
+{{- if and (include "berth.pods" . | fromJson).taintsNodes .Values.rbac.create -}}
 {{- $name := printf "%s-untaint" (include "berth.fullname" . | trunc 55 | trimSuffix "-") -}}
 {{- $hook := dict "helm.sh/hook" "post-delete" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
 # `helm uninstall` deletes the server's role with its Pods, so the last leader may be unable to remove its taints.

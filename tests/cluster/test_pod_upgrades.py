@@ -1,0 +1,42 @@
+"""The real Helm never refuses to upgrade a release that schedules Pods, and keeps what its waiting Pods need."""
+
+import pytest
+import yaml
+
+from testkit import release
+from testkit.chart.rendering import CHART, RefusedError
+from testkit.chart.setups import FILES
+
+pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture
+def helm(chart, bare_cluster):
+    """Return a function that runs a verb of Helm on the release, and returns the server's configuration."""
+    where = ["--namespace=berth", f"--kubeconfig={bare_cluster.kubeconfig()}"]
+
+    def run(verb, folder, *flags):
+        chart.run([verb, "berth", str(folder), *where, "--create-namespace", *flags])
+        config_map = bare_cluster.call("GET", "/api/v1/namespaces/berth/configmaps/berth")
+        return yaml.safe_load(config_map["data"]["berth.yaml"])
+
+    return run
+
+
+def test_only_the_start_of_scheduling_on_shared_nodes_is_refused(helm, tmp_path):
+    release.export(tmp_path, "charts/berth")
+    helm("install", tmp_path / "charts/berth")
+    with pytest.raises(RefusedError, match="acceptSharedNodes"):
+        helm("upgrade", CHART, "--set=kinds.pod.mode=schedule")
+
+    helm("upgrade", tmp_path / "charts/berth", "--set=kinds.pod.mode=schedule")
+    for way in ("--reuse-values", "--reset-then-reuse-values"):
+        assert helm("upgrade", CHART, way)["kinds"]["pod"]["mode"] == "schedule"
+
+
+def test_the_way_back_from_routing_keeps_what_routed_pods_need(helm):
+    routed = helm("install", CHART, f"--values={FILES['all-pods']}")
+    after = helm("upgrade", CHART, "--reset-then-reuse-values", "--set=routing.enabled=false")
+    del routed["kinds"]["pod"]["routing"]
+    assert after == routed
+    assert after["kinds"]["pod"]["allocateDevices"]
