@@ -29,7 +29,8 @@ async def test_a_snapshot_is_shown(bare_cluster):
         # The API server gives a new Node the not-ready taint.
         await api.create({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "new", "labels": {"rack": "r7"}}})
         await create_pod(api, namespace, "large", "3", scheduler="default-scheduler")
-    paths = ("/", "/waiting", f"/pods/{namespace}/large", "/groups", "/decisions")
+    # With nothing but the token, "/" leads to what waits.
+    paths = ("/?resource=cpu", "/waiting", f"/pods/{namespace}/large", "/groups", "/decisions")
     cluster, waiting, item, groups, decisions = await asyncio.to_thread(pages, bare_cluster.kubeconfig(), *paths)
     assert all(each in cluster for each in (">Reload<", ">r7<", ">NotReady<"))
     assert "insufficient cpu" in waiting
