@@ -4,6 +4,8 @@ import pytest
 
 from berth_server.api.errors import KEPT, PlacementError
 from berth_server.api.requests import BindGroupRequest, GroupRef, ReserveGroupRequest
+from berth_server.inspection.replay.dump import _list_queue
+from berth_server.queue.wait import WaitReason
 from testkit.builders import joins, run, runtime_pod, term
 from testkit.groups.group_objects import member_run, pod_group, stage
 from testkit.harness import Harness
@@ -69,3 +71,44 @@ async def test_a_reserved_target_does_not_hold_back_a_run(others, owner):
     worker = await harness.reserve("worker", owner=owner)
     await harness.bind(worker.id, owner=owner)
     assert "ns/worker" in harness.placements()
+
+
+@pytest.mark.parametrize(
+    ("slots", "want"),
+    [pytest.param(4, "ns/p2", id="the bound target has room"), pytest.param(1, None, id="it has none")],
+)
+async def test_the_driver_prefers_a_bound_target_to_one_that_a_caller_holds(slots, want):
+    busy = runtime_pod("p2", capacity={"runs": slots})
+    bound = run("old", labels={"app": "cache"}, on=busy)
+    harness = await Harness(runtime_pod(capacity={"runs": 8}), busy, bound, CACHE, run("worker", **NEEDS_CACHE)).start()
+    await harness.reserve("cache", owner="me")
+    await harness.drive()
+    assert harness.placements().get("ns/worker") == want
+
+
+@pytest.mark.parametrize("is_callers", [True, False], ids=["a caller holds the target", "another driver does"])
+async def test_a_driver_does_not_keep_the_places_of_a_refused_gang(is_callers):
+    cache = CACHE if is_callers else run("cache", labels={"app": "cache"})
+    harness = await stage(runtime_pod(), cache)
+    if is_callers:
+        await harness.reserve("cache", owner="me")
+        await harness.drive()
+    else:
+        (other,) = await harness.service.pop(max_items=1, wait=0)
+        await harness.plan("cache", attempt_id=other.attempt_id)
+    harness.put(pod_group("g", 1))
+    harness.put(member_run("worker", **NEEDS_CACHE))
+    harness.pump()
+
+    (popped,) = await harness.service.pop(max_items=1, wait=0)
+    group = GroupRef("PodGroup", "ns", "g", popped.item.uid)
+    await harness.service.reserve_group(ReserveGroupRequest(group, "driver", attempt_id=popped.attempt_id))
+    with pytest.raises(PlacementError, match="reserved, but not bound yet") as raised:
+        await harness.service.bind_group(BindGroupRequest(group, "driver", popped.attempt_id))
+    assert not raised.value.passing  # an SDK would repeat the call until its deadline
+    assert set(harness.service.reader.state.reserved) == {"ns/cache"}
+
+    await harness.service.done(popped.attempt_id)
+    (row,) = [row for row in await _list_queue(harness.service) if row.entry.is_group]
+    want = (WaitReason.ERROR, "it requires a Run that is reserved, but not bound yet") if is_callers else (None, "")
+    assert (row.wait_reason, row.message) == want

@@ -30,7 +30,6 @@ from berth_server.placement.binding.pre_bind import PreBinder
 from berth_server.placement.context.attempts import Attempts
 from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.left_to_callers import why_left_to_caller
-from berth_server.placement.cycle.validity import find_unsent_target
 from berth_server.placement.groups.holds import GroupHolds, reserved_by_other, taken_by_other_execution
 from berth_server.placement.groups.trees import Trees
 from berth_server.placement.writes.dispatcher import AT_ONCE, Dispatcher
@@ -119,19 +118,11 @@ class GroupBinder:
         if hold and not _is_binding(running, hold):
             self._require_same_execution(root, request, hold)
             own_hold = self._holds.checked_hold(root, request.owner)  # raises if the hold is another owner's
-            self._require_sent_targets(own_hold)
             return self._start_binding(root, own_hold, request.attempt_id)
         if running is not None:
             self._require_same_execution(root, request, hold or running.reservations)
             return running
         return None
-
-    def _require_sent_targets(self, hold: Sequence[Reservation]) -> None:
-        """Raise PlacementError if a member requires an item whose bind has not been sent. The hold stays."""
-        error = find_unsent_target(self._reader, self._reservations, hold)
-        if error is not None:
-            error.metadata[KEPT] = "true"
-            raise error
 
     def _require_same_execution(self, root: Group, request: BindGroupRequest, held: Sequence[Reservation]) -> None:
         """Raise PlacementError if the reservations are for another gang execution than the request means.
@@ -244,7 +235,8 @@ class HoldBinder:
     """Stores a caller's hold for the next leader. `placement.callers` sets it."""
 
     def start(self, root: Group, hold: Sequence[Reservation], attempt_id: str) -> HoldBinding:
-        """Start the task that binds a hold, at the first step that the hold needs."""
+        """Start the task that binds a hold, at the first step that the hold needs. Raises PlacementError."""
+        self._binder.require_sent_targets(hold, attempt_id)
         task_name = f"bind {root.title}"
         if any(self._pre_binder.is_needed(member) for member in hold):
             task = self._pre_binder.start(hold, self._pre_bind_and_bind(root, hold), attempt_id, task_name)

@@ -104,9 +104,10 @@ def find_unsent_target(
     if not dependent:
         return None
     recently = reader.clock.wall() - DRIVER_RESPONSE_SECONDS * SECOND
+    candidate_uids = {member.candidate.uid for member in dependent}  # a target is on the Run's own Runtime Pod
     unsent_uids = set()
     for other in reservations:
-        if not other.state.is_unsent or other.item.namespace != first.item.namespace:
+        if other.candidate.uid not in candidate_uids or not other.state.is_unsent:
             continue
         is_of_same_caller = first.is_callers and other.is_callers and other.owner == first.owner
         is_own = other.hold_id == first.hold_id or is_of_same_caller
