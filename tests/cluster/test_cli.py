@@ -274,7 +274,7 @@ def test_doctor_reports_the_rights_of_the_user(cluster):
 
 
 def test_doctor_of_the_plugin_fails_without_a_server(cluster, monkeypatch):
-    monkeypatch.setattr("berth.cli.connection.target._accepts", lambda _: False)
+    monkeypatch.setattr("berth.cli.connection.target._local_server", lambda _: "")
     result = berth("doctor", program="kubectl-berth", KUBECONFIG=str(kubeconfig_of(cluster, EVERYTHING)))
     checks = [line.split()[:2] for line in result.stdout.splitlines() if "->" not in line]
     assert (result.exit_code, checks) == (1, [["failed", "server"], ["ok", "connection"], ["ok", "snapshot"]])

@@ -1,12 +1,14 @@
 """What a command talks to: a server, or the cluster of a kubeconfig."""
 
 import socket
+from tempfile import TemporaryDirectory
 
 import pytest
 import yaml
 
 from berth.cli.connection.session import Session
 from berth.v1.inspection_service_pb2 import ClusterInfo, GetServerInfoResponse
+from berth_server.app.serve import _private_socket
 from testkit.cli import berth
 
 KUBECONFIG = {
@@ -134,6 +136,28 @@ def test_why_and_ui_use_the_kubeconfig_at_a_terminal(
     result = berth(*line.split(), **{"KUBECONFIG": ".kube/config"} | given)
     assert sources == [want]
     assert ("using your kubeconfig" in result.stderr) == (want == "kubernetes")
+
+
+@pytest.mark.parametrize(
+    ("line", "listening", "want"),
+    [
+        pytest.param("berth get pending", ["socket"], "unix://", id="the private socket"),
+        pytest.param("berth why a", ["socket"], "unix://", id="not the kubeconfig"),
+        pytest.param(f"{PLUGIN} bind a b", ["socket"], "unix://", id="the plugin"),
+        pytest.param("berth get pending", ["socket", "port"], "default server", id="the port goes first"),
+        pytest.param("berth get pending", [], "default server", id="a killed server has left its socket"),
+        pytest.param("berth get pending -s s:1", ["socket"], "s:1", id="a chosen server"),
+    ],
+)
+def test_a_plain_serve_on_a_live_cluster_is_found(chosen, default_address, monkeypatch, line, listening, want):
+    monkeypatch.setattr("berth.cli.connection.target._is_at_terminal", lambda: True)
+    monkeypatch.setattr("berth.cli.connection.target._why_default_server_is_wrong", lambda *_: "")
+    with TemporaryDirectory() as home, socket.socket(socket.AF_UNIX) as private:  # tmp_path is too long for a socket
+        monkeypatch.setenv("HOME", home)
+        private.bind(str(_private_socket().path))
+        for name in listening:
+            {"socket": private, "port": default_address}[name].listen()
+        assert chosen(line, HOME=home)[0].startswith(want)
 
 
 def test_a_terminal_gets_the_kubeconfigs_namespace_but_no_guess_at_a_context(chosen, monkeypatch):

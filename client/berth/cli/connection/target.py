@@ -9,6 +9,8 @@ The first of these rules that applies decides:
 3. At a terminal, `berth why` and `berth ui` read the cluster of the kubeconfig if nothing is chosen and no server
    listens at the default address. A script gets an error instead, so that its source never changes unnoticed.
 4. Otherwise the command reads the files of --cluster, or calls the server that `settings` resolves.
+
+There are two default addresses: 127.0.0.1:50051, and then the private socket of `berth-server serve`.
 """
 
 import asyncio
@@ -16,7 +18,7 @@ import os
 import socket
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -80,7 +82,7 @@ class Target:
         """Whether a kubeconfig exists, while nothing is chosen and no server listens at the default address."""
         if self.context or self._has_chosen_source(environment):
             return False
-        return _has_kubeconfig(environment) and not _accepts(settings.DEFAULT_SERVER)
+        return _has_kubeconfig(environment) and not _local_server(environment)
 
     def _has_chosen_source(self, environment: Mapping[str, str]) -> bool:
         """Whether the user has chosen a cluster or a server, by an option, a variable or the configuration file."""
@@ -120,8 +122,8 @@ class Target:
         objection = ""  # why the server at the default address must not answer
         # A --context that Berth's configuration defines never gets here. Any other is a context of the kubeconfig, and
         # the default server is not tried for it.
-        if not self.context and _accepts(settings.DEFAULT_SERVER):
-            objection = _why_default_server_is_wrong(environment, timeout)
+        if not self.context and (server := _local_server(environment)):
+            objection = _why_default_server_is_wrong(server, environment, timeout)
             if not objection:
                 return None
 
@@ -141,15 +143,14 @@ class Target:
         return Session(resolved, timeout, cluster=KUBERNETES, kubernetes=source)
 
     def _server_or_files_session(self, environment: Mapping[str, str], timeout: float) -> Session:
-        given = {"server": self.server, "namespace": self.namespace}
-        resolved = settings.settings_from(environment, given, self.context)
-        finds_no_server = (
-            self.is_version and not self._has_chosen_source(environment) and not _accepts(settings.DEFAULT_SERVER)
-        )
+        is_chosen = self._has_chosen_source(environment)
+        server = self.server if is_chosen or self.context else _local_server(environment)
+        resolved = settings.settings_from(environment, {"server": server, "namespace": self.namespace}, self.context)
+        finds_no_server = self.is_version and not is_chosen and not server
         return Session(resolved, timeout, self.cluster, finds_no_server=finds_no_server)
 
 
-def _why_default_server_is_wrong(environment: Mapping[str, str], timeout: float) -> str:
+def _why_default_server_is_wrong(server: str, environment: Mapping[str, str], timeout: float) -> str:
     """Ask the server at the default address which cluster it follows, and compare that with the kubeconfig's.
 
     Return why the server must not answer for the kubeconfig, or an empty string if it may.
@@ -157,7 +158,7 @@ def _why_default_server_is_wrong(environment: Mapping[str, str], timeout: float)
     if not _has_kubeconfig(environment):
         return ""  # no other cluster can be meant
 
-    local = settings.settings_from(environment, {"server": settings.DEFAULT_SERVER}, context=None)
+    local = settings.settings_from(environment, {"server": server}, context=None)
     try:
         cluster = Session(local, timeout, is_quiet=True).call(lambda client: client.server_info()).cluster
     except CliError:
@@ -228,11 +229,17 @@ def _without_system_cas() -> Iterator[None]:
             os.environ["SSL_CERT_FILE"] = original
 
 
-def _accepts(address: str) -> bool:
-    """Return whether `address` accepts TCP connections. A socket fails at once, while gRPC takes most of a second."""
-    host, _, port = address.rpartition(":")
-    try:
-        socket.create_connection((host, int(port)), _PROBE_SECONDS).close()
-    except OSError:
-        return False
-    return True
+def _local_server(environment: Mapping[str, str]) -> str:
+    """Return the default address that accepts connections, or "". A socket fails at once, while gRPC takes a second."""
+    host, _, port = settings.DEFAULT_SERVER.rpartition(":")
+    with suppress(OSError), socket.create_connection((host, int(port)), _PROBE_SECONDS):
+        return settings.DEFAULT_SERVER
+
+    path = Path(environment.get("HOME", ""), ".berth", "berth.sock")  # where `serve` listens on a live cluster
+    with suppress(OSError):
+        if path.is_socket():
+            with socket.socket(socket.AF_UNIX) as probe:
+                probe.settimeout(_PROBE_SECONDS)
+                probe.connect(str(path))
+            return f"unix://{path.absolute()}"
+    return ""
