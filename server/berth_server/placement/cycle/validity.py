@@ -103,17 +103,11 @@ def find_unsent_target(
     dependent = [member for member in hold if not is_independent(member.item)]
     if not dependent:
         return None
-    recently = reader.clock.wall() - DRIVER_RESPONSE_SECONDS * SECOND
-    candidate_uids = {member.candidate.uid for member in dependent}  # a target is on the Run's own Runtime Pod
-    unsent_uids = set()
-    for other in reservations:
-        if other.candidate.uid not in candidate_uids or not other.state.is_unsent:
-            continue
-        is_of_same_caller = first.is_callers and other.is_callers and other.owner == first.owner
-        is_own = other.hold_id == first.hold_id or is_of_same_caller
-        is_ignored = only_lasting and bool(other.attempt_id) and other.created_at > recently
-        if not is_own and not is_ignored:
-            unsent_uids.add(other.item.uid)
+    unsent = _unsent_of_others(reservations, dependent)
+    if only_lasting:
+        recently = reader.clock.wall() - DRIVER_RESPONSE_SECONDS * SECOND
+        unsent = [other for other in unsent if not other.attempt_id or other.created_at <= recently]
+    unsent_uids = {other.item.uid for other in unsent}
     if not unsent_uids:
         return None
     for member in dependent:
@@ -122,6 +116,20 @@ def find_unsent_target(
             message = f"{member.item.title} requires a Run that is reserved, but not bound yet."
             return PlacementError(Reason.RESERVATION_CONFLICT, message, metadata={"candidate": member.candidate.name})
     return None
+
+
+def _unsent_of_others(reservations: Reservations, hold: Sequence[Reservation]) -> list[Reservation]:
+    """Return the unsent reservations of others on the hold's Runtime Pods, where alone its targets can be."""
+    first = hold[0]
+    candidate_uids = {member.candidate.uid for member in hold}
+    unsent = []
+    for other in reservations:
+        if other.candidate.uid not in candidate_uids or not other.state.is_unsent:
+            continue
+        is_of_same_caller = first.is_callers and other.is_callers and other.owner == first.owner
+        if other.hold_id != first.hold_id and not is_of_same_caller:
+            unsent.append(other)
+    return unsent
 
 
 def _resolve_conflict(reader: Reader, reservations: Reservations, own: Reservation) -> Invalidity | None:
