@@ -1,7 +1,7 @@
 """The calls of a hold: their terms, their pace, and the error with which the holder learns of a loss."""
 
 import asyncio
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, nullcontext
 
 import grpc
 import pytest
@@ -467,12 +467,13 @@ NEW_LEADER = {"cause": "NewLeader"}
 async def test_the_rest_of_a_gang_is_bound_by_a_new_leader(server, client, again, want):
     grants(server, place(), place("b", B))
     server.on("BindGroup", bound("a", b=NEW_LEADER), bound("b"))
-    async with client.hold_group(A, **TERMS) as held:
-        if again is BUSY:
-            server.on("ReserveGroup", again)
-        else:
-            grants(server, *again)
-        assert await held.bind() == want
+    with pytest.raises(errors.BerthError, match="1 of 2 members are not bound") if want.failed else nullcontext():
+        async with client.hold_group(A, **TERMS) as held:
+            if again is BUSY:
+                server.on("ReserveGroup", again)
+            else:
+                grants(server, *again)
+            assert await held.bind() == want
     assert {request.owner_token for request in server.sent("BindGroup")} == {"me"}
     assert len(server.sent("ReleaseGroup")) == want.failed
 
@@ -496,9 +497,10 @@ async def test_an_answer_about_other_members_is_no_bind(server, client):
 
 async def test_members_that_stay_reserved_are_renewed_and_released(server, client):
     server.on("BindGroup", bound(a={"kept": "true"}))
-    async with client.hold_group(A) as held:
-        assert (await held.bind()).failed == 1
-        await asyncio.sleep(2.5)
+    with pytest.raises(errors.BerthError, match="1 of 1 members are not bound"):  # noqa: PT012 - raised at the block's end
+        async with client.hold_group(A) as held:
+            assert (await held.bind()).failed == 1
+            await asyncio.sleep(2.5)
     assert (server.times("RenewReservations")[-1], server.methods[-1]) == (11, "ReleaseGroup")
 
 
