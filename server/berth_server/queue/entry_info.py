@@ -18,7 +18,7 @@ from berth_server.queue.backoff import PREEMPTOR_BACKOFF, Jitter, backoff, limit
 from berth_server.queue.entry import EntryState, QueueEntry
 from berth_server.queue.pre_check import UsableCandidates
 from berth_server.queue.unschedulable import ClassId, Signature
-from berth_server.queue.wait import FAILED, IMMEDIATE, NOT_TRIED, REJECTED, Wait, WaitReason
+from berth_server.queue.wait import BACKS_OFF, IMMEDIATE, NOT_TRIED, REJECTED, Wait, WaitReason
 
 DRIVER_RESPONSE_SECONDS: Final = 1.0
 """How long an attempt's class, later entries and other drivers wait for a driver that may be frozen."""
@@ -86,7 +86,7 @@ class QueuedEntryInfo(Mutable, eq=False):
 
     def begin_wait(self, wait: Wait, now: float, jitter: Jitter) -> EntryState:
         """Record the wait with which an attempt ended, update the counts and the backoff, and return the next state."""
-        if wait.reason in FAILED:
+        if wait.reason in BACKS_OFF:
             self._back_off_after_error(wait, now, jitter)
             return EntryState.BACKOFF
         self.consecutive_errors = 0

@@ -15,7 +15,7 @@ from berth_server.queue.entry_info import QueuedEntryInfo
 from berth_server.queue.fit_search import FitSearch
 from berth_server.queue.subqueues import SubQueues
 from berth_server.queue.unschedulable import HintTable
-from berth_server.queue.wait import FAILED, IMMEDIATE, Wait, WaitReason
+from berth_server.queue.wait import BACKS_OFF, IMMEDIATE, Wait, WaitReason
 
 
 class PostponementCheck:
@@ -103,7 +103,7 @@ class PostponementCheck:
         if wait.reason is WaitReason.POSTPONED:
             # It is active again at once. A Pod is then a woken entry only if it was ever rejected.
             return info.was_ever_unschedulable or info.entry.pool.is_of_runs
-        if wait.reason in FAILED or wait.reason in IMMEDIATE:
+        if wait.reason in BACKS_OFF or wait.reason in IMMEDIATE:
             return False  # these follow a bind, which may be slow and must not stop the queue
         hints = self._hints.of_wait(wait)
         return info.was_activated_in_flight or self._queues.in_flight_events.has_missed_event(

@@ -1,8 +1,8 @@
 """Why an entry waits after a scheduling attempt, and what ends the wait.
 
 An attempt that leaves something to do ends with a `Wait`, which `placement` passes to `SchedulingQueue.done`. The
-reason decides where the entry goes. Three sets of reasons are defined below: REJECTED, FAILED and IMMEDIATE. With any
-other reason, the entry waits until `Wait.until` or until it is activated, for example because its item changed.
+reason decides where the entry goes. Three sets of reasons are defined below: REJECTED, BACKS_OFF and IMMEDIATE. With
+any other reason, the entry waits until `Wait.until` or until it is activated, for example because its item changed.
 
 docs/reference/queue.md has a table of all reasons.
 """
@@ -42,6 +42,8 @@ class WaitReason(Enum):
     """The item cannot be scheduled as it is, for example because its group does not exist."""
     RESERVED_FOR_OTHER = "ReservedForOther"
     """Someone else is placing the item, for example a caller that has reserved it."""
+    AWAITS_TARGET = "AwaitsTarget"
+    """The Run requires a Run that a caller has reserved, but not bound yet."""
     RETRY_DELAY = "RetryDelay"
     WARMING_UP = "WarmingUp"
     """The item's device selectors are being evaluated in the background."""
@@ -75,7 +77,9 @@ REJECTED: Final = frozenset(
 FAILED: Final = frozenset(
     {WaitReason.BIND_REFUSED, WaitReason.PRE_BIND_FAILED, WaitReason.PLUGIN_FAILED, WaitReason.ERROR}
 )
-"""The attempt ended in an error. The entry waits for its whole backoff, even if the queue is idle."""
+"""The attempt ended in an error."""
+BACKS_OFF: Final = FAILED | {WaitReason.AWAITS_TARGET}
+"""The entry waits for its whole backoff, even if the queue is idle."""
 IMMEDIATE: Final = frozenset({WaitReason.CONFLICT, WaitReason.POSTPONED, WaitReason.MORE_MEMBERS})
 """The entry is active again at once, and keeps its position in the queue."""
 WAIT_REASONS: Final = tuple(reason.value for reason in WaitReason if reason not in IMMEDIATE)

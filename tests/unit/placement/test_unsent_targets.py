@@ -25,6 +25,7 @@ async def test_the_driver_starts_a_worker_only_after_a_callers_cache(is_cache_bo
     harness.pump()
     await harness.drive()
     assert harness.placements() == {}
+    assert harness.metric("kruntimes_scheduler_sync_total", result="error") == 0  # an alert watches it
 
     if is_cache_bound:
         await harness.bind(cache.id, owner="me")
@@ -110,5 +111,5 @@ async def test_a_driver_does_not_keep_the_places_of_a_refused_gang(is_callers):
 
     await harness.service.done(popped.attempt_id)
     (row,) = [row for row in await _list_queue(harness.service) if row.entry.is_group]
-    want = (WaitReason.ERROR, "it requires a Run that is reserved, but not bound yet") if is_callers else (None, "")
-    assert (row.wait_reason, row.message) == want
+    waits = (WaitReason.AWAITS_TARGET, "it requires a Run that is reserved, but not bound yet")
+    assert (row.wait_reason, row.message) == (waits if is_callers else (None, ""))
