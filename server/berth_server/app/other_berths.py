@@ -6,6 +6,7 @@ each other. A Berth that places only Pods has no such label, and nobody gives wa
 
 from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
+from math import inf
 from typing import Final
 
 from berth_server.api.ports import KubeError, RefusedError
@@ -32,7 +33,10 @@ class OtherBerths:
         self._clock = clock
         self._log = log
         self._sightings: dict[str, Sighting] = {}
-        self._own_held_since: float | None = None
+        self._own_term: str | None = None
+        """The acquireTime of the own Lease while that is held."""
+        self._own_term_seen_at = 0.0
+        self._read_at = -inf
         self._denied_at: float | None = None
 
     async def check(self) -> Ineligible | None:
@@ -41,20 +45,20 @@ class OtherBerths:
         now = self._clock.monotonic()
         # A Lease that was just released still counts, because its standby is about to take it.
         held = {title for title, seen in self._sightings.items() if now < seen.held_until}
-        if self._own_title not in held:
-            self._own_held_since = None
-        elif self._own_held_since is None:
-            self._own_held_since = now
+        leases = {title: seen.record for title, seen in self._sightings.items()}
+        own_term = leases[self._own_title].acquired if self._own_title in held else None
+        if own_term != self._own_term:
+            self._own_term = own_term
+            self._own_term_seen_at = now
 
         others = held - {self._own_title}
         if not others:
             return None
-        leases = {title: seen.record for title, seen in self._sightings.items()}
         first = first_in_rank({title: leases[title] for title in held})
         if first != self._own_title:
             return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=describe_giving_way(first))
         # The other Berth may have placed Runs until now, and stops at its next check.
-        if self._own_held_since is not None and now < self._own_held_since + KRUNTIMES_CHECK_SECONDS:
+        if now < self._own_term_seen_at + KRUNTIMES_CHECK_SECONDS:
             detail = f"this Berth places no Run for a few seconds, until the Berth with the Lease {min(others)} stops"
             return Ineligible(IneligibleReason.OTHER_SCHEDULER, detail=detail)
         return None
@@ -70,6 +74,7 @@ class OtherBerths:
         is_denied = self._denied_at is not None and self._clock.monotonic() < self._denied_at + EXPIRY_SECONDS
         if is_denied and not self._sightings.keys() - {self._own_title}:
             return
+        asked_at = self._clock.monotonic()
         try:
             leases = await self._read_leases()
         except KubeError as error:
@@ -78,6 +83,9 @@ class OtherBerths:
                     self._log.warning(MAY_NOT_LIST, fix=ALLOW_LIST)
                 self._denied_at = self._clock.monotonic()
             return
+        if asked_at < self._read_at:
+            return  # a new leader's own check has overtaken this one
+        self._read_at = asked_at
         self._denied_at = None
         before = self._sightings
         self._sightings = {title: sight(self._clock, before.get(title), record) for title, record in leases.items()}
