@@ -71,9 +71,9 @@ class Chart:
         return Rendered(self.run(command, json.dumps(values or {})))
 
     def install(self, kubeconfig: Path, namespace: str, values=None, flags=()) -> Rendered:
-        """Install the release `berth` in a new namespace, and return its objects and hooks. Raises RefusedError."""
+        """Install or upgrade the release `berth`, and return its objects and hooks. Raises RefusedError."""
         where = ["berth", "--namespace", namespace, "--kubeconfig", str(kubeconfig)]
-        command = ["install", *where, str(CHART), "--create-namespace", "--values", "-", *flags]
+        command = ["upgrade", "--install", *where, str(CHART), "--create-namespace", "--values", "-", *flags]
         self.run(command, json.dumps(values or {}))
         return Rendered("\n".join(self.run(["get", part, *where]) for part in ("manifest", "hooks")))
 

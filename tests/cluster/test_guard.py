@@ -29,7 +29,9 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 DATA = runtime.NAMESPACE
 PODS = 3
 LOAD = PODS * runtime.SLOTS + 1
-DRAIN, ROLL_OUT, SHRINK, *_ = markdown.examples("tasks/change-a-runtime", "sh")
+IS_TERMINATING = "jsonpath={.metadata.deletionTimestamp}"
+IS_TAKEN_OVER = f"jsonpath={{.metadata.ownerReferences[?(@.controller==true)].name}}={NAME}"
+DRAIN, _, ROLL_OUT, SHRINK, *_ = markdown.examples("tasks/change-a-runtime", "sh")
 
 
 @dataclass
@@ -65,6 +67,10 @@ class Stage:
         eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}, "deleteOptions": options}
         await self.pool.api.send("POST", path_of("Pod", DATA, pod) + "/eviction", eviction)
 
+    async def living(self):
+        pods = (await self.pool.api.send("GET", path_of("Pod", DATA)))["items"]
+        return {pod["metadata"]["name"] for pod in pods if "deletionTimestamp" not in pod["metadata"]}
+
     async def marked(self):
         pods = (await self.pool.api.send("GET", path_of("Pod", DATA)))["items"]
         return {pod["metadata"]["name"] for pod in pods if "berth.dev/leaving" in pod["metadata"]["annotations"]}
@@ -83,6 +89,7 @@ async def stage(chart, new_cluster, tmp_path, seed, longest_wait):
     cluster.call("POST", "/api/v1/nodes", {"metadata": {"name": "worker-1"}})
     cluster.call("POST", runtime.RUNTIME.rpartition("/")[0], runtime.manifest(image="v1", replicas=PODS))
     values = {"kinds": {"run": {"mode": "schedule"}}, "guard": {"enabled": True, "timeout": longest_wait}}
+    chart.install(cluster.kubeconfig(), NAMESPACE, values | {"guard": {"enabled": False}})  # a revision to roll back to
     rendered = chart.install(cluster.kubeconfig(), NAMESPACE, values)
     write_server_files(rendered, tmp_path)
     source = ("--config", str(tmp_path / "berth.yaml"), "--kubeconfig", server_kubeconfig(cluster, tmp_path))
@@ -93,7 +100,7 @@ async def stage(chart, new_cluster, tmp_path, seed, longest_wait):
         server.start()
         stack.callback(server.kill)
         replicas = stack.enter_context(guarding(cluster, rendered, tmp_path))
-        stack.enter_context(controlling(cluster, "deployment", "replicaset", flags=OWN_ACCOUNTS))
+        stack.enter_context(controlling(cluster, "deployment", "replicaset", "garbage-collector", flags=OWN_ACCOUNTS))
         async with admin(cluster) as api:
             made = Stage(cluster, runtime.PlayedRuntime(api), replicas, Terminal(cluster, tmp_path), Random(seed))
             made.pool.node = "worker-1"
@@ -116,6 +123,32 @@ async def test_a_rollout_and_a_scale_down_fail_no_run(stage):
     await stage.run_under_load(SHRINK)
     await stage.until(lambda: len(pool.pods) == pool.spec["replicas"] < PODS)
     assert not await stage.marked()
+
+
+async def test_a_replica_set_goes_on_after_it_has_deleted_an_idle_pod(stage):
+    for replicas in (1, PODS):
+        await stage.pool.api.send("PATCH", runtime.RUNTIME, {"spec": {"replicas": replicas}}, content_type=MERGE_PATCH)
+        async with asyncio.timeout(120):  # a ReplicaSet that has missed a deletion stops for five minutes
+            await stage.until(lambda replicas=replicas: len(stage.pool.pods) == replicas, runs=0)
+
+
+async def test_a_released_pod_stops_no_drain_and_goes_only_with_the_guard(stage):
+    """No hook runs in a rollback, and `helm uninstall` and Argo CD delete the webhooks in the same way."""
+    pool = stage.pool
+    await stage.fill_for_good()
+    await stage.terminal.output(SHRINK)
+    while not (released := await stage.marked()):
+        await pool.step()
+    (name,) = released
+    await stage.terminal.output(f"kubectl -n {DATA} wait pod {name} --for '{IS_TAKEN_OVER}'")
+    await stage.terminal.output("kubectl drain worker-1 --dry-run=server --timeout=60s")
+
+    await stage.terminal.output(f"kubectl -n {DATA} delete deployment runtime-python --cascade=foreground --wait=false")
+    await stage.terminal.output(f"kubectl -n {DATA} wait pods -l pod-template-hash --for {IS_TERMINATING}")
+    assert await stage.living() == released
+
+    await stage.terminal.output(f"helm rollback berth 1 -n {NAMESPACE}")
+    await stage.terminal.output(f"kubectl -n {DATA} wait pods --all --for {IS_TERMINATING} --timeout=90s")
 
 
 @pytest.mark.parametrize("longest_wait", ["3s"])
@@ -192,9 +225,12 @@ async def test_the_rights_reach_only_runtime_pods(stage):
             pod = {"metadata": {"name": name, "labels": labels}, "spec": {"containers": [{"name": "c", "image": "c"}]}}
             await stage.pool.api.send("POST", path_of("Pod", "default"), pod)
             with pytest.raises(KubeError, match="ValidatingAdmissionPolicy 'berth-guard'"):
-                await api.patch("Pod", "default", name, {"metadata": {"annotations": {"a": "b"}}})
+                await api.patch("Pod", "default", name, {"metadata": {"annotations": {"a": "b"}}}, status=False)
             with pytest.raises(KubeError, match="ValidatingAdmissionPolicy 'berth-guard'"):
                 await api.send("DELETE", path_of("Pod", "default", name))
 
+        other_image = {"spec": {"containers": [{"name": "runtimed", "image": "other"}]}}
+        with pytest.raises(KubeError, match="only the metadata"):
+            await api.patch("Pod", DATA, min(stage.pool.pods), other_image, status=False)
         with pytest.raises(KubeError, match="cannot patch"):
-            await api.send("PATCH", path_of("Pod", DATA, min(stage.pool.pods)), {}, content_type=MERGE_PATCH)
+            await api.patch("Pod", DATA, min(stage.pool.pods), {"status": {"phase": "Failed"}})

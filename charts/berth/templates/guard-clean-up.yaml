@@ -8,7 +8,7 @@
 {{- end -}}
 {{- if and $isNeeded .Values.rbac.create -}}
 {{- $hook := dict "helm.sh/hook" $when "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
-# Without the guard, a marked Pod would stay closed, and a released Pod would stay for good.
+# Removes the annotations of the Pods that were waiting for an eviction.
 {{ include "berth.guardAccount" (dict "root" . "name" $name "annotations" $hook) }}
 ---
 apiVersion: batch/v1
@@ -31,6 +31,5 @@ spec:
       {{- include "berth.guardPod" . | nindent 6 }}
       containers:
         - {{- include "berth.guardContainer" . | nindent 10 }}
-          # Helm waits five minutes for a hook, which includes the pull of the image.
-          args: [guard, --clean-up, --timeout=2m, --events=off]
+          args: [guard, --clean-up, --events=off]
 {{- end }}

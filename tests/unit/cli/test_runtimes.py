@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from testkit.builders import run, runtime_pod, scheduled_ago, workspace
+from testkit.builders import ago, run, runtime_pod, scheduled_ago, workspace
 from testkit.cli import Cluster, ask_about, berth
 from testkit.e2e.process import serving
 from testkit.queueing.shares import priority_class, team_run
@@ -18,6 +18,10 @@ LEAVING = runtime_pod("p2")
 LEAVING["metadata"]["annotations"] = {"berth.dev/leaving": "2099-01-01T00:00:00.5Z"}
 OVERDUE = runtime_pod("p2")
 OVERDUE["metadata"]["annotations"] = {"berth.dev/leaving": "not a time"}
+EVICTED = runtime_pod("p2")
+EVICTED["metadata"]["annotations"] = LEAVING["metadata"]["annotations"] | {"berth.dev/evicting-until": ago(0)}
+ABANDONED = runtime_pod("p2")
+ABANDONED["metadata"]["annotations"] = LEAVING["metadata"]["annotations"] | {"berth.dev/evicting-until": ago(2)}
 BUSY = [*FULL, DRAINING, team_run("a", "blue"), team_run("b", "blue"), run("c", requests={"gpu": 1})]
 UNCLAIMED = [POD, run(on=POD, phase="Scheduled", status=scheduled_ago(301))]
 ANNOTATED = run(annotations={"berth.dev/priority-class": "urgent"})
@@ -36,6 +40,8 @@ ANNOTATED = run(annotations={"berth.dev/priority-class": "urgent"})
         pytest.param(BUSY, "why", "insufficient slots", id="no slot"),
         pytest.param([POD], "simulate --drain candidate/p1", "Nothing would move", id="an empty drain"),
         pytest.param([LEAVING], "get runtimes", "1 Leaving", id="leaving"),
+        pytest.param([EVICTED], "get runtimes", "1 Leaving", id="an eviction that is repeated"),
+        pytest.param([ABANDONED], "get runtimes", "py 1/1", id="an abandoned eviction, without a guard"),
         pytest.param([LEAVING], "describe runtimepod/p2", "State: Leaving Next step: Wait", id="leaving, in time"),
         pytest.param([OVERDUE], "describe runtimepod/p2", "p2 -n ns berth.dev/leaving-", id="leaving, overdue"),
         pytest.param([LEAVING, run()], "why a", "Leaving, and closed to new Runs", id="only a leaving Pod"),
