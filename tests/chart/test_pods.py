@@ -42,6 +42,7 @@ RIGHTS = {
         ),
         pytest.param([REPLACEMENT], "preempts allocates runtime", id="replacement"),
         pytest.param([SHARED], "", id="shared Nodes"),
+        pytest.param([SHARED, "--set=config.preemption=null,config.kinds=null"], "", id="empty sections"),
         pytest.param([SHARED, PREEMPT], "preempts taints", id="preemption on shared Nodes"),
         pytest.param([DEDICATED, PREEMPT], "preempts", id="preemption on dedicated Nodes"),
         pytest.param([EXTENDER, PREEMPT], "preempts", id="preemption as an extender"),
