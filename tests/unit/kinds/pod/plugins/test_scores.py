@@ -1,11 +1,19 @@
 """Node scores that the randomized tests do not reach: other strategies and huge quantities."""
 
+import math
+import random
+from functools import reduce
+from operator import add
+
+import numpy as np
 import pytest
 
 from berth_server.config.file import PluginConfig
 from berth_server.framework.engine import Engine
 from berth_server.framework.profile import build
 from berth_server.kinds.pod.plugins import PLUGINS
+from berth_server.kinds.pod.plugins.node_resources_balanced import _balance
+from berth_server.kinds.pod.plugins.usage import Capacities
 from testkit.objects.decoded import node, pod, state_of
 
 
@@ -28,6 +36,26 @@ def test_a_strategy_scores_what_would_be_used(strategy: str, want_score: int, sc
     plugins = [plugin.NAME for plugin, _ in profile.scores]
 
     assert cycle.raw(0)[plugins.index("NodeResourcesFit")] == want_score
+
+
+def balance_of_kube_scheduler(usage, capacity):
+    shares = [min(used / total, 1.0) for used, total in zip(usage, capacity, strict=True) if total]
+    if len(shares) <= 2:
+        return int((1 - (max(shares, default=0) - min(shares, default=0)) / 2) * 100)
+    mean = reduce(add, shares) / len(shares)  # `sum` would compensate for rounding
+    return int((1 - math.sqrt(reduce(add, [(share - mean) * (share - mean) for share in shares]) / len(shares))) * 100)
+
+
+@pytest.mark.parametrize("resources", [1, 2, 3, 5, 9])
+def test_the_balance_rounds_as_in_kube_scheduler_also_where_nodes_lack_resources(resources) -> None:
+    rng = random.Random(resources)
+    capacity = np.array([rng.choices([0, 10, 20], k=5000) for _ in range(resources)])
+    usage = np.array([rng.choices([0, 2, 5, 10, 20], k=5000) for _ in range(resources)])
+    capacities = Capacities(capacity, np.where(capacity == 0, np.inf, capacity), (capacity == 0).astype(float))
+
+    (got,) = _balance(np.array([usage], float), capacities, slice(None))
+
+    assert got.tolist() == list(map(balance_of_kube_scheduler, usage.T.tolist(), capacity.T.tolist()))
 
 
 def test_a_pod_that_asks_for_nothing_has_no_balance() -> None:
