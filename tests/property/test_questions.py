@@ -55,6 +55,21 @@ class ApiServer:
         return Response(200, json.dumps(body).encode(), date=format_datetime(instant(NOW)))
 
 
+class RoutingApiServer(ApiServer):
+    """Also serves the chart's routing policy, whose annotation has the installed Berth's configuration."""
+
+    def __init__(self, harness, config):
+        super().__init__(harness)
+        policy = {"metadata": {"annotations": {"berth.dev/config": json.dumps(config)}}}
+        self._policies = json.dumps({"metadata": {"resourceVersion": "1"}, "items": [policy]}).encode()
+        self._apis[kubernetes.POLICIES.path()] = kubernetes.POLICIES
+
+    async def request(self, method, path, **options):
+        if path == kubernetes.POLICIES.path():
+            return Response(200, self._policies)
+        return await super().request(method, path, **options)
+
+
 def without_versions(data):
     """Drop what counts the changes of the state, and what is new in each process."""
     if isinstance(data, dict):
@@ -63,12 +78,17 @@ def without_versions(data):
 
 
 @pytest.fixture
-def ask(monkeypatch, tmp_path):
-    """Return a function that checks the answer against the whole cluster's, and returns what it listed."""
+def kubeconfig(tmp_path):
     kubeconfig = tmp_path / "kubeconfig"
     clusters = [{"name": "test", "cluster": {"server": ApiServer.server}}]
     contexts = [{"name": "test", "context": {"cluster": "test"}}]
     kubeconfig.write_text(json.dumps({"current-context": "test", "clusters": clusters, "contexts": contexts}))
+    return kubeconfig
+
+
+@pytest.fixture
+def ask(monkeypatch, kubeconfig):
+    """Return a function that checks the answer against the whole cluster's, and returns what it listed."""
 
     def answer(harness, name):
         server = ApiServer(harness)
@@ -128,6 +148,30 @@ def test_the_pods_that_an_answer_evaluates_decide_what_is_listed(ask, things, wa
 @pytest.mark.parametrize("name", ["pod/member", "member", "g", ""])
 def test_a_waiting_group_gets_the_whole_cluster(ask, name):
     assert ask(cluster_with(pod_group("g"), member_pod("member")), name) == OPTIONAL
+
+
+@pytest.mark.parametrize("command", ["why pod/member", "simulate -f -"])
+@pytest.mark.parametrize(
+    ("installed", "is_stuck"),
+    [({"groups": {"podGroup": "off"}}, True), ({"groups": {"podGroup": "v1beta1"}}, False), ({}, False)],
+    ids=["off", "on", "not stated"],
+)
+def test_a_snapshot_ignores_the_pod_groups_that_the_installed_berth_ignores(
+    monkeypatch, kubeconfig, command, installed, is_stuck
+):
+    pods = {"mode": "schedule", "runtimePods": True, "routing": {"enabled": True}}
+    server = RoutingApiServer(
+        cluster_with(pod_group("g", 1), member_pod("member")), installed | {"kinds": {"pod": pods}}
+    )
+    monkeypatch.setattr(kubernetes, "RetryingConnection", lambda *_, **__: nullcontext(server))
+    template = {"spec": {"containers": [{"name": "main", "image": "main"}]}}  # the policy routes it
+    spec = {"scheduling": {"schedulingPolicy": {"gang": {}}}, "template": template}
+    job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "j"}, "spec": spec}
+
+    result = berth(*command.split(), "-n", "ns", "--kubeconfig", str(kubeconfig), text=json.dumps(job))
+
+    assert ("does not watch" in result.stdout) == is_stuck, result.output
+    assert bool(re.search(r": fits|group fits", result.stdout)) != is_stuck, result.output
 
 
 @pytest.mark.one_in(5)

@@ -35,7 +35,7 @@ from berth_server.inspection.simulate.runner import Runner, Subject
 from berth_server.objects.candidate import Candidate, PoolKey
 from berth_server.objects.followed import Role
 from berth_server.objects.frozen import Frozen
-from berth_server.objects.group import Group
+from berth_server.objects.group import POD_GROUP, Group
 from berth_server.objects.item import Item
 from berth_server.objects.steps import ShortSteps
 from berth_server.placement.context.reader import Reader
@@ -119,7 +119,8 @@ class Simulator:
                 reader = self._reader.on(fork)
                 reader.kinds = self._kinds
                 limits = SimulationLimits(reader.clock, pause, self._stop_time(read))
-                runner = Runner(reader, fork, snapshot, request, limits, self._planner())
+                watches_groups = POD_GROUP in self._reader.kinds.followed
+                runner = Runner(reader, fork, snapshot, request, limits, self._planner(), watches_groups=watches_groups)
 
                 subjects = [subject for _, subject in steps]
                 await self._copy_state(fork, [*subjects, *removals], only, pause)

@@ -8,13 +8,14 @@ copies. A `Draft` is the tree with those of its groups and members that exist on
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from typing import Final
 
 from berth_server.api.errors import invalid_field
 from berth_server.api.group_results import PlanGroupResult
 from berth_server.api.requests import MAX_MEMBERS, InlineGroup, ReadOptions
 from berth_server.api.results import SnapshotInfo
 from berth_server.api.simulation import Step, StepName, StepResult
-from berth_server.api.verdict import FITS, Verdict
+from berth_server.api.verdict import FITS, Verdict, VerdictCode
 from berth_server.framework.engine import Engine
 from berth_server.groups.algorithm.context import PlacementContext
 from berth_server.groups.algorithm.evaluation import evaluate
@@ -27,6 +28,7 @@ from berth_server.inspection.simulate.preemptor import Preemptor
 from berth_server.objects.assumptions import assumptions_of_copy
 from berth_server.objects.group import Group
 from berth_server.placement.context.reader import Reader
+from berth_server.placement.cycle.evaluation import GROUP_NOT_FOUND
 from berth_server.placement.groups.describer import MAX_DOMAINS
 from berth_server.placement.groups.inline_group import Draft, check_size
 from berth_server.placement.groups.planner import GroupPlanner
@@ -34,6 +36,10 @@ from berth_server.placement.groups.trees import Trees
 from berth_server.state.fork import Fork
 from berth_server.state.occupancy import presence_of
 from berth_server.state.trial import Trial
+
+_UNWATCHED: Final = Verdict(
+    VerdictCode.INELIGIBLE, GROUP_NOT_FOUND, "this server does not watch PodGroups: see `groups` in its configuration."
+)
 
 
 @dataclass
@@ -63,6 +69,8 @@ class TreePlacer:
         snapshot: SnapshotInfo,
         read: ReadOptions,
         preemptor: Preemptor | None,
+        *,
+        watches_groups: bool,
     ) -> None:
         """`reader` must read the fork."""
         self._reader = reader
@@ -73,6 +81,7 @@ class TreePlacer:
         self._snapshot = snapshot
         self._read = read
         self._preemptor = preemptor
+        self._watches_groups = watches_groups
         self._trees = Trees(reader)
         self._planner = GroupPlanner(reader, self._trees)
         # How many members and topology domains the results so far describe.
@@ -97,6 +106,8 @@ class TreePlacer:
             return self._result_of_unready_tree(step, subject, ready, draft)
 
         result = self._begin_result(step, ready, draft)
+        if self._waits_for_unwatched_group(subject, draft):
+            return replace(result, last=_UNWATCHED)
         copies = _CopiesOfTree(ready, draft)
         try:
             await self._place_copies(result, copies)
@@ -113,6 +124,13 @@ class TreePlacer:
             return await self._trees.find_and_assemble(with_claims, self._read, self._limits.pause)
         tree = await self._trees.assembled_in_steps(subject, self._limits.pause)
         return tree, Draft(self._fork, subject)
+
+    def _waits_for_unwatched_group(self, subject: Group | IncompleteTree | InlineGroup, draft: Draft) -> bool:
+        """Whether this server would get the members, but never see the PodGroup that they name."""
+        if self._watches_groups or not isinstance(subject, InlineGroup):
+            return False
+        is_ours = any(self._reader.kind(item).eligibility.is_ours(item) for item in draft.new_members)
+        return is_ours and any(given.is_of_workload_api for given in subject.objects)
 
     def _result_of_unready_tree(
         self,

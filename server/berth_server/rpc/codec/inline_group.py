@@ -9,6 +9,7 @@ from typing import Final
 from berth.manifests.gangs import COSCHEDULING, OLD_COSCHEDULING
 from berth.v1 import group_service_pb2 as pb
 from berth_server.api.requests import MAX_MEMBERS, InlineGroup, InlineObject
+from berth_server.groups.model.objects import API_GROUP
 from berth_server.objects.foreign_podgroups import FOREIGN_GROUPS, FOREIGN_KINDS
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
 from berth_server.objects.json_values import JSON, at
@@ -85,7 +86,7 @@ def _group_object(manifest: JSON, field: str) -> InlineObject:
 
     foreign_group = FOREIGN_GROUPS.get(api_group)
     kind = foreign_group.kind if foreign_group else manifest["kind"]
-    return InlineObject(field, wrap_manifest(manifest, kind))
+    return InlineObject(field, wrap_manifest(manifest, kind), is_of_workload_api=api_group == API_GROUP)
 
 
 def validate_tree(objects: list[InlineObject], field: str, check: Violations) -> InlineGroup:
@@ -142,7 +143,7 @@ def _expand_job(job: JSON, field: str, check: Violations, count: int | None) -> 
     if _gets_own_pod_group(spec):
         _join_template_to_group(spec, group_name=job["metadata"]["name"])  # changes `job`, from which `pod` is built
         group = {"kind": POD_GROUP, "metadata": job["metadata"], "spec": _pod_group_spec(spec, parallelism)}
-        objects.append(InlineObject(field, wrap_manifest(group, POD_GROUP), job=job_name))
+        objects.append(InlineObject(field, wrap_manifest(group, POD_GROUP), job=job_name, is_of_workload_api=True))
 
     pod = item_from_manifest(job, field, check)
     objects.append(InlineObject(field, pod, copies, job=job_name))
