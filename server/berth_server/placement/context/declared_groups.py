@@ -19,6 +19,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
+from itertools import chain
 from typing import NamedTuple
 
 import msgspec
@@ -60,6 +61,8 @@ class DeclaredGroups:
         """
         self._deferred_gangs: dict[Named, None] = {}
         """A set that keeps its order."""
+        self._pods_before_list: dict[Named, list[str]] = {}
+        """While Pods are listed: the UIDs of the members that each gang had before."""
 
     # --- members --------------------------------------------------------------------------------------------------
 
@@ -122,6 +125,31 @@ class DeclaredGroups:
             may_executions_have_changed = self._members_by_gang[gang_key].has_new_sample
             if may_executions_have_changed:
                 self._derive(gang_key, only_changed=True)
+
+    def list_began(self, resource: str) -> None:
+        """Note the members of each gang, for `list_ended`."""
+        if resource == BasePod.kind:
+            self._pods_before_list = {
+                gang_key: list(chain.from_iterable(members.uids_by_owner.values()))
+                for gang_key, members in self._members_by_gang.items()
+            }
+
+    def list_ended(self, resource: str) -> None:
+        """Give a new UID to each gang that is known only by name, and whose Pods the list has all replaced.
+
+        A list adds the new Pods before it removes the old ones, so the gang never seemed to end.
+        """
+        if resource != BasePod.kind:
+            return
+        before = self._pods_before_list
+        self._pods_before_list = {}
+        for gang_key, uids in before.items():
+            members = self._members_by_gang.get(gang_key)
+            memberships = (membership_of(self._state.items.get(uid)) for uid in uids)
+            if members is not None and not any(each and each.is_live for each in memberships):
+                for execution in members.executions.values():
+                    execution.members = []  # so `by_founder` takes the execution to have ended
+                self._derive(gang_key)
 
     # --- other objects --------------------------------------------------------------------------------------------
 

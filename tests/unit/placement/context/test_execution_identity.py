@@ -120,6 +120,25 @@ async def test_the_uid_of_a_gang_that_is_over_does_not_reserve_the_next(first, s
     assert len(harness.service.state.reserved) == 2
 
 
+@pytest.mark.parametrize("replaced", [0, 1, 2], ids=["no Pod", "one Pod", "all Pods"])
+@pytest.mark.parametrize("has_same_names", [False, True], ids=["new names", "same names"])
+@pytest.mark.parametrize("gang", ["plain Pods", "a Deployment"])
+async def test_a_gang_that_was_replaced_while_the_watch_was_down_has_a_new_uid(gang, has_same_names, replaced):
+    old_pods = GANGS[gang](FIRST)
+    harness = await start(node_json("a", cpu="4"), *old_pods)
+    before = uids(harness)
+    for old, new in zip(old_pods[:replaced], GANGS[gang](SECOND), strict=False):
+        await harness.delete("Pod", old["metadata"]["name"])
+        if has_same_names:
+            new["metadata"]["name"] = old["metadata"]["name"]
+        harness.api.load([new])
+
+    await harness.relist("Pod")
+
+    assert uids(harness).keys() == before.keys()
+    assert (uids(harness) == before) == (replaced < len(old_pods))
+
+
 @pytest.mark.parametrize("gang", ["plain Pods", "a Deployment"])
 async def test_a_gang_without_a_uid_of_its_own_keeps_one_while_it_lasts(gang):
     """The next leader lists the Pods in another order, and the first Pod is replaced."""
