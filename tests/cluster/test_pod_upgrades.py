@@ -6,8 +6,15 @@ import yaml
 from testkit import release
 from testkit.chart.rendering import CHART, RefusedError
 from testkit.chart.setups import FILES
+from testkit.cluster.binaries import RELEASE
+from testkit.cluster.gates import workload_flags
 
 pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture
+def bare_cluster(bare_cluster_of):
+    return bare_cluster_of(RELEASE, flags=workload_flags())
 
 
 @pytest.fixture
@@ -40,3 +47,4 @@ def test_the_way_back_from_routing_keeps_what_routed_pods_need(helm):
     del routed["kinds"]["pod"]["routing"]
     assert after == routed
     assert after["kinds"]["pod"]["allocateDevices"]
+    assert after["groups"]["podGroup"] == "v1beta1"
