@@ -198,6 +198,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             "over",
             [
                 "Terminal: Run ns/over can't be placed: status.phase is Succeeded.",
+                "It ended without a Runtime Pod.",
                 "Status: Succeeded, created 59s ago",
             ],
             id="over",
