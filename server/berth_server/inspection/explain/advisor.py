@@ -28,6 +28,7 @@ from berth_server.inspection.explain.wait_cause import WaitCause
 from berth_server.inspection.remedies.pending import RemedyFinder
 from berth_server.inspection.remedies.pending_set import Goal
 from berth_server.inspection.remedies.search import Remedies
+from berth_server.kinds.pod.model.node import facts_of
 from berth_server.kinds.pod.plugins.culprits import join_first_few
 from berth_server.objects.advice import Cause, RemedyKind
 from berth_server.objects.candidate import Candidate
@@ -140,7 +141,12 @@ class Advisor:
         if rejection.cause.reason in _REASONS_THAT_HIDE_NO_NODE:
             return rejection
         missed_nodes = await self._remedies.find_missed_nodes(goal)
-        return _with_dead_nodes_as_cause(rejection, missed_nodes) if missed_nodes else rejection
+        if not missed_nodes:
+            return rejection
+        # Who would get a Node depends on the order and the times at which Nodes return, so Berth does not predict it.
+        if await self._remedies.has_work_ahead(goal):
+            return _with_dead_nodes_as_fact(rejection, missed_nodes)
+        return _with_dead_nodes_as_cause(rejection, missed_nodes)
 
     def _find_volume_conflict(self, item: Item, wait: WaitCause) -> _VolumeConflict | None:
         if wait.cause is None:
@@ -238,6 +244,29 @@ def _with_dead_nodes_as_cause(rejection: WaitCause, nodes: list[Candidate]) -> W
     summary = f"a Node is down ({rejection.summary})"
     root = Cause(wording.UNHEALTHY, clause, describe_conditions(nodes[0]), summary=summary, public="a Node is down")
     return _with_root_cause(rejection, root, lead="For now")
+
+
+def _with_dead_nodes_as_fact(rejection: WaitCause, nodes: list[Candidate]) -> WaitCause:
+    names = join_first_few(map(_name_with_downtime, nodes))
+    subject = f"Node {names} is" if len(nodes) == 1 else f"The Nodes {names} are"
+    fact = f"{subject} down and could hold this work, but other work is ahead in the queue."
+
+    cause = rejection.cause
+    assert cause is not None
+    # Only a caller who may list Nodes gets the new fact. The others stay as private as they are.
+    private_facts = () if cause.public is None else cause.private_facts
+    cause = replace(
+        cause,
+        facts=[fact, *cause.facts],
+        public=cause.public or cause.message,
+        private_facts=None if private_facts is None else [fact, *private_facts],
+    )
+    return replace(rejection, cause=cause)
+
+
+def _name_with_downtime(node: Candidate) -> str:
+    since = facts_of(node).unready_since
+    return f"{node.name} (not ready since {format_time(instant(since))})" if since else node.name
 
 
 def _with_root_cause(rejection: WaitCause, root: Cause, lead: str) -> WaitCause:

@@ -12,7 +12,6 @@ In reading order:
 - `proof`: proves a proposal on these items.
 - `backlog`: plays the work that is ahead in the queue, and would get new capacity first.
 - `arrivals`: lets Nodes join one by one, to count those that other waiting work takes.
-- `dead_nodes`: finds which waiting work would start if the Nodes that are down came back.
 - `runs`: proves the proposals for a Run, and finds how many Runtime Pods its pool lacks.
 - `rollouts`: the state of a Deployment or a StatefulSet, and what its controller would do after a change.
 - `rollout_finder`: finds that state for a Pod.

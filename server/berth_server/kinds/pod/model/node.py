@@ -12,7 +12,7 @@ from sys import intern
 from typing import Final
 
 from berth_server.kinds.pod.model.objects import NODE, Node, NodeSpec, NodeStatus
-from berth_server.kinds.pod.model.reports import is_starting, time_of, unhealthy_conditions
+from berth_server.kinds.pod.model.reports import is_starting, time_of, unhealthy_conditions, unready_since
 from berth_server.kinds.pod.model.requests import TALLIED, is_counted, parse_resource_list
 from berth_server.kinds.pod.model.taints import Taint, parse_taints
 from berth_server.objects.candidate import NODES, Candidate
@@ -52,6 +52,8 @@ class NodeFacts:
     """Whether the Node has `conditions` only because it is new, and has not been ready yet."""
     created: int = field(default=0, compare=False)
     """When the Node has registered, in wall microseconds. 0 if that is not known."""
+    unready_since: int = field(default=0, metadata=OMITTED)
+    """When the condition Ready became False or Unknown, in wall microseconds. 0 if it has not, or gives no time."""
 
     @property
     def traits(self) -> "NodeFacts":
@@ -133,6 +135,7 @@ def _parse_facts(node: Node, status: NodeStatus, faults: Faults) -> NodeFacts:
         conditions=unhealthy,
         is_starting=bool(unhealthy) and is_starting(conditions, created),
         created=created,
+        unready_since=unready_since(conditions),
     )
 
 

@@ -111,6 +111,14 @@ def unhealthy_conditions(conditions: Iterable[NodeCondition]) -> tuple[str, ...]
     return tuple(descriptions)
 
 
+def unready_since(conditions: Iterable[NodeCondition]) -> int:
+    """Return when the condition Ready became False or Unknown, in wall microseconds, or else 0."""
+    for condition in conditions:
+        if condition.type == "Ready" and _is_unhealthy(condition):
+            return time_of(condition.last_transition_time)
+    return 0
+
+
 def is_starting(conditions: Iterable[NodeCondition], created: int) -> bool:
     """Whether a Node is new, and unhealthy only in the ways in which every Node is until it has started."""
     unhealthy = [condition for condition in conditions if _is_unhealthy(condition)]
