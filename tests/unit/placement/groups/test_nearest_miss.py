@@ -14,6 +14,8 @@ from testkit.groups.group_objects import RACK, composite, member_pod, pod_group,
 from testkit.groups.members import KINDS, Members
 from testkit.pods import node_json
 
+WITH_PORT = {"name": "main", "resources": {"requests": {"cpu": "1"}}, "ports": [{"containerPort": 80, "hostPort": 80}]}
+
 
 def pods(*cpus: int, group: str = "g") -> list[Json]:
     """Build members of these sizes, in the order in which they are tried."""
@@ -75,6 +77,11 @@ def rack(name: str, *cpus: int) -> list[Json]:
             [pod_group("g", 1), *pods(2), *(node | {"spec": {"unschedulable": True}} for node in rack("a", 2, 2))],
             "lacks 1 member: 2 Nodes are cordoned",
             id="no shortage",
+        ),
+        pytest.param(
+            [pod_group("g", 2), *(member_pod(name, containers=[WITH_PORT]) for name in "ab"), *rack("a", 8, 0)],
+            "lacks 1 member: 1 Node has its host port in use, and 1 is too full",
+            id="enough is free, but a Node takes one member",
         ),
         pytest.param([pod_group("g", 1), *pods(2)], "lacks 1 member: there are no Nodes", id="no Nodes"),
         pytest.param([pod_group("g", 1, key=RACK), *pods(2), *rack("a", 1), *rack("b", 2)], None, id="it fits"),
