@@ -4,12 +4,12 @@ import asyncio
 import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from typing import Final
 
 from testkit.cluster.api import JSON, Api, admin, path_of
-from testkit.cluster.kruntimes import beating, now, run_manifest
+from testkit.cluster.kruntimes import beating, claim, now, run_manifest
 from testkit.cluster.observer import Observer, observing
 from testkit.cluster.processes import Cluster
 from testkit.node.audit import AuditLog, Handover, handovers, is_one_bind
@@ -20,6 +20,7 @@ from testkit.objects.manifests import pod_manifest
 NAMESPACE: Final = "berth"
 USER: Final = f"system:serviceaccount:{NAMESPACE}:berth"
 RUNS_PER_SECOND: Final = 10
+CLAIM_SECONDS: Final = 15
 RUNTIME_PODS: Final = (
     ("default", "python-0", 4),
     ("team-a", "py-0", 1000),
@@ -143,8 +144,28 @@ async def prepared(cluster: Cluster) -> AsyncIterator[Release]:
         pods = [await api.create(runtime_pod(*each)) for each in RUNTIME_PODS]
         observer.knows(*pods)
         await sh(f"kubectl wait --for=condition=Ready pods --all --all-namespaces --timeout={PATIENCE}s")
-        async with beating(api, pods, heartbeat):
-            yield Release(cluster, api, observer, AuditLog(cluster.folder / AUDIT_LOG, cluster.apiserver.log))
+        release = Release(cluster, api, observer, AuditLog(cluster.folder / AUDIT_LOG, cluster.apiserver.log))
+        claiming = asyncio.create_task(_keep_claiming(release))
+        try:
+            async with beating(api, pods, heartbeat):
+                yield release
+        finally:
+            claiming.cancel()
+
+
+async def _keep_claiming(release: Release) -> None:
+    """Start each Run late enough for a test to see it Scheduled, and before Berth would take it back."""
+    seen: set[str] = set()
+    while True:
+        await asyncio.sleep(CLAIM_SECONDS)
+        with suppress(Exception):  # the API server may be down
+            namespaces = {namespace for namespace, _name, _runs in RUNTIME_PODS}
+            runs = [run for namespace in namespaces for run in await release.items("Run", namespace)]
+            runs = [run for run in runs if run.get("status", {}).get("phase") == "Scheduled"]
+            scheduled = {run["metadata"]["uid"]: run for run in runs}
+            for uid in seen & scheduled.keys():
+                await claim(release.api, scheduled[uid])
+            seen = set(scheduled)
 
 
 def runtime_pod(namespace: str, name: str, runs: int) -> JSON:
