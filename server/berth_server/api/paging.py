@@ -1,12 +1,11 @@
 """The query of a list call, and the page tokens with which a caller continues a list.
 
-The server stores nothing between two pages. A token is the base64 of two strings: `scope` identifies the list and what
-was selected from it, and the other string is the key of the last row that was returned. The next page starts after that
-key. A token with another scope is refused, so a token of namespace `a` cannot continue the list of namespace `b`.
+A token is the base64 of two strings: `scope` identifies the list and what was selected from it, and the other string
+says where the next page starts, usually by the key of the last row. A token with another scope is refused, so a token
+of namespace `a` cannot continue the list of namespace `b`.
 """
 
 import base64
-import re
 from bisect import bisect_right, insort
 from collections.abc import AsyncIterable, Callable, Mapping, Sequence
 from hashlib import sha256
@@ -78,33 +77,24 @@ def decode(token: str, scope: str) -> str:
     try:
         text = base64.b64decode(token, altchars=b"-_", validate=True).decode()
     except ValueError:  # not ASCII, base64 or UTF-8
-        raise _malformed_token_error() from None
+        raise malformed_token_error() from None
 
     token_scope, separator, after = text.partition(_SEPARATOR)
     if not separator:
-        raise _malformed_token_error()
+        raise malformed_token_error()
     if token_scope != scope:
-        raise PlacementError(
-            Reason.STALE_EPOCH,
-            "the list has changed since page_token was issued: start again without a token.",
-            metadata={"field": "page_token"},
-            retry_after=0.0,
-        )
+        raise changed_list_error()
     return after
 
 
-def offset(token: str, scope: str) -> int:
-    """Return the number of rows before the page. Raises like `decode`.
-
-    This is for a list whose tokens store that number in place of the key of the last row.
-    """
-    after = decode(token, scope)
-    if not re.fullmatch(r"[0-9]{0,18}", after):
-        raise _malformed_token_error()
-    return int(after or 0)
+def changed_list_error() -> PlacementError:
+    """Return the error for a token with which the list cannot continue."""
+    message = "the list has changed since page_token was issued: start again without a token."
+    return PlacementError(Reason.STALE_EPOCH, message, metadata={"field": "page_token"}, retry_after=0.0)
 
 
-def _malformed_token_error() -> PlacementError:
+def malformed_token_error() -> PlacementError:
+    """Return the error for a token that no server has issued."""
     description = "must be empty or the next_page_token of an earlier response"
     return PlacementError(
         Reason.INVALID_FIELD, f"page_token {description}.", violations=[FieldViolation("page_token", description)]

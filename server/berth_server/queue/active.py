@@ -118,8 +118,8 @@ class ActiveQueue:
         self._after_removal(priority, pools)
         return uid
 
-    def in_order(self) -> Iterator[str]:
-        """Yield the UIDs in pop order, from a copy of the queue that is taken when iteration starts."""
+    def in_order(self) -> Iterator[QueueEntry]:
+        """Yield the entries in pop order, from a copy of the queue that is taken when iteration starts."""
         shares = self._shares.copy()
         highest_first = sorted(self._by_priority, reverse=True)
         copies = [self._by_priority[priority].copy(shares) for priority in highest_first]
@@ -127,7 +127,11 @@ class ActiveQueue:
             while pools.heaps:
                 entry = pools.pop()
                 shares.simulate_placement(entry)
-                yield entry.uid
+                yield entry
+
+    def count_of(self, pool: PoolKey) -> int:
+        """Return how many entries a pool has."""
+        return sum(len(pools.heaps.get(pool, ())) for pools in self._by_priority.values())
 
     def first_entries(self, pool: PoolKey, count: int) -> Iterator[QueueEntry]:
         """Yield a pool's first `count` entries at each priority."""

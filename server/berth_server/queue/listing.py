@@ -7,9 +7,9 @@ its caller says that time is up. It also sorts lazily, so that a caller who stop
 from collections import Counter
 from collections.abc import Callable, Iterator
 from heapq import heapify, heappop
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from berth_server.queue.entry import EntryState, PendingRow
+from berth_server.queue.entry import EntryState, PendingRow, QueueEntry
 from berth_server.queue.entry_info import QueuedEntryInfo
 from berth_server.queue.heap import EntryHeap
 from berth_server.queue.order import FairShareOrder
@@ -18,82 +18,133 @@ from berth_server.queue.subqueues import SubQueues
 if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
 
-ListedEntry = tuple[QueuedEntryInfo, int, int]
-"""An entry, its position among the entries of its state, and its position among those of its state and pool, from 1."""
+
+class ListedEntry(NamedTuple):
+    """An entry's positions among the entries of its state, and among those of its state and pool, from 1."""
+
+    uid: str
+    position: int
+    pool_position: int
+
+
+class EntryPlace(NamedTuple):
+    """A listed entry, with the numbers of entries that its two positions are out of."""
+
+    listed: ListedEntry
+    of: int
+    pool_of: int
+
+
 _PAUSE: Final = None
 """Yielded in place of an entry, so that the caller can yield to the event loop."""
-_STATES_AFTER_ACTIVE: Final = (EntryState.IN_FLIGHT, EntryState.BACKOFF, EntryState.RETRY_DELAY)
-_InfoHeap = list[tuple[Any, int, QueuedEntryInfo]]
-"""A heap of (`QueuedEntryInfo.order`, a serial number that breaks ties, info)."""
+_Order = Iterator[QueueEntry | None]
+_STATES: Final = (
+    EntryState.ACTIVE,
+    EntryState.IN_FLIGHT,
+    EntryState.BACKOFF,
+    EntryState.RETRY_DELAY,
+    EntryState.UNSCHEDULABLE,
+)
 
 
 def list_entries(queues: SubQueues, must_pause: Callable[[], bool]) -> Iterator[ListedEntry | None]:
-    """Yield every entry with its positions, starting with the next to pop. Yield None whenever `must_pause()`.
+    """Yield every entry once, starting with the next to pop. Yield None whenever `must_pause()`.
 
-    An entry that changes during a pause may appear in its old or its new state. A full listing costs O(n log n).
+    The order is that of the queue when the iteration starts. A full listing costs O(n log n).
     """
-    inactive_infos = [info for info in queues.info_by_uid.values() if info.state is not EntryState.ACTIVE]
-    yield from _list_active(queues, must_pause)
-
-    heaps: dict[EntryState, _InfoHeap] = {state: [] for state in _STATES_AFTER_ACTIVE}
-    unschedulable: dict[str, QueuedEntryInfo] = {}
-    for serial, info in enumerate(inactive_infos):
-        if info.state is EntryState.UNSCHEDULABLE:
-            unschedulable[info.entry.uid] = info
-        elif info.state in heaps:  # the entry may have become active during a pause
-            heaps[info.state].append((info.order, serial, info))
-        if must_pause():
-            yield _PAUSE
-
-    for heap in heaps.values():
-        yield from _list_in_order(heap, must_pause)
-    yield from _list_unschedulable(unschedulable, queues.shares.copy(), must_pause)
+    for order in [_order_of(queues, state, must_pause) for state in _STATES]:
+        yield from _with_positions(order, must_pause)
 
 
-def _list_active(queues: SubQueues, must_pause: Callable[[], bool]) -> Iterator[ListedEntry | None]:
+class Positions:
+    """Finds the positions of entries for one call. It orders nothing twice, and only as far as it must."""
+
+    def __init__(self, queues: SubQueues, must_pause: Callable[[], bool]) -> None:
+        self._queues = queues
+        self._must_pause = must_pause
+        self._scans: dict[EntryState, tuple[Iterator[ListedEntry | None], dict[str, ListedEntry]]] = {}
+        """The rest of each listing that was begun, and the entries that it has yielded."""
+
+    def find(self, uid: str) -> Iterator[EntryPlace | None]:
+        """Yield the place of a queued entry, unless it changes its state meanwhile. Yield None for each pause."""
+        info = self._queues.info_by_uid[uid]
+        state = info.state
+        if state in self._scans:
+            yield from self._scan(state, uid)
+        if state not in self._scans or uid not in self._scans[state][1]:  # it may have come after that listing began
+            order = _order_of(self._queues, state, self._must_pause)
+            self._scans[state] = _with_positions(order, self._must_pause), {}
+            yield from self._scan(state, uid)
+
+        listed = self._scans[state][1].get(uid)
+        if listed is not None and info.state is state and uid in self._queues.info_by_uid:
+            # Entries may have left during a pause.
+            of = max(self._queues.counts()[state], listed.position)
+            yield EntryPlace(listed, of, max(self._queues.count_of(state, info.entry.pool), listed.pool_position))
+
+    def _scan(self, state: EntryState, uid: str) -> Iterator[None]:
+        rest, seen = self._scans[state]
+        if uid in seen:
+            return
+        for listed in rest:
+            if listed is _PAUSE:
+                yield _PAUSE
+                continue
+            seen[listed.uid] = listed
+            if listed.uid == uid:
+                return
+
+
+def _order_of(queues: SubQueues, state: EntryState, must_pause: Callable[[], bool]) -> _Order:
+    if state is EntryState.ACTIVE:
+        return queues.active_in_order()
+    if state is not EntryState.UNSCHEDULABLE:
+        return _by_timer(queues.timed(state), must_pause)
+    entries = [queues.info_by_uid[uid].entry for each in queues.unschedulable.classes() for uid in each.members]
+    return _by_turn(entries, queues.shares.copy(), must_pause)
+
+
+def _with_positions(order: _Order, must_pause: Callable[[], bool]) -> Iterator[ListedEntry | None]:
+    position = 0
     pool_positions: Counter[PoolKey] = Counter()
-    for position, uid in enumerate(queues.active_uids(), start=1):
-        info = queues.info_by_uid.get(uid)
-        if info is not None:  # the entry may have been removed during a pause
-            pool_positions[info.entry.pool] += 1
-            yield info, position, pool_positions[info.entry.pool]
-        if must_pause():
+    for entry in order:
+        if entry is not _PAUSE:
+            position += 1
+            pool_positions[entry.pool] += 1
+            yield ListedEntry(entry.uid, position, pool_positions[entry.pool])
+        if entry is _PAUSE or must_pause():
             yield _PAUSE
 
 
-def _list_in_order(heap: _InfoHeap, must_pause: Callable[[], bool]) -> Iterator[ListedEntry | None]:
+def _by_timer(infos: list[QueuedEntryInfo], must_pause: Callable[[], bool]) -> _Order:
+    heap = []
+    for serial, info in enumerate(infos):
+        heap.append((info.order, serial, info.entry))
+        if must_pause():
+            yield _PAUSE
     heapify(heap)
-    pool_positions: Counter[PoolKey] = Counter()
-    for position in range(1, len(heap) + 1):
-        _order, _serial, info = heappop(heap)
-        pool_positions[info.entry.pool] += 1
-        yield info, position, pool_positions[info.entry.pool]
-        if must_pause():
-            yield _PAUSE
+    while heap:
+        yield heappop(heap)[-1]
 
 
-def _list_unschedulable(
-    info_by_uid: dict[str, QueuedEntryInfo], shares: FairShareOrder, must_pause: Callable[[], bool]
-) -> Iterator[ListedEntry | None]:
+def _by_turn(entries: list[QueueEntry], shares: FairShareOrder, must_pause: Callable[[], bool]) -> _Order:
     """Yield the entries in the order in which they would get new capacity, if nothing ended meanwhile."""
     heap = EntryHeap(shares)
-    for info in info_by_uid.values():
-        heap.push(info.entry)
+    for entry in entries:
+        heap.push(entry)
         if must_pause():
             yield _PAUSE
-
-    pool_positions: Counter[PoolKey] = Counter()
-    for position in range(1, len(heap) + 1):
+    while heap:
         entry = heap.pop()
         shares.simulate_placement(entry)
-        pool_positions[entry.pool] += 1
-        yield info_by_uid[entry.uid], position, pool_positions[entry.pool]
-        if must_pause():
-            yield _PAUSE
+        yield entry
 
 
-def pending_row(queues: SubQueues, info: QueuedEntryInfo, position: int, pool_position: int) -> PendingRow:
-    """Return the listing row of an entry. An entry that waits with a class shows the class's reasons and message."""
+def pending_row(queues: SubQueues, listed: ListedEntry) -> PendingRow | None:
+    """Return the row of an entry, or None if it has left. One that waits with a class shows the class's reasons."""
+    info = queues.info_by_uid.get(listed.uid)
+    if info is None:
+        return None
     current_wait = queues.wait_of(info)
     latest_wait = current_wait or info.wait
     wait_reason = None
@@ -105,8 +156,8 @@ def pending_row(queues: SubQueues, info: QueuedEntryInfo, position: int, pool_po
     return PendingRow(
         entry=info.entry,
         state=info.state,
-        position=position,
-        pool_position=pool_position,
+        position=listed.position,
+        pool_position=listed.pool_position,
         attempts=info.unschedulable_count,
         errors=info.consecutive_errors,
         reasons=latest_wait.reasons,

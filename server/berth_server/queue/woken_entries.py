@@ -73,9 +73,11 @@ class WokenEntries:
             if not heap:
                 del self._heaps[pool]
 
-    def uids(self) -> list[str]:
-        """Return the UIDs of the woken entries."""
-        return list(self._woken)
+    def uids(self, pool: "PoolKey | None" = None) -> list[str]:
+        """Return the UIDs of the woken entries, or of those whose own pool is `pool`."""
+        if pool is None:
+            return list(self._woken)
+        return [uid for uid in self._heaps.get(pool, ()) if self._woken[uid].pool == pool]
 
     def has_woken_in(self, pool: "PoolKey") -> bool:
         """Whether the pool has a woken entry."""

@@ -49,7 +49,7 @@ async def test_a_forged_page_token(after: str) -> None:
     inspector = (await stage()).inspector
     with pytest.raises(PlacementError, match="page_token must be"):
         await inspector.list_pending(
-            ListQuery(page_size=1, page_token=paging.encode(ListQuery().scope("pending"), after))
+            ListQuery(page_size=1, page_token=paging.encode(ListQuery().scope("queue"), after))
         )
 
 

@@ -65,7 +65,7 @@ def drain(active: ActiveQueue) -> list[str]:
 def test_order(entries: list[QueueEntry], want: list[str]) -> None:
     """`pop` and `in_order` give the same order, and `in_order` does not change the queue."""
     active = active_of(*entries)
-    assert list(active.in_order()) == want
+    assert [each.uid for each in active.in_order()] == want
     assert len(active) == len(want)
     assert drain(active) == want
     assert len(active) == 0
@@ -88,7 +88,7 @@ def test_listing_goes_on_within_the_round() -> None:
     """The pool that just had its turn is listed last, although its head is the oldest."""
     active = active_of(entry("a1", arrival=1), entry("a2", arrival=2), entry("b", pool="ns/js", arrival=9))
     assert active.pop() == "a1"
-    assert list(active.in_order()) == ["b", "a2"]
+    assert [each.uid for each in active.in_order()] == ["b", "a2"]
 
 
 def test_a_pool_that_emptied_loses_its_turn_alone() -> None:
@@ -97,7 +97,7 @@ def test_a_pool_that_emptied_loses_its_turn_alone() -> None:
     active = active_of(entry("a1", arrival=1), entry("a2", arrival=4), gone, entry("c", pool="ns/c", arrival=3))
     assert active.pop() == "a1"
     active.discard(gone)
-    assert list(active.in_order()) == ["c", "a2"]
+    assert [each.uid for each in active.in_order()] == ["c", "a2"]
     assert drain(active) == ["c", "a2"]
 
 
@@ -106,5 +106,5 @@ def test_a_discarded_priority_is_forgotten() -> None:
     urgent = entry("urgent", priority=7)
     active = active_of(urgent, entry("a"))
     active.discard(urgent)
-    assert (len(active), list(active.in_order())) == (1, ["a"])
+    assert (len(active), [each.uid for each in active.in_order()]) == (1, ["a"])
     assert drain(active) == ["a"]

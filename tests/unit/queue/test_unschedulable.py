@@ -84,4 +84,4 @@ def test_nothing_stays_of_those_that_left() -> None:
     for number in range(100):
         room.discard(f"u{number}")
     index = room._wake_index
-    assert (room._classes, room._class_counts, index._buckets, index._index, len(room)) == ({}, {}, {}, {}, 0)
+    assert not any([room._classes, room._classes_by_pool, index._buckets, index._index, len(room)])

@@ -1,10 +1,14 @@
 """`async for` over lists yields the rows of all pages, and holds nothing open."""
 
+from types import SimpleNamespace
 from typing import Any
 
+import grpc
 import pytest
 
 from berth import listing
+from berth.errors import BerthError
+from berth.v1 import inspection_service_pb2 as pb
 
 
 class Pages:
@@ -37,7 +41,6 @@ class Pages:
             id="candidates",
         ),
         pytest.param(listing.reservations, "reservations", "list_reservations", {"namespace": "a"}, id="reservations"),
-        pytest.param(listing.pending, "items", "list_pending", {"namespace": "a"}, id="pending"),
     ],
 )
 async def test_all_rows_of_all_pages(rows: Any, field: str, method: str, selection: dict[str, Any]) -> None:
@@ -48,6 +51,27 @@ async def test_all_rows_of_all_pages(rows: Any, field: str, method: str, selecti
     for each in client.asked:
         assert each["method"] == method
         assert {name: each[name] for name in selection} == selection
+
+
+@pytest.mark.parametrize(
+    ("pages", "tokens"),
+    [
+        pytest.param([("ab", "1"), ("cd", "")], ["", "1"], id="one leader"),
+        pytest.param([("ab", "1"), None, ("cb", "2"), ("ad", "")], ["", "1", "", "2"], id="a new leader"),
+    ],
+)
+async def test_the_queue_is_listed_once(pages, tokens):
+    asked = []
+
+    async def list_pending(*, page_token, namespace, **_):
+        asked.append((namespace, page_token))
+        if (page := pages[len(asked) - 1]) is None:
+            raise BerthError(grpc.StatusCode.ABORTED, "start again", reason="STALE_EPOCH")
+        return pb.ListPendingResponse(items=[{"item": {"uid": uid}} for uid in page[0]], next_page_token=page[1])
+
+    rows = listing.pending(SimpleNamespace(list_pending=list_pending), namespace="a")
+    assert [row.item.uid async for row in rows] == list("abcd")
+    assert asked == [("a", token) for token in tokens]
 
 
 async def test_verdicts() -> None:
