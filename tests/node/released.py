@@ -112,7 +112,7 @@ async def test_the_wheel_explains_a_pod_without_a_server(release):
 
 async def test_the_chart_and_the_image_place_a_gang(release):
     """These are the commands of "Try Berth on kind"."""
-    page = (ROOT / "docs/tutorials/kind.md").read_text()
+    page = (ROOT / "docs/tutorials/kind.md").read_text().replace("\\\n", "")
     install, apply, groups, why = re.findall(r"^(?:helm|kubectl) .+", page, re.MULTILINE)
     print(await sh(install.replace("charts/berth", CHART)))
     print(await follow_the_notes())
