@@ -9,13 +9,15 @@ from functools import partial
 import pytest
 
 from benchmarks.__main__ import LIMITS
+from benchmarks.growth.rows import ROWS, UNTIMED
 from benchmarks.lived_in.callers import Callers
 from benchmarks.peers import gang_backlog
 from benchmarks.published import tables
 from benchmarks.published.__main__ import PAGE, collect
 from benchmarks.published.measurements import setting
 from benchmarks.support.limits import judge, read_entries
-from berth_server.rpc.method_rights import READS
+from berth.cli import VERBS
+from berth_server.rpc.method_rights import READS, RIGHTS
 from testkit.paths import ROOT
 from testkit.pods import pod_json
 
@@ -42,6 +44,11 @@ WITH_GOALS = [name for name, entry in ENTRIES.items() if "goal" in entry]
 )
 def test_only_a_limit_fails_a_figure(entry, figures, want):
     assert judge(entry, figures) == want
+
+
+def test_each_rpc_and_verb_is_timed():
+    rpcs = {path.rpartition("/")[2] for path in RIGHTS if path.startswith("/berth.")}
+    assert {" ".join(name.split()[:2]) for name in ROWS} | UNTIMED == rpcs | {f"berth {verb}" for verb in VERBS}
 
 
 def test_each_limit_refers_to_a_figure():
