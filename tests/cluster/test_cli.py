@@ -156,7 +156,7 @@ VERBS = {
     "score job": "runtime-1",
     "plan job pod/ours --dry-run": "pod/ours: fits on n1",
     "simulate pod/web --add node/n1=1": "on n1-new-1",
-    "preempt pod/web --dry-run": "nothing runs with a priority below 0",
+    "preempt pod/web --dry-run --no-exit-code": "nothing runs with a priority below 0",
     "top": "nodes",
     "doctor": "ok       snapshot     complete",
     "version": "server: none",

@@ -25,7 +25,7 @@ def previewed_by_the_cli(folder, objects, kind, namespace, name):
     subject = f"{'pod' if kind == 'Pod' else 'group'}/{name}"
     patient = "--timeout", "10m"  # at the low priority of `make test-computing`, a call may get almost no CPU time
     done = berth("preempt", subject, "-n", namespace, "--dry-run", "-o", "json", "--cluster", str(path), *patient)
-    assert done.exit_code == 0, done.output
+    assert done.exit_code in (0, 3), done.output
     return json.loads(done.stdout)
 
 

@@ -1,7 +1,7 @@
 """The errors of the CLI. Each prints one line on standard error and sets the exit code.
 
-The exit codes are 0 for success, 1 for failure, 2 for a usage error, 3 if nothing fits and --exit-code is set,
-and 4 if the answer has a caveat and --strict is set.
+The exit codes are 0 for success, 1 for failure, 2 for a usage error, 3 if something does not fit, and 4 if the answer
+has a caveat and --strict is set. `simulate`, `plan` and `preempt` give 3 by default, and other verbs with --exit-code.
 """
 
 import re

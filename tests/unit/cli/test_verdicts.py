@@ -115,3 +115,16 @@ def test_every_verb_skips_an_unknown_kind(cluster, verb):
     done = cluster.ask(*verb.split(), "-f", "-", text="kind: Job2")
     assert done.exit_code == 1
     assert done.stderr == "note: skipped 1 object that needs no capacity: 1 Job2\nerror: -: found no objects to place\n"
+
+
+@pytest.mark.parametrize(
+    ("verb", "flag", "want"),
+    [
+        *((verb, "", 3) for verb in ("simulate", "simulate --strict", "plan --dry-run", "preempt --dry-run")),
+        *((verb, "--no-exit-code", 0) for verb in ("simulate", "plan --dry-run", "preempt --dry-run")),
+        *((verb, "", 0) for verb in ("why", "explain", "filter", "score")),
+    ],
+)
+def test_which_verbs_fail_by_default(cluster, verb, flag, want):
+    too_large = json.dumps(new(cpu="2"))
+    assert cluster.ask(*verb.split(), *flag.split(), "-f", "-", text=too_large).exit_code == want
