@@ -146,14 +146,12 @@ def test_github(tmp_path: Path) -> None:
     assert result.stdout.splitlines()[1].startswith(f"::error {place}::PodGroup/100%25: metadata.name: ")
 
 
-def test_unread_subdirectories_earn_a_warning(tmp_path: Path) -> None:
-    """Without -R the linter skips subdirectories and warns. Hidden directories cause no warning."""
+@pytest.mark.parametrize(("folder", "want_code"), [("more", 1), ("more/deeper", 1), (".git", 0)])
+def test_subdirectories_are_read_unless_hidden(tmp_path: Path, folder: str, want_code: int) -> None:
     (tmp_path / "map.yaml").write_text("{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}")
-    (tmp_path / ".git").mkdir()
-    assert "use -R" not in _lint(str(tmp_path)).stderr
-    (tmp_path / "more").mkdir()
-    assert "warning: subdirectories were not read; use -R" in _lint(str(tmp_path)).stderr
-    assert "use -R" not in _lint("-R", str(tmp_path)).stderr
+    (tmp_path / folder).mkdir(parents=True)
+    (tmp_path / folder / "group.yaml").write_text(manifest(pod_group() | {"spec": {}}))
+    assert _lint(str(tmp_path)).exit_code == want_code
 
 
 def test_help_has_examples() -> None:

@@ -17,12 +17,11 @@ def told(source: str, stdin: Any = None, **options: Any) -> list[str]:
 
 
 def test_folders(tmp_path: Path) -> None:
-    """Files are sorted by path, extensions are case-insensitive, hidden entries are skipped, recursion is optional."""
+    """Files are sorted by path, extensions are case-insensitive, hidden entries are skipped."""
     for path in ("b.YML", "a/2.Json", "a/1.yaml", "a/notes.txt", "..data/b.yml", ".hidden.yaml"):
         (tmp_path / path).parent.mkdir(exist_ok=True)
         (tmp_path / path).write_text('{"a": 1}')
     assert told(str(tmp_path)) == ["1.yaml {'a': 1}", "2.Json {'a': 1}", "b.YML {'a': 1}"]
-    assert told(str(tmp_path), recursive=False) == ["b.YML {'a': 1}"]
 
 
 def test_what_cannot_be_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
