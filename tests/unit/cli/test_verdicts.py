@@ -128,3 +128,11 @@ def test_every_verb_skips_an_unknown_kind(cluster, verb):
 def test_which_verbs_fail_by_default(cluster, verb, flag, want):
     too_large = json.dumps(new(cpu="2"))
     assert cluster.ask(*verb.split(), *flag.split(), "-f", "-", text=too_large).exit_code == want
+
+
+@pytest.mark.parametrize("preface", ["", 'Release "shop" has been upgraded. Happy Helming!\n'], ids=["install", "upgrade"])
+@pytest.mark.parametrize("newline", ["\n", "\r\n"], ids=["unix", "windows"])
+def test_the_error_for_a_dry_run_of_helm_names_helm_template(cluster, preface, newline):
+    report = "NAME: shop\nLAST DEPLOYED: today\nNAMESPACE: ns\nSTATUS: pending-install\nHOOKS:\nMANIFEST:\n---\n"
+    result = cluster.ask("simulate", "-f", "-", text=(preface + report + json.dumps(new())).replace("\n", newline))
+    assert (result.exit_code, "use `helm template`" in result.stderr) == (1, True)
