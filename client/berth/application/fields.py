@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from berth.application.values import dotted, get, mapping, text
+from berth.lint.spelling import distance
 from berth.manifests.locations import Path
 
 STORED: Final = pathlib.Path(__file__).with_suffix(".json")
@@ -46,6 +47,12 @@ _IGNORED_IN_RUN: Final = {
     ("spec", "affinity", "podAntiAffinity"): "write runAntiAffinity",
 }
 """What users of Pods write into a Run by habit, and the fix."""
+
+
+class Misspelling(str):
+    """The message about a field that is surely a typo, and not a field that is newer than Berth. kubectl refuses it."""
+
+    __slots__ = ()
 
 
 class _TypedPath(NamedTuple):
@@ -98,7 +105,7 @@ def _unknown_fields_below(value: Any, trail: _Trail) -> Findings:
     field_types = _fields_by_type()[type_name]
     for key, field in mapping(value).items():
         if key not in field_types:
-            yield _unknown_field_finding(path, key, _guess_intention(key, field_types, trail))
+            yield _finding_with_guess(key, field_types, trail)
             continue
         field_type = field_types[key]
         if field_type == _SCALAR:
@@ -114,8 +121,8 @@ def _objects_in_field(field: Any, path: Path) -> list[tuple[Path, Any]]:
     return [(path, field)]
 
 
-def _guess_intention(key: str, known_fields: Collection[str], trail: _Trail) -> str:
-    """Return a guess at what an unknown key was meant to be, or "".
+def _finding_with_guess(key: str, known_fields: Collection[str], trail: _Trail) -> tuple[Path, str]:
+    """Describe an unknown key, with a guess at what it was meant to be.
 
     A very similar name in the same object is the best guess. Next is the nearest other object that has a field of
     exactly this name, and last a loosely similar name.
@@ -123,11 +130,11 @@ def _guess_intention(key: str, known_fields: Collection[str], trail: _Trail) -> 
     right_path = _nearest_object_with_field(key, trail)
     min_similarity = _LOOSELY_SIMILAR if right_path is None else _VERY_SIMILAR
     similar_field = _most_similar_name(key, known_fields, min_similarity)
+    path = trail[0].path
     if similar_field:
-        return f'did you mean "{similar_field}"?'
-    if right_path is None:
-        return ""
-    return f"it belongs in {dotted(right_path) or 'the top level'}"
+        return _near_miss_finding(path, key, similar_field)
+    hint = "" if right_path is None else f"it belongs in {dotted(right_path) or 'the top level'}"
+    return _unknown_field_finding(path, key, hint)
 
 
 def _nearest_object_with_field(key: str, trail: _Trail) -> Path | None:
@@ -171,7 +178,7 @@ def near_misses(value: Any, paths: Iterable[str]) -> Findings:
                 continue
             similar_field = _most_similar_name(key, absent_fields, _VERY_SIMILAR)
             if similar_field:
-                yield _unknown_field_finding(path, key, f'did you mean "{similar_field}"?')
+                yield _near_miss_finding(path, key, similar_field)
 
 
 def _known_fields_by_object(dotted_paths: Iterable[str]) -> dict[Path, set[str]]:
@@ -209,6 +216,20 @@ def _most_similar_name(key: str, names: Iterable[str], cutoff: float) -> str:
     by_lowercase = {name.lower(): name for name in names}
     matches = get_close_matches(str(key).lower(), by_lowercase, n=1, cutoff=cutoff)
     return by_lowercase[matches[0]] if matches else ""
+
+
+def _near_miss_finding(path: Path, key: str, similar_field: str) -> tuple[Path, str]:
+    field_path, message = _unknown_field_finding(path, key, f'did you mean "{similar_field}"?')
+    return field_path, Misspelling(message) if _is_typo_of(str(key), similar_field) else message
+
+
+def _is_typo_of(key: str, known_field: str) -> bool:
+    """Whether a key is one slip away from a field, or lacks only its ending, as `storageClass` does.
+
+    New fields often resemble old ones, but differ by a word, as `restartPolicyRules` and `restartPolicy` do.
+    """
+    key, known_field = key.lower().replace("_", "").replace("-", ""), known_field.lower()
+    return distance(key, known_field) <= 1 or known_field in (f"{key}name", f"{key}es")
 
 
 def _unknown_field_finding(path: Path, key: str, hint: str) -> tuple[Path, str]:

@@ -29,6 +29,7 @@ from berth.manifests.gangs import (
     link_of,
 )
 
+_ORDER: Final = "the order of its Pods"
 _LAUNCHER_LAST: Final = (
     "with WaitForWorkersReady, the launcher is created only after the workers are ready, so the gang never forms: "
     "count only the workers in its minimum"
@@ -69,7 +70,22 @@ def gang_caveats(workload: JSON, sets: Sequence[PodSet], copies: int, operator_m
         problems += _problems_of_operators_gang(workload, sets, operator_minimum)
 
     for problem in dict.fromkeys(problems):
-        yield f"the order of its Pods: {problem}"
+        yield f"{_ORDER}: {problem}"
+
+
+def certain_deadlock(workload: JSON, sets: Sequence[PodSet], copies: int) -> str:
+    """Return the caveat that holds however the operator and the cluster are configured, or ""."""
+    for members in _gangs_named_in_templates(sets):
+        if all(is_held_for_gang(pod_set.template) for pod_set in members):
+            for problem in _problems_of_declared_gang(workload, members, copies):
+                return f"{_ORDER}: {problem}"
+    return ""
+
+
+def is_held_for_gang(template: JSON) -> bool:
+    """Whether the Pods surely wait for their gang. kube-scheduler ignores a gang that only labels declare."""
+    has_own_scheduler = text(template, "spec", "schedulerName") not in ("", "default-scheduler")
+    return has_own_scheduler or bool(get(template, "spec", "schedulingGroup"))
 
 
 def _gangs_named_in_templates(pod_sets: Sequence[PodSet]) -> list[list[PodSet]]:

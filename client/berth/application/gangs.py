@@ -16,7 +16,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from berth.application.expansion import ExpansionLimit
-from berth.application.gang_order import caveats_of_shared_gang_names, gang_caveats
+from berth.application.gang_order import caveats_of_shared_gang_names, certain_deadlock, gang_caveats, is_held_for_gang
 from berth.application.kinds import KindRule
 from berth.application.model import Entry
 from berth.application.pod_sets import PodSet
@@ -41,6 +41,7 @@ from berth.manifests.gangs import DISRUPTION_MODE, LABEL, MIN_COUNT, TOPOLOGY_KE
 _KUEUE_SLICE_TOPOLOGY: Final = "kueue.x-k8s.io/podset-slice-required-topology"
 _KUEUE_GROUP_NAME: Final = "kueue.x-k8s.io/pod-group-name"
 _KUEUE_GROUP_SIZE: Final = "kueue.x-k8s.io/pod-group-total-count"
+_ORDERED_GANG: Final = "the order of its Pods: a gang never starts without podManagementPolicy: Parallel"
 _NO_MINIMUM: Final = 0
 
 
@@ -76,6 +77,7 @@ def build_substitutes(
 
     minimum = _minimum_of_object(whole, kind, pod_sets, copies, jobs.without_topology)
     whole.origin.caveats += gang_caveats(whole.value, pod_sets, copies, minimum)
+    whole.origin.deadlock = whole.origin.deadlock or certain_deadlock(whole.value, pod_sets, copies)
 
     # Each gang with a topology gets a PodGroup that requires all its Pods.
     remaining_minimum = minimum
@@ -199,7 +201,10 @@ def _link_to_declared_gang(entry: Entry, link: GangLink, pod_group: Entry | None
 
     is_described_by_pods = link.source == LABEL  # by their annotations, and not by another project's PodGroup
     if is_described_by_pods and _is_ordered_stateful_set(entry.manifest):
-        entry.origin.caveats.append("the order of its Pods: a gang never starts without podManagementPolicy: Parallel")
+        entry.origin.caveats.append(_ORDERED_GANG)
+        minimum = parse_count(text(_pod_annotations(entry), MIN_COUNT)) or 0
+        if minimum > 1 and is_held_for_gang(template_of(entry.manifest)):
+            entry.origin.deadlock = _ORDERED_GANG
     if pod_group is not None:
         # The number is read only to validate it: a bad value raises InputError with the file and line.
         Scope(pod_group.manifest, (), pod_group.origin).number("spec.minMember", default=1)

@@ -195,7 +195,8 @@ def of_upgrade(tried: Sequence[TriedObject], namespace: str, kinds: str) -> Appl
     warnings += [shown(f"{each.title}: {each.doubt}") for each in accepted if each.doubt]
     warnings += warn_of_unmet_needs(tried, namespace)
     skipped = application.skipped + Counter(unchanged=len(accepted) - len(simulated))
-    return replace(application, skipped=skipped, warnings=warnings)
+    # The dry runs have shown what the API server refuses. Helm may also let it drop a misspelled field.
+    return replace(application, skipped=skipped, warnings=warnings, misspelled={})
 
 
 def _ignoring_irrelevant_change(tried: TriedObject, rules: Rules) -> TriedObject:
@@ -251,6 +252,7 @@ def _clear_caveats_of_unchanged(application: Application, simulated: Sequence[Tr
         index = entry.origin.source.document.number - 1
         if simulated[index].is_unchanged:
             entry.origin.caveats.clear()
+            entry.origin.deadlock = ""
 
 
 def dropped_obstacles(tried: Sequence[TriedObject]) -> list[str]:

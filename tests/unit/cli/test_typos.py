@@ -1,4 +1,4 @@
-"""A field that kubectl would refuse is named with the likely one, and fails `--strict`."""
+"""A field that kubectl would refuse is named with the likely one, and is a "no" if it is surely a typo."""
 
 import json
 
@@ -40,7 +40,8 @@ def test_the_warning(manifest, path, want):
 @pytest.mark.parametrize(
     ("manifest", "want_code", "want_once"),
     [
-        pytest.param(release(cpu="1", replica=12), 4, "unknown field", id="typo"),
+        pytest.param(release(cpu="1", replica=12), 3, "unknown field", id="typo"),
+        pytest.param(release(cpu="1", replicasPolicy=1), 4, "unknown field", id="newer-field"),
         pytest.param(release(cpu="1GB"), 4, "1GB", id="quantity"),
         pytest.param(release(cpu="1") | {"status": {"newer": 1}}, 0, "2 of 2 fit", id="newer-fields-of-a-cluster"),
     ],

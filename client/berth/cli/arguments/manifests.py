@@ -55,9 +55,9 @@ def needs_simulation(application: "Application") -> bool:
         return True
 
     # Only the report of a simulation shows the objects that were skipped although they may create Pods, and the
-    # caveats that came up when the files were read.
+    # typos and caveats that came up when the files were read.
     has_caveats = any(entry.origin.caveats for entry in application.entries)
-    if application.left_out or has_caveats:
+    if application.left_out or application.misspelled or has_caveats:
         return True
 
     if tree_in_manifests(items) is not None:

@@ -25,7 +25,7 @@ def sum_of_workload(workload: Workload, steps: Sequence[pb.SimulationResult]) ->
         total.title = workload.title
         total.kind, total.namespace, total.name = workload.name
 
-    all_caveats = list(workload.caveats)
+    all_caveats = [caveat for caveat in workload.caveats if caveat != total.message]
     for step in steps:
         all_caveats += caveats_of(step)
     caveats_already_in_total = caveats_of(total)
