@@ -130,7 +130,9 @@ def test_which_verbs_fail_by_default(cluster, verb, flag, want):
     assert cluster.ask(*verb.split(), *flag.split(), "-f", "-", text=too_large).exit_code == want
 
 
-@pytest.mark.parametrize("preface", ["", 'Release "shop" has been upgraded. Happy Helming!\n'], ids=["install", "upgrade"])
+@pytest.mark.parametrize(
+    "preface", ["", 'Release "shop" has been upgraded. Happy Helming!\n'], ids=["install", "upgrade"]
+)
 @pytest.mark.parametrize("newline", ["\n", "\r\n"], ids=["unix", "windows"])
 def test_the_error_for_a_dry_run_of_helm_names_helm_template(cluster, preface, newline):
     report = "NAME: shop\nLAST DEPLOYED: today\nNAMESPACE: ns\nSTATUS: pending-install\nHOOKS:\nMANIFEST:\n---\n"

@@ -65,6 +65,13 @@ def needs_simulation(application: "Application") -> bool:
     return any(_is_more_than_one_pod(entry.manifest) for entry in application.entries)
 
 
+def may_run_already(application: "Application") -> bool:
+    """Whether a workload may have Pods in the cluster. Only a simulation replaces those."""
+    from berth.application.values import TEMPLATES  # noqa: PLC0415 - imports yaml
+
+    return any(TEMPLATES.get(entry.manifest["kind"]) for entry in application.entries)
+
+
 def _is_more_than_one_pod(body: Any) -> bool:
     """Whether an answer about a single Pod of the manifest would leave something out."""
     from berth.application.values import get, pod_count  # noqa: PLC0415 - imports yaml

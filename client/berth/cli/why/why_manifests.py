@@ -16,7 +16,7 @@ from typing import Any
 
 from berth.application import Application
 from berth.cli.arguments import inputs
-from berth.cli.arguments.manifests import needs_simulation, only_item_or_tree, subjects_of
+from berth.cli.arguments.manifests import only_item_or_tree, subjects_of
 from berth.cli.connection.session import Session
 from berth.cli.preempt.previews import copy_previews
 from berth.cli.simulate.scenario import TAINT_CAVEAT, Scenario
@@ -48,7 +48,7 @@ class _ManifestExplainer:
     async def explain(self, client: Client) -> Explanation:
         if self.subject is None:
             return _explanation_of_report(await self._simulate(client))
-        if needs_simulation(self.application):
+        if await Scenario(self.session, self.application).is_needed(client, self.profile):
             report = await self._simulate(client)
             first_pod = await explain_subject(client, self.session, self.subject, self.profile)
             return _explanation_of_report(report, first_pod)

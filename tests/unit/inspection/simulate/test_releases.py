@@ -205,8 +205,8 @@ def test_a_custom_resource_owns_the_pods_of_its_deployment(tmp_path, reference, 
     assert "could not list" not in result.output
 
 
-def test_without_update_the_pods_of_its_deployment_count_in_addition(tmp_path):
-    assert "counted in addition to" in simulate_model(tmp_path, {}, "ns").output
+def test_the_pods_of_its_deployment_are_replaced_without_the_flag_too(tmp_path):
+    assert simulate_model(tmp_path, {}, "ns").output == simulate_model(tmp_path, {}, "ns", "--update").output
 
 
 def test_an_answer_says_that_the_deployments_could_not_be_read(tmp_path, monkeypatch):

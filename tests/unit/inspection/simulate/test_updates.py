@@ -134,7 +134,11 @@ async def test_an_invalid_strategy(kind, field, rolling):
 @pytest.mark.parametrize(
     ("manifest", "flags", "want"),
     [
-        (release(), [], ("(0 of 2 Pods); counted in addition to 2 Pods that already run, see simulate --update", 3)),
+        (
+            release(),
+            [],
+            ("(2 of 2 Pods), but 1 rollout would get stuck\nThe upgrade would fail: Deployment ns/w gets stuck", 3),
+        ),
         (release(), ["--count", "1"], ("(0 of 1 Pod)", 3)),
         (
             release(),
