@@ -9,15 +9,18 @@ from random import Random
 
 import pytest
 
+from berth.application.values import put
 from berth_server.app.embedded import kubernetes
 from berth_server.app.embedded.question import Question
 from berth_server.kube.client.exchange import Response
 from berth_server.objects.timestamps import instant
 from testkit.builders import NOW, runtime_pod
-from testkit.cli import berth
+from testkit.cli import Cluster, berth
 from testkit.explaining.controllers import SET, daemon_set
 from testkit.explaining.failing_pods import LOST, PODS
 from testkit.explaining.troubles import disk_json, owned_by, revision_with_disk
+from testkit.forecasting.new_workloads import SYSTEM_CLASS
+from testkit.forecasting.releases import release
 from testkit.groups.group_objects import member_pod, member_run, pod_group, stage
 from testkit.objects.devices import device_claim, device_class, device_slice, uses
 from testkit.objects.volumes import mounts, waiting_claim
@@ -222,3 +225,34 @@ async def thinned(rng):
 def test_random_worlds(ask, seed, batch):
     listed = [ask(*asyncio.run(thinned(Random(f"{seed} {batch} {number}")))) for number in range(8)]
     assert any(kinds != OPTIONAL for kinds in listed)
+
+
+def database(**claim):
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}, **claim}
+    return release("StatefulSet", cpu="1", volumeClaimTemplates=[{"metadata": {"name": "data"}, "spec": spec}])
+
+
+@pytest.mark.parametrize("is_live", [True, False], ids=["live", "files"])
+@pytest.mark.parametrize(
+    "manifest",
+    [
+        pytest.param(put(release(cpu="1"), ("spec", "template", "spec", "runtimeClassName"), "x"), id="runtime-class"),
+        pytest.param(database(storageClassName="fast"), id="storage-class"),
+        pytest.param(database(), id="no-default-class"),
+    ],
+)
+def test_a_missing_class_is_a_no_unless_files_may_have_left_it_out(
+    monkeypatch, kubeconfig, tmp_path, manifest, is_live
+):
+    system_class = {"apiVersion": "scheduling.k8s.io/v1", **SYSTEM_CLASS}
+    server = ApiServer(cluster_with(system_class))
+    monkeypatch.setattr(kubernetes, "RetryingConnection", lambda *_, **__: nullcontext(server))
+    files = Cluster(tmp_path, node_json(), system_class).path
+    source = ("--kubeconfig", str(kubeconfig)) if is_live else ("--cluster", str(files))
+
+    result = berth("simulate", "-f", "-", "--count", "1", "-n", "ns", *source, text=json.dumps(manifest))
+
+    assert (result.exit_code, "class" in result.stdout.lower() or "volume" in result.stdout.lower()) == (
+        3 if is_live else 0,
+        True,
+    ), result.output

@@ -46,6 +46,7 @@ def access_file_cluster(settings: Settings, scheme: Scheme, clock: Clock, log: L
         background=background,
         fixed_info=ClusterInfo(", ".join(_sources(settings))),
         lookup=FileLookup(store),
+        is_from_files=True,
     )
 
 

@@ -30,6 +30,8 @@ NOT_SERVED: Final = "UnservedResource"
 """Like FORBIDDEN, for another project's PodGroups if the cluster lacks their CRD."""
 OLDER_API: Final = "OlderApi"
 """Like FORBIDDEN, for a resource that an older cluster serves differently. Its value is an `OlderApi`."""
+FROM_FILES: Final = "FromFiles"
+"""The `kind` of a marker without a name: the cluster was loaded from files, which may leave out whole kinds."""
 DEVICE_CLASS: Final = "DeviceClass"
 """The kind of a related object that can add capacity: its devices can provide a resource that no Node advertises."""
 

@@ -32,7 +32,7 @@ SAME = {
     "explain-bare": ("explain huge", "explain pod/huge"),
     "filter-bare": ("filter small", "filter pod/small"),
     "score-bare": ("score small n1", "score pod/small n1"),
-    "preempt-bare": ("preempt huge --dry-run", "preempt pod huge --dry-run"),
+    "preempt-bare": ("preempt huge --dry-run --no-exit-code", "preempt pod huge --dry-run"),
     "describe-kind-name": ("describe nodes n1 n2", "describe node/n1 no/n2"),
 }
 

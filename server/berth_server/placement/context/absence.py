@@ -11,7 +11,7 @@ each such fact is stored as a *marker*: a related object that exists while the f
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.followed import Absence, OlderApi
 from berth_server.objects.foreign_podgroups import FOREIGN_KINDS
-from berth_server.objects.related import FORBIDDEN, NOT_SERVED, OLDER_API, UNDECODABLE, Related
+from berth_server.objects.related import FORBIDDEN, FROM_FILES, NOT_SERVED, OLDER_API, UNDECODABLE, Related
 from berth_server.state.cluster import ClusterState
 
 
@@ -27,6 +27,11 @@ def mark_absence(
     # FOREIGN_KINDS are the PodGroups of other projects, such as Volcano.
     is_project_missing = absent is Absence.NOT_SERVED and resource in FOREIGN_KINDS
     _set_marker(state, _marker(item_kind, resource, NOT_SERVED, None), applies=is_project_missing)
+
+
+def mark_as_files(state: ClusterState, item_kind: str) -> None:
+    """Record that the cluster comes from files."""
+    state.put_related(_marker(item_kind, "", FROM_FILES, value=True))
 
 
 def _why_unknown(absent: Absence | None) -> object:
