@@ -18,6 +18,7 @@ from typing import Final
 from berth_server.api.requests import HypotheticalItem, InlineGroup, InlineObject, check_created
 from berth_server.inspection.simulate.limits import SimulationLimits
 from berth_server.inspection.simulate.overlay import create_missing
+from berth_server.inspection.simulate.schedulers import KnownSchedulers
 from berth_server.objects.admission import size_of
 from berth_server.objects.item import Item
 from berth_server.placement.context.reader import Reader
@@ -35,6 +36,7 @@ class Creator:
         self._is_running = is_running
         self.admission = ResourceQuotaCheck(reader)
         """Counts what the created items use of their ResourceQuotas."""
+        self.schedulers = KnownSchedulers(reader)
         self._reader = reader
         self._limits = limits
         self._ordinals = Counter[str]()

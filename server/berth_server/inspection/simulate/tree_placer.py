@@ -155,7 +155,8 @@ class TreePlacer:
         pending = [item for leaf in leaves(ready.tree) for item in leaf.pending]
         pools = sorted({item.pool for item in pending})
         members_per_copy = max(len(pending), len(draft.new_members))
-        return StepResult(step, name, pools, items=members_per_copy * step.requested, caveats=draft.caveats())
+        caveats = (*draft.caveats(), *self._creator.schedulers.caveats(draft.new_members))
+        return StepResult(step, name, pools, items=members_per_copy * step.requested, caveats=caveats)
 
     async def _place_copies(self, result: StepResult, copies: _CopiesOfTree) -> None:
         """Place copies until the step has enough, or one is refused or places no member. Raises LimitReachedError."""

@@ -21,7 +21,7 @@ from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.limits import SimulationLimits
 from berth_server.inspection.simulate.placer import Placer
 from berth_server.inspection.simulate.preemptor import Preemptor
-from berth_server.kinds.pod.model.spec import DEFAULT_SCHEDULER, needs_of
+from berth_server.kinds.pod.model.spec import needs_of
 from berth_server.objects.candidate import POD, Candidate
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.related import Related, RelatedKey
@@ -62,8 +62,6 @@ class Survey:
     """The UIDs of the terminating Pods that should have gone long ago."""
     volume_users: dict[VolumeUse, set[str]] = field(default_factory=dict)
     """The UIDs of the started Pods that use each volume."""
-    running_schedulers: set[str] = field(default_factory=lambda: {DEFAULT_SCHEDULER})
-    """The names of the schedulers that are known to run."""
 
     # Caches, which the rehearsals fill.
     admitted_pods: dict[tuple[bytes, str, int], Item] = field(default_factory=dict)
@@ -99,7 +97,6 @@ class Survey:
         if self.preemptor.is_overdue(pod):
             self.stuck_terminating.add(pod.uid)
         if pod.assigned and pod.phase != "Pending":
-            self.running_schedulers.add(pod.scheduler)  # a started Pod shows that its scheduler runs
             uses: tuple[VolumeUse, ...] = (*needs_of(pod).claims, *needs_of(pod).disks)
             for use in uses:
                 self.volume_users.setdefault(use, set()).add(pod.uid)

@@ -175,10 +175,6 @@ def _replaces_existing_job(workload: ReleaseWorkload) -> bool:
 
 def _caveats_of_pod_scheduling(rehearsal: Rehearsal, pod: Item) -> Iterator[str]:
     """Yield the doubts about whether any scheduler takes up a new Pod."""
-    survey = rehearsal.survey
     if pod.gates:
         yield "its scheduling gates, which another controller must remove"
-
-    known_schedulers = {*survey.running_schedulers, *survey.reader.kind(pod).schedulers}
-    if pod.scheduler not in known_schedulers:
-        yield f"whether the scheduler {pod.scheduler} runs; no running Pod names it"
+    yield from rehearsal.survey.creator.schedulers.caveats([pod])
