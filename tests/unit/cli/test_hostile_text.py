@@ -98,7 +98,7 @@ async def test_every_verb_in_every_format(tmp_path, monkeypatch, verb):
             async with serving("cluster.json") as address:
                 source = () if verb in ("replay", "workload") else ("--server", address)
                 result = await asyncio.to_thread(run, verb, *words, *output, *source)
-            assert result.exit_code == 0 or result.stdout, (words, output, result.output)
+            assert result.exit_code in (0, 3) or result.stdout, (words, output, result.output)
             lines = result.output.split("\n")
             assert [line for line in lines if not line.isprintable() or line.startswith("forged")] == [], (
                 words,

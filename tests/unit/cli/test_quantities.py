@@ -36,7 +36,7 @@ def unstored(thing):
     ("other", "cpu", "want"),
     [
         pytest.param(unstored(node_json("n2")), "1", (0, 0), id="sound"),
-        pytest.param(node_json("n2"), "1,5", (4, 1), id="manifest"),
+        pytest.param(node_json("n2"), "1,5", (3, 1), id="manifest"),
         pytest.param(unstored(node_json("n2", cpu="4G")), "1", (4, 1), id="written-node"),
         pytest.param(unstored(pod_json("other", cpu="1,5", on="n1")), "1", (4, 1), id="written-pod"),
         pytest.param(node_json("n2", cpu="four"), "1", (4, 1), id="edited-node"),

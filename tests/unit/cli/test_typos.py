@@ -42,7 +42,7 @@ def test_the_warning(manifest, path, want):
     [
         pytest.param(release(cpu="1", replica=12), 3, "unknown field", id="typo"),
         pytest.param(release(cpu="1", replicasPolicy=1), 4, "unknown field", id="newer-field"),
-        pytest.param(release(cpu="1GB"), 4, "1GB", id="quantity"),
+        pytest.param(release(cpu="1GB"), 3, "1GB", id="quantity"),
         pytest.param(release(cpu="1") | {"status": {"newer": 1}}, 0, "2 of 2 fit", id="newer-fields-of-a-cluster"),
     ],
 )

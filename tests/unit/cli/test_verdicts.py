@@ -91,7 +91,8 @@ def dumps(cluster, tmp_path_factory):
 def test_all_verbs_report_what_they_cannot_know_about_a_manifest(dumps, dump, objects, want_caveat):
     text = "".join(map(json.dumps, objects))
     for verb in VERBS if len(objects) == 1 else VERBS[:4]:  # the last three take no group
-        done = berth(*verb.split(), "-f", "-", "--strict", "--cluster", dumps[dump], text=text)
+        only_doubts = ["--no-exit-code"] * verb.startswith(("simulate", "plan", "preempt"))
+        done = berth(*verb.split(), *only_doubts, "-f", "-", "--strict", "--cluster", dumps[dump], text=text)
         want = (4, 1) if want_caveat else (0, 0)
         assert (done.exit_code, done.output.count(f"Not evaluated: {want_caveat}")) == want, verb
 

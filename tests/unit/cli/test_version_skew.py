@@ -31,7 +31,7 @@ async def test_unknown_fields_change_nothing() -> None:
                 "get pending -o yaml": True,
                 "watch decisions --once": True,
                 "top": True,
-                "plan new-operator": True,
+                "plan new-operator --no-exit-code": True,
                 "why new-operator": False,
                 "why aggregate-decade": False,
                 "explain etl-orders": False,

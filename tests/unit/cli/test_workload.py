@@ -36,7 +36,7 @@ def test_one_line_an_error_with_place_object_and_field(tmp_path: Path) -> None:
 
 
 def test_files_and_folders(tmp_path: Path) -> None:
-    """Paths are positional or follow -f. Both -r and -R read a directory recursively."""
+    """Paths are positional or follow -f. A directory is read recursively, with or without -r and -R."""
     (tmp_path / "b").mkdir()
     (tmp_path / "b" / "b.JSON").write_text(manifest(workload(leaf("B"))))
     (tmp_path / "a.yml").write_text(manifest(workload(leaf("A"))))
@@ -45,8 +45,7 @@ def test_files_and_folders(tmp_path: Path) -> None:
     def names(*arguments: str) -> list[str]:
         return [Path(line.split(":")[0]).name for line in _lint(*arguments).stdout.splitlines()]
 
-    assert names(str(tmp_path)) == ["a.yml"]
-    assert names("-r", str(tmp_path)) == names("-R", "-f", str(tmp_path)) == ["a.yml", "b.JSON"]
+    assert names(str(tmp_path)) == names("-r", str(tmp_path)) == names("-R", "-f", str(tmp_path)) == ["a.yml", "b.JSON"]
     assert names(str(tmp_path / "a.yml"), "-f", str(tmp_path / "b")) == ["a.yml", "b.JSON"]
     assert names(str(tmp_path / "a.yml"), str(tmp_path / "a.yml")) == ["a.yml"]
 

@@ -84,7 +84,9 @@ class Page:
             self._environment["BERTH_SERVER"] = await self._serve(words[1], driver=driver)
             return
         code, output, errors = await asyncio.to_thread(self._do, line.command)
-        assert code == line.want_code, f"{line.command}: {errors}"
+        # A page that shows no output does not say whether the simulation fits.
+        is_valid_no = line.want is None and line.command.startswith("berth simulate ") and code == 3
+        assert is_valid_no or code == line.want_code, f"{line.command}: {errors}"
         if line.want is not None and masked(output) != masked(line.want):
             markdown.correct(self._document, line.command, line.want, output)
 

@@ -24,11 +24,13 @@ def with_faults_of_input(report: SimulationReport) -> SimulationReport:
 
     # An object without Pods, such as a claim, has no result of its own.
     placed_origins = {entry.origin for entry in application.entries}
+    refused_titles = {refusal.title for refusal in report.answer.refused}
     for origin, field in application.misspelled.items():
-        if origin not in placed_origins:
-            kind, namespace, name = origin.name
-            faults.append(fault := _refusal_of(field))
-            title = f"{kind} {namespace}/{name}"
+        kind, namespace, name = origin.name
+        title = f"{kind} {namespace}/{name}"
+        if origin not in placed_origins and title not in refused_titles:
+            fault = _refusal_of(field)
+            faults.append(fault)
             report.answer.refused.add(title=title, reason=fault.reason, message=fault.message, verdict=fault)
 
     if not faults:

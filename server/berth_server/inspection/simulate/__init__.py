@@ -12,6 +12,7 @@ In reading order:
 - `lost_work`: the Runs and workspaces that end with a drained Runtime Pod.
 - `runner`: runs the steps in the right order, and collects their results.
 - `creator`: turns manifests into items, as controllers and the API server would.
+- `schedulers`: doubts a new Pod whose scheduler is not known to run.
 - `existing`: finds the Pods that a simulated workload has already.
 - `placer`: places the copies of one item.
 - `tree_placer`: places the copies of a tree of groups.

@@ -29,9 +29,10 @@ def mark_absence(
     _set_marker(state, _marker(item_kind, resource, NOT_SERVED, None), applies=is_project_missing)
 
 
-def mark_as_files(state: ClusterState, item_kind: str) -> None:
+def mark_as_files(state: ClusterState, item_kinds: list[str]) -> None:
     """Record that the cluster comes from files."""
-    state.put_related(_marker(item_kind, "", FROM_FILES, value=True))
+    for item_kind in item_kinds:
+        state.put_related(_marker(item_kind, "", FROM_FILES, value=True))
 
 
 def _why_unknown(absent: Absence | None) -> object:

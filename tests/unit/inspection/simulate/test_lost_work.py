@@ -38,7 +38,6 @@ P1, P2 = replica("p1", "n1"), replica("p2", "n2")
         pytest.param([workspace()], "would lose 1 PersistentWorkspace", True, id="an idle workspace"),
         pytest.param([workspace(), run(on=P1, workspace="w", **RETRY)], "nowhere else", True, id="its workspace"),
         pytest.param([run(on=P1, phase="Scheduled")], "The drain completes", False, id="not started"),
-        pytest.param([run(on=P1, cancelRequested=True)], "fit", False, id="cancelled"),
     ],
 )
 def test_what_a_drain_ends(tmp_path, drained, things, want_text, want_loss):
@@ -60,7 +59,8 @@ def test_only_an_open_pod_must_be_closed_first(tmp_path, slots, want_step):
 
 @pytest.mark.costly
 @pytest.mark.parametrize(("drained", "want_text"), [("candidate/p1", "Nothing would move"), ("node/n1", "fit")])
-def test_a_drain_ends_nothing_on_other_pods(tmp_path, drained, want_text):
-    cluster = Cluster(tmp_path, node_json("n1"), node_json("n2"), P1, P2, run(on=P2), workspace(bound_uid="old"))
+@pytest.mark.parametrize("a_run", [run(on=P2), run(on=P1, cancelRequested=True)], ids=["elsewhere", "cancelled"])
+def test_a_drain_ends_nothing_that_is_elsewhere_or_cancelled(tmp_path, drained, want_text, a_run):
+    cluster = Cluster(tmp_path, node_json("n1"), node_json("n2"), P1, P2, a_run, workspace(bound_uid="old"))
     result = cluster.ask("simulate", "--drain", drained, "--strict")
     assert (result.exit_code, want_text in result.output, "would lose" in result.output) == (0, True, False)

@@ -78,9 +78,9 @@ class DrainRehearsal:
                 self._budgets_of[pod] = await self._budgets_selecting(pod.item)
 
     def _leaves_by_itself(self, item: Item) -> bool:
-        """Whether the item terminates, and is not stuck: its Node is alive, and the item is not overdue."""
+        """Whether the item is cancelled or terminates, and is not stuck: its Node is alive, and it is not overdue."""
         is_stuck = item.assigned_name in self._rehearsal.dead_nodes or item.uid in self._survey.stuck_terminating
-        return item.terminating and not is_stuck
+        return (item.cancelled or item.terminating) and not is_stuck
 
     async def _join_workload(self, key: OwnerKey, leaving_uids: set[str]) -> _DrainedWorkload:
         """Let a workload join the rehearsal, and record what it has before the drain."""
