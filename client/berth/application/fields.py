@@ -14,8 +14,8 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from berth.application.values import dotted, get, mapping, text
-from berth.lint.spelling import distance
 from berth.manifests.locations import Path
+from berth.manifests.spelling import distance
 
 STORED: Final = pathlib.Path(__file__).with_suffix(".json")
 """For each type, its fields with their types. `make rules-docs` writes it."""
@@ -228,7 +228,8 @@ def _is_typo_of(key: str, known_field: str) -> bool:
 
     New fields often resemble old ones, but differ by a word, as `restartPolicyRules` and `restartPolicy` do.
     """
-    key, known_field = key.lower().replace("_", "").replace("-", ""), known_field.lower()
+    key = key.lower().replace("_", "").replace("-", "")
+    known_field = known_field.lower()
     return distance(key, known_field) <= 1 or known_field in (f"{key}name", f"{key}es")
 
 

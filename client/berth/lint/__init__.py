@@ -8,6 +8,5 @@ skipped.
 - `identity`: checks an object's kind and apiVersion.
 - `judge`: validates one object as the API server would. `classes` supplies the PriorityClasses for that.
 - `references`: checks the objects against each other.
-- `spelling`: finds the name that a typo may mean.
 - `findings`: the results, in each output format.
 """

@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from berth.lint.spelling import distance, nearest
 from berth.lint.target import Target
 from berth.manifests.faults import shown
+from berth.manifests.spelling import distance, nearest
 from berth.workload.versions import GROUP
 
 LINTED_KINDS: Final = ("Workload", "PodGroup", "CompositePodGroup", "PriorityClass", "Pod")

@@ -13,11 +13,11 @@ from typing import Any, Final
 from berth.lint.classes import PriorityClassIndex
 from berth.lint.findings import Finding, Severity
 from berth.lint.identity import Identity
-from berth.lint.spelling import nearest
 from berth.lint.target import Target
 from berth.manifests.faults import shown
 from berth.manifests.locations import Path, value_at
 from berth.manifests.objects import Object
+from berth.manifests.spelling import nearest
 from berth.workload import PriorityClass, models
 from berth.workload.answer import Answer
 from berth.workload.codec import field_names

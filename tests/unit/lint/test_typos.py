@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 
 from berth.lint.identity import Identity, Mistake, identify
-from berth.lint.spelling import distance, nearest
 from berth.lint.target import Target
+from berth.manifests.spelling import distance, nearest
 from berth.workload import RELEASES
 from testkit.workload.linting import findings, manifest
 from testkit.workload.typos import POD_GROUP, WORKLOAD, typos
