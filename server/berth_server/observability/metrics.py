@@ -149,6 +149,7 @@ class Metrics:
         self._add_scheduling(rejections)
         self._add_plugins(plugins)
         self._add_state(wait_reasons)
+        self._add_state_of_runs()
         self._add_pools()
         self._add_preemption()
         self._add_watches()
@@ -337,6 +338,8 @@ class Metrics:
             "berth_partly_bound_oldest_age_seconds",
             "Longest time that a group has been bound below its minimum, in seconds.",
         )
+
+    def _add_state_of_runs(self) -> None:
         self.paused_pods = self._gauge(
             "berth_paused_runtime_pods", "Runtime Pods that take one Run at a time, because their Runs keep failing."
         )
