@@ -107,3 +107,13 @@ async def complete(api: EmbeddedStore, besides: Iterable[str] = ()) -> None:
                 "spec": {"volumeName": volume["metadata"]["name"]},
             }
             await api.update(merge_patch(claim, bound))
+
+
+def volume_owners(store: EmbeddedStore) -> dict[str, str | None]:
+    """Return the name of each volume's claim, by the volume's name."""
+    return {each["metadata"]["name"]: each["spec"].get("claimRef", {}).get("name") for each in stored(store, VOLUME)}
+
+
+def selected_nodes(store: EmbeddedStore) -> list[str | None]:
+    """Return the Node for which each claim has ordered its volume."""
+    return [(each["metadata"].get("annotations") or {}).get(SELECTED_NODE) for each in stored(store, CLAIM)]

@@ -6,14 +6,14 @@ import pytest
 import yaml
 
 from testkit.cli import berth
-from testkit.cluster.routing import ALL_PODS, KUBE_SCHEDULER, UNROUTED_GANG
+from testkit.cluster.routing import KUBE_SCHEDULER, UNROUTED_GANG
 from testkit.paths import ROOT
 from testkit.pods import node_json, pod_json
 
 pytestmark = pytest.mark.costly
 
 CONFIG = yaml.safe_load((ROOT / "examples/helm/second-scheduler.yaml").read_text())["config"] | {
-    "kinds": {"pod": ALL_PODS["kinds"]["pod"] | {"routing": {"enabled": True}}},
+    "kinds": {"pod": {"mode": "schedule", "runtimePods": True, "allocateDevices": True, "routing": {"enabled": True}}},
     "preemption": {"enabled": True},
 }
 """Its profile keeps Berth's Pods on the Node `small`, so an answer shows whose Pod it is about."""
