@@ -144,7 +144,7 @@ class Advisor:
         if not missed_nodes:
             return rejection
         # Who would get a Node depends on the order and the times at which Nodes return, so Berth does not predict it.
-        if await self._remedies.has_work_ahead(goal):
+        if await self._remedies.has_work_ahead(item):
             return _with_dead_nodes_as_fact(rejection, missed_nodes)
         return _with_dead_nodes_as_cause(rejection, missed_nodes)
 
@@ -248,8 +248,9 @@ def _with_dead_nodes_as_cause(rejection: WaitCause, nodes: list[Candidate]) -> W
 
 def _with_dead_nodes_as_fact(rejection: WaitCause, nodes: list[Candidate]) -> WaitCause:
     names = join_first_few(map(_name_with_downtime, nodes))
-    subject = f"Node {names} is" if len(nodes) == 1 else f"The Nodes {names} are"
-    fact = f"{subject} down and could hold this work, but other work is ahead in the queue."
+    subject, them = (f"Node {names} is", "it") if len(nodes) == 1 else (f"The Nodes {names} are", "them")
+    # "With", because a part of the work may go to healthy Nodes.
+    fact = f"{subject} down. This work would fit with {them}, but other work is ahead in the queue."
 
     cause = rejection.cause
     assert cause is not None

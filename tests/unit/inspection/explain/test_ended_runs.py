@@ -21,9 +21,7 @@ def scheduled(seconds_ago):
     [
         pytest.param(scheduled(6000), f"It {ASSIGNED}, after a wait of 20m.", id="waited"),
         pytest.param(scheduled(7300), f"It {ASSIGNED}, after a wait of 0s.", id="skewed clocks"),
-        pytest.param(
-            scheduled(6000) | {"attempt": 3}, f"Its attempt 3 {ASSIGNED}, 20m after the Run was created.", id="retried"
-        ),
+        pytest.param(scheduled(6000) | {"attempt": 3}, f"Its attempt 3 {ASSIGNED}.", id="retried"),
         pytest.param(ON_POD, f"It {ASSIGNED}.", id="no time"),
         pytest.param({}, "It ended without a Runtime Pod.", id="not assigned"),
     ],
