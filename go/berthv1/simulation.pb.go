@@ -102,7 +102,7 @@ type SimulateRequest struct {
 	// takes longer. It has no effect with `copies`, `fill_copies` or `preempt`.
 	Remedies bool `protobuf:"varint,30,opt,name=remedies,proto3" json:"remedies,omitempty"`
 	// Treat the manifests as a new release: a workload that exists replaces its Pods by its strategy. Otherwise its Pods
-	// are placed in addition. Cannot be combined with `preempt`, or with any kind of copies.
+	// are placed in addition. Cannot be combined with any kind of copies.
 	Update        bool `protobuf:"varint,8,opt,name=update,proto3" json:"update,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

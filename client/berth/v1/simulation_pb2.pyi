@@ -74,7 +74,7 @@ class SimulateRequest(_message.Message):
     """
     update: _builtins.bool
     """Treat the manifests as a new release: a workload that exists replaces its Pods by its strategy. Otherwise its Pods
-    are placed in addition. Cannot be combined with `preempt`, or with any kind of copies.
+    are placed in addition. Cannot be combined with any kind of copies.
     """
     @_builtins.property
     def steps(self) -> _containers.RepeatedCompositeFieldContainer[Global___SimulationStep]:

@@ -95,8 +95,8 @@ def _check_sizes_and_options(request: pb.SimulateRequest, check: Violations) -> 
 
     if not _is_valid_count(request.copies, fill=request.fill_copies):
         check.add("copies", f"must be 0 to {MAX_PLACED}, and 0 with fill_copies")
-    if request.update and (request.preempt or _asks_for_copies(request)):
-        check.add("update", "cannot be combined with preempt, or with copies of a step or of all steps")
+    if request.update and _asks_for_copies(request):
+        check.add("update", "cannot be combined with copies of a step or of all steps")
     check_sizes_of_changes(changes, check)
 
 
