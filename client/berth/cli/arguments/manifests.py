@@ -56,7 +56,7 @@ def needs_simulation(application: "Application") -> bool:
 
     # Only the report of a simulation shows the objects that were skipped although they may create Pods, and the
     # typos and caveats that came up when the files were read.
-    has_caveats = any(entry.origin.caveats for entry in application.entries)
+    has_caveats = any(entry.origin.caveats or entry.origin.has_own_workspace for entry in application.entries)
     if application.left_out or application.misspelled or has_caveats:
         return True
 
