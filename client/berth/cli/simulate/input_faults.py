@@ -3,6 +3,7 @@
 The server cannot tell, because it ignores unknown fields, and gets all Pods of a gang at once.
 """
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 from berth.application import Application, Workload
@@ -17,7 +18,7 @@ def with_faults_of_input(report: SimulationReport) -> SimulationReport:
     application = report.application
     faults = []
     for workload, steps in report.steps_by_workload():
-        if workload is not None and (fault := _fault_of(workload, application)):
+        if workload is not None and (fault := _fault_of(workload, steps, application)):
             faults.append(fault)
             for step in steps:
                 _overrule(step, fault)
@@ -43,7 +44,7 @@ def with_faults_of_input(report: SimulationReport) -> SimulationReport:
     return replace(report, pod_set_reports={})
 
 
-def _fault_of(workload: Workload, application: Application) -> Verdict | None:
+def _fault_of(workload: Workload, steps: Sequence[SimulationResult], application: Application) -> Verdict | None:
     origins = dict.fromkeys(entry.origin for part in workload.parts for entry in part)
     for origin in origins:
         if origin in application.misspelled:
@@ -51,9 +52,16 @@ def _fault_of(workload: Workload, application: Application) -> Verdict | None:
 
     # If several objects have Pods in the gang, the others may complete it.
     first, *others = [origin for origin in origins if not origin.source.kind.endswith("PodGroup")] or origins
-    if first.deadlock and not others:
+    if first.deadlock and not others and any(map(_has_yet_to_form, steps)):
         return Verdict(code=VERDICT_CODE_INELIGIBLE, reason="NeverStarts", message=first.deadlock)
     return None
+
+
+def _has_yet_to_form(step: SimulationResult) -> bool:
+    """Whether the step has new Pods, and its gang does not run already."""
+    gang = step.group.root
+    has_formed = gang.scheduled >= gang.minimum > 0
+    return bool(step.items_requested or gang.pending) and not has_formed
 
 
 def _refusal_of(field: str) -> Verdict:
