@@ -61,7 +61,8 @@ class Pool:
         unfinished = [run for run in runs if run.get("status", {}).get("phase") != "Succeeded"]
         for run in unfinished:
             await self._execute(run)
-        if len(unfinished) <= PODS * SLOTS:
+        # kruntimes would fail the lost Runs.
+        if len({run["metadata"]["name"] for run in unfinished} - self.lost) <= PODS * SLOTS:
             await api.create(run_manifest("data", secrets.token_hex(4), runtime="bash"))
 
     async def _execute(self, run) -> None:
