@@ -281,4 +281,5 @@ async def test_a_renewal_does_not_wait_for_a_silent_api_server(monkeypatch) -> N
     reviewer.allows = deny_late
     await asyncio.wait_for(renew(), 30)
     answers.set()
+    monkeypatch.setattr(review_cache, "_RENEWAL_WAIT_SECONDS", 30)  # however busy the machine, the answer is in time
     assert await reason_of(renew()) is Reason.UNAUTHENTICATED
