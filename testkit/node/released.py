@@ -22,7 +22,11 @@ def export(folder: Path) -> None:
     subprocess.run(["sh", "-ec", script], cwd=folder, check=True)
     release.export(folder / "previous")
     image = building.build_on_top(folder / "previous", "localhost/berth-server:previous")
-    chart = yaml.safe_load((folder / "previous/charts/berth/Chart.yaml").read_text())
+    # Until the next release both have the same version, and the node must not confuse their images.
+    chart_file = folder / "previous/charts/berth/Chart.yaml"
+    chart = yaml.safe_load(chart_file.read_text())
+    chart["appVersion"] += "-previous"
+    chart_file.write_text(yaml.safe_dump(chart))
     building.export(image.name, folder / "previous.tar", f"{REPOSITORY}:{chart['appVersion']}")
 
 
