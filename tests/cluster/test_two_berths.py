@@ -1,6 +1,6 @@
 """Berths find each other by their Leases, on a real API server."""
 
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -23,12 +23,12 @@ def cluster(binaries, tmp_path_factory):
         yield started
 
 
-async def hold(cluster, namespace, program="berth-server", *, places_runs=True):
+async def hold(cluster, namespace, program="berth-server", *, places_runs=True, age=0):
     """Take the Lease `berth`, and return the titles of the Leases that count afterwards."""
     async with Connection(Source(str(cluster.kubeconfig())), program) as connection:
         lease = LeaseClient(connection, namespace, "berth", places_runs=places_runs)
         before = await lease.read(10)
-        now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ}"
+        now = f"{datetime.now(UTC) - timedelta(seconds=age):%Y-%m-%dT%H:%M:%S.%fZ}"
         await lease.write(LeaseRecord(program, 15, now, acquired=now), before.version if before else "", 10)
         return sorted(await list_leases_for_runs(connection, 10))
 
@@ -53,3 +53,10 @@ async def test_doctor_names_the_other_berth(cluster, namespace, want_state, want
     await hold(cluster, "kube-system")
     findings = examine(Settings(kubeconfig=str(cluster.kubeconfig()), lease_namespace=namespace), Config())
     assert [each.state.name async for each in findings if want_named in each.says] == [want_state]
+
+
+async def test_doctor_ignores_a_lease_that_is_no_longer_renewed(cluster):
+    await hold(cluster, "default")
+    await hold(cluster, "kube-system", age=30)
+    findings = examine(Settings(kubeconfig=str(cluster.kubeconfig()), lease_namespace="default"), Config())
+    assert [each.says async for each in findings if "kube-system/berth" in each.says] == []
