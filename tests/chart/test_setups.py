@@ -103,7 +103,9 @@ def test_helm_refuses_to_pack_an_invalid_name(chart):
     ("setting", "want_policy", "want_switch"),
     [
         pytest.param("kinds.run.mode=schedule", True, True, id="Runs"),
-        pytest.param("kinds.run.mode=schedule,kinds.pod.mode=schedule", True, True, id="Runs and Pods"),
+        pytest.param(
+            "kinds.run.mode=schedule,kinds.pod.mode=schedule,acceptSharedNodes=true", True, True, id="Runs and Pods"
+        ),
         pytest.param("kinds.run.mode=auto", True, False, id="kruntimes may come later"),
         pytest.param("kinds.run.mode=schedule,rescuePolicy.enabled=false", False, True, id="turned off"),
         pytest.param("kinds.run.mode=off", False, False, id="only Pods"),

@@ -73,6 +73,8 @@ async def test_rights_without_priority_classes_keep_placing(cluster):
                 await eventually(is_warned)
             finally:
                 await replica.close()
+                # The Berth of a later test would give way until this Lease expires.
+                await api.send("DELETE", f"/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases")
 
 
 async def test_the_policy_limits_who_may_use_a_class(cluster):
