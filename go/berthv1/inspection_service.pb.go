@@ -388,7 +388,9 @@ type RunSummary struct {
 	// The value of the Run's PriorityClass, or 0.
 	Priority int32 `protobuf:"varint,10,opt,name=priority,proto3" json:"priority,omitempty"`
 	// The Run's value of the label that `kinds.run.shareBy` names. Empty without that label or that setting.
-	Share         string `protobuf:"bytes,11,opt,name=share,proto3" json:"share,omitempty"`
+	Share string `protobuf:"bytes,11,opt,name=share,proto3" json:"share,omitempty"`
+	// For a Run that has ended, the name of the Runtime Pod to which it was last assigned, if any.
+	EndedOn       string `protobuf:"bytes,12,opt,name=ended_on,json=endedOn,proto3" json:"ended_on,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -496,6 +498,13 @@ func (x *RunSummary) GetPriority() int32 {
 func (x *RunSummary) GetShare() string {
 	if x != nil {
 		return x.Share
+	}
+	return ""
+}
+
+func (x *RunSummary) GetEndedOn() string {
+	if x != nil {
+		return x.EndedOn
 	}
 	return ""
 }
@@ -4282,7 +4291,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05names\x18\x05 \x03(\tR\x05names\x12%\n" +
 	"\x0elabel_selector\x18\x06 \x01(\tR\rlabelSelector\x12\x1c\n" +
 	"\tcandidate\x18\a \x01(\tR\tcandidate\x12\x18\n" +
-	"\aruntime\x18\b \x01(\tR\aruntime\"\xcb\x03\n" +
+	"\aruntime\x18\b \x01(\tR\aruntime\"\xe6\x03\n" +
 	"\n" +
 	"RunSummary\x12%\n" +
 	"\x03key\x18\x01 \x01(\v2\x13.berth.v1.ObjectKeyR\x03key\x12\x18\n" +
@@ -4297,7 +4306,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05fault\x18\t \x01(\tR\x05fault\x12\x1a\n" +
 	"\bpriority\x18\n" +
 	" \x01(\x05R\bpriority\x12\x14\n" +
-	"\x05share\x18\v \x01(\tR\x05share\x1a;\n" +
+	"\x05share\x18\v \x01(\tR\x05share\x12\x19\n" +
+	"\bended_on\x18\f \x01(\tR\aendedOn\x1a;\n" +
 	"\rRequestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"d\n" +

@@ -256,6 +256,7 @@ class RunSummary(_message.Message):
     FAULT_FIELD_NUMBER: _builtins.int
     PRIORITY_FIELD_NUMBER: _builtins.int
     SHARE_FIELD_NUMBER: _builtins.int
+    ENDED_ON_FIELD_NUMBER: _builtins.int
     runtime: _builtins.str
     """The runtime that the Run asks for."""
     phase: _builtins.str
@@ -270,6 +271,8 @@ class RunSummary(_message.Message):
     """The value of the Run's PriorityClass, or 0."""
     share: _builtins.str
     """The Run's value of the label that `kinds.run.shareBy` names. Empty without that label or that setting."""
+    ended_on: _builtins.str
+    """For a Run that has ended, the name of the Runtime Pod to which it was last assigned, if any."""
     @_builtins.property
     def key(self) -> _resources_pb2.ObjectKey:
         """Its `min_resource_version` is the resourceVersion that the server has seen."""
@@ -300,10 +303,11 @@ class RunSummary(_message.Message):
         fault: _builtins.str = ...,
         priority: _builtins.int = ...,
         share: _builtins.str = ...,
+        ended_on: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["assigned", b"assigned", "created_at", b"created_at", "key", b"key"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assigned", b"assigned", "attempt", b"attempt", "created_at", b"created_at", "fault", b"fault", "key", b"key", "message", b"message", "phase", b"phase", "priority", b"priority", "requests", b"requests", "runtime", b"runtime", "share", b"share"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assigned", b"assigned", "attempt", b"attempt", "created_at", b"created_at", "ended_on", b"ended_on", "fault", b"fault", "key", b"key", "message", b"message", "phase", b"phase", "priority", b"priority", "requests", b"requests", "runtime", b"runtime", "share", b"share"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

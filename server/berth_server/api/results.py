@@ -371,6 +371,7 @@ class ItemSummary(Frozen):
     """A reason such as InvalidResources if the item's spec is invalid or unsupported; otherwise empty."""
     priority: int = 0
     share: str | None = None
+    ended_on: str = ""
 
 
 class CandidateSummary(Frozen):

@@ -197,3 +197,11 @@ def test_maps_are_printed_in_order(tmp_path: Path, what: str, form: str) -> None
 @pytest.mark.parametrize(("state", "in_pool", "want"), [("UNSCHEDULABLE", 2, 2), ("ACTIVE", 2, 9)])
 def test_a_waiting_item_has_its_position_in_its_pool(state, in_pool, want):
     assert position(PendingItem(state=f"PENDING_STATE_{state}", position=9, pool_position=in_pool)) == want
+
+
+@pytest.mark.parametrize("phase", ["Succeeded", "Failed", "Timeout", "Cancelled"])
+def test_a_run_that_has_ended_shows_its_pod_but_is_not_listed_on_it(tmp_path: Path, phase: str) -> None:
+    cluster = Cluster(tmp_path, P1, run("over", on=P1, phase=phase))
+    assert cluster.ask("get", "runs", "--no-headers").stdout.split()[:4] == ["over", "py", phase, "p1"]
+    assert re.search(r"Runtime Pod: +p1", cluster.ask("describe", "run/over").stdout)
+    assert "over" not in cluster.ask("describe", "candidate/p1").stdout.split()

@@ -197,7 +197,7 @@ def waiting(place: str = "position 1 of 1 in the queue") -> str:
             [run("over", phase="Succeeded"), FREE],
             "over",
             [
-                "Terminal: Run ns/over can't be placed: status.phase is Succeeded.",
+                "Terminal: Run ns/over has ended: status.phase is Succeeded.",
                 "It ended without a Runtime Pod.",
                 "Status: Succeeded, created 59s ago",
             ],

@@ -182,7 +182,7 @@ RUNS: Final = (
     Column.of("NAME", "key.name"),
     Column.of("RUNTIME", "runtime"),
     Column.of("PHASE", "phase"),
-    Column.of("POD", "assigned.name"),
+    Column("POD", lambda row, _: row.assigned.name or row.ended_on),
     _AGE,
     Column.of("ATTEMPT", "attempt", wide=True),
     Column("REQUESTS", lambda row, _: listed(row.requests), wide=True),

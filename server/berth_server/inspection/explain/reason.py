@@ -95,6 +95,8 @@ def reason_of(kind: Kind, item: Item, plan: PlanResult, status: ItemStatus) -> R
             return ReasonText(FitReason.ASSIGNED.value, f"{item.title} is on {where}.")
         case Ineligible(why=IneligibleReason.OTHER_SCHEDULER as why, detail=detail):
             return ReasonText(why.value, _as_sentence(detail))
+        case Ineligible(why=IneligibleReason.TERMINAL as why, detail=detail):
+            return ReasonText(why.value, f"{item.title} has ended: {detail}.")
         case Ineligible(why=why):
             return ReasonText(why.value, not_eligible(item, finding).message)
         case Invalid(violations=violations):

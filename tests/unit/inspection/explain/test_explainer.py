@@ -23,7 +23,7 @@ GROUP = {"berth.dev/pod-group-name": "g"}
         pytest.param(
             [run("r", phase="Failed", requests={"gpu": "x"})],
             "Terminal",
-            "Run ns/r can't be placed: status.phase is Failed.",
+            "Run ns/r has ended: status.phase is Failed.",
             id="over-before-invalid",
         ),
         pytest.param(
