@@ -21,6 +21,7 @@ from berth.application.values import JSON, gang_of, get, mapping, parse_count, p
 from berth.manifests.gangs import (
     ALL_PODS,
     JOBS_IN_ORDER,
+    LABEL,
     LEADER_BOUND_FIRST,
     LEADER_READY_FIRST,
     LEADER_READY_SPLITS,
@@ -83,9 +84,10 @@ def certain_deadlock(workload: JSON, sets: Sequence[PodSet], copies: int) -> str
 
 
 def is_held_for_gang(template: JSON) -> bool:
-    """Whether the Pods surely wait for their gang. kube-scheduler ignores a gang that only labels declare."""
+    """Whether the Pods wait for their gang. For Berth's label, only the server knows if Berth gets the Pods."""
+    has_berths_label = LABEL in mapping(template, "metadata", "labels") | _annotations_of(template)
     has_own_scheduler = text(template, "spec", "schedulerName") not in ("", "default-scheduler")
-    return has_own_scheduler or bool(get(template, "spec", "schedulingGroup"))
+    return has_berths_label or has_own_scheduler or bool(get(template, "spec", "schedulingGroup"))
 
 
 def _gangs_named_in_templates(pod_sets: Sequence[PodSet]) -> list[list[PodSet]]:

@@ -10,6 +10,8 @@ API_GROUPS: Final = (COSCHEDULING, OLD_COSCHEDULING, VOLCANO)
 """The API groups of other projects' PodGroups."""
 LABEL: Final = "berth.dev/pod-group-name"
 """Berth's own label. It names a gang that has no PodGroup, and that the members' annotations below describe."""
+LABEL_IS_IGNORED: Final = f"Gang (only Berth reads {LABEL}: set spec.schedulerName)"
+"""The caveat of a Pod that has the label, but goes to another scheduler."""
 MIN_COUNT: Final = "berth.dev/min-count"
 ALL_PODS: Final = "all"
 """A value of MIN_COUNT: as many Pods as their Job runs at once."""

@@ -50,6 +50,8 @@ def only_item_or_tree(application: "Application") -> "pb.Item | PlanGroupRequest
 
 def needs_simulation(application: "Application") -> bool:
     """Whether a call about one tree, or about one Pod of each manifest, would give an incomplete answer."""
+    from berth.application.values import pod_count  # noqa: PLC0415 - imports yaml
+
     items = single_items(application)
     if items is None:
         return True
@@ -61,7 +63,7 @@ def needs_simulation(application: "Application") -> bool:
         return True
 
     if tree_in_manifests(items) is not None:
-        return False
+        return any(pod_count(entry.manifest) == 0 for entry in application.entries)
     return any(_is_more_than_one_pod(entry.manifest) for entry in application.entries)
 
 

@@ -17,7 +17,7 @@ from berth.cli.arguments.manifests import name_of, subjects_of
 from berth.cli.arguments.options import ANY_KIND
 from berth.cli.connection.session import Session
 from berth.cli.failures import CliError
-from berth.cli.output.printing import to_json_dict
+from berth.cli.output.printing import print_line, to_json_dict
 from berth.cli.output.table import abridged_list
 
 if TYPE_CHECKING:
@@ -74,6 +74,7 @@ class OneItem:
 
         async def get_answer_and_verdict(client: "Client") -> "tuple[Item, T, Verdict]":
             item, answer = await self._make_call(client, call)
+            await self._note_if_running(client, item, profile)
             # The verdict on a member of a group takes a plan of the whole group, which only --exit-code needs.
             if not exit_code:
                 return item, answer, answer.verdict
@@ -84,6 +85,14 @@ class OneItem:
         inputs.warn_of_invalid_fields(self.application, [verdict])
         inputs.warn_of_refusal(name_of(item), verdict)
         inputs.exit_if_flags_ask(verdict, to_json_dict(answer), self.application, exit_code=exit_code, strict=strict)
+
+    async def _note_if_running(self, client: "Client", item: "Item", profile: str) -> None:
+        """Say so if the manifest's workload has Pods already, because the answer is about a Pod beside those."""
+        from berth.cli.simulate.scenario import Scenario  # noqa: PLC0415 - imports gRPC
+
+        if await Scenario(self.session, self.application).runs_already(client, profile):
+            note = f"{name_of(item)} runs already, and this is about one more Pod; `berth simulate` forecasts an update"
+            print_line(f"note: {note}", err=True)
 
     async def _make_call(self, client: "Client", call: "Callable[[Client, Item], Awaitable[T]]") -> "tuple[Item, T]":
         """Return the item that was found, and the answer about it."""

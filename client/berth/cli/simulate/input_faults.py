@@ -8,7 +8,10 @@ from dataclasses import replace
 
 from berth.application import Application, Workload
 from berth.cli.simulate.simulation_report import SimulationReport
+from berth.cli.simulate.simulation_sums import caveats_of
+from berth.cli.wording.item_text import CAVEAT_PREFIX
 from berth.cli.wording.verdicts import is_negative
+from berth.manifests.gangs import LABEL_IS_IGNORED
 from berth.v1.resources_pb2 import VERDICT_CODE_INELIGIBLE, VERDICT_CODE_REFUSED, Verdict
 from berth.v1.simulation_pb2 import SimulationResult
 
@@ -58,10 +61,11 @@ def _fault_of(workload: Workload, steps: Sequence[SimulationResult], application
 
 
 def _has_yet_to_form(step: SimulationResult) -> bool:
-    """Whether the step has new Pods, and its gang does not run already."""
+    """Whether the step has new Pods, which wait for a gang that does not run already."""
     gang = step.group.root
     has_formed = gang.scheduled >= gang.minimum > 0
-    return bool(step.items_requested or gang.pending) and not has_formed
+    has_new_pods = bool(step.items_requested or gang.pending)
+    return has_new_pods and not has_formed and CAVEAT_PREFIX + LABEL_IS_IGNORED not in caveats_of(step)
 
 
 def _refusal_of(field: str) -> Verdict:

@@ -98,6 +98,8 @@ class TreePlacer:
 
     async def run(self, step: Step, subject: Group | IncompleteTree | InlineGroup) -> StepResult:
         """Place what the step asks for, up to the first copy that does not fit."""
+        if self._is_scaled_to_zero(subject):
+            return StepResult(replace(step, count=0, fill=False), StepName("Group"))
         try:
             ready, draft = await self._assemble(subject)
         except LimitReachedError as error:
@@ -114,6 +116,11 @@ class TreePlacer:
         except LimitReachedError as error:
             copies.last_verdict = limit_reached(str(error))
         return self._finish_result(result, copies)
+
+    def _is_scaled_to_zero(self, subject: Group | IncompleteTree | InlineGroup) -> bool:
+        """Whether the manifests have workloads, and all ask for no replicas. Then no gang waits for members."""
+        objects = subject.objects if isinstance(subject, InlineGroup) else ()
+        return {given.copies for given in objects if given.what.kind in self._reader.kinds} == {0}
 
     async def _assemble(
         self, subject: Group | IncompleteTree | InlineGroup

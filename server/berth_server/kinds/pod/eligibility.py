@@ -18,7 +18,7 @@ from typing import Final
 import msgspec
 from typing_extensions import override
 
-from berth.manifests.gangs import LABEL
+from berth.manifests.gangs import LABEL, LABEL_IS_IGNORED
 from berth_server.framework.eligibility import (
     AlreadyAssigned,
     Ineligibility,
@@ -171,9 +171,7 @@ class PodEligibility(KindEligibility):
     def _gang_caveats(self, pod: Item) -> list[str]:
         """Return a caveat if the Pod has Berth's gang label, but goes to a scheduler that ignores the label."""
         has_gang_label = pod.declaration is not None and pod.declaration.source == LABEL
-        if has_gang_label and not self.is_ours(pod):
-            return [f"Gang (only Berth reads {LABEL}: set spec.schedulerName)"]
-        return []
+        return [LABEL_IS_IGNORED] if has_gang_label and not self.is_ours(pod) else []
 
     def _profile_caveats(self, scheduler: str) -> list[str]:
         """Return a caveat for each part of a scheduler's profile that Berth cannot run."""
