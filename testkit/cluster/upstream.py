@@ -37,6 +37,7 @@ _VALUES: Final = {
     "kinds": {"pod": {"mode": "schedule", "schedulerNames": ["default-scheduler"]}},
     "groups": {"podGroup": "v1beta1", "compositePodGroup": "v1beta1"},
     "preemption": {"enabled": True},
+    "acceptSharedNodes": True,  # kube-scheduler does not run
     "tls": {"mode": "disabled"},
 }
 
