@@ -42,6 +42,8 @@ class GroupGrant(Grant[group_pb.BindGroupResponse]):
         error = BerthError.from_failure(failures[0])
         message = f"{len(failures)} of {len(self._results.members)} members are not bound: {error}"
         error.metadata.pop(KEPT, None)  # the hold has ended
+        if not error.passing:
+            error.metadata.setdefault("cause", "BindFailed")  # as for a single item
         raise BerthError(error.code, message, reason=error.reason, metadata=error.metadata)
 
     async def _identify(self, *, will_wait: bool) -> None:  # noqa: ARG002 - a group can always wait

@@ -128,4 +128,4 @@ def test_a_blocking_hold_raises_at_its_end_if_a_member_was_refused(binds, monkey
         hold = cluster.client.hold_group(berth.ref(members[-1]))
         with pytest.raises(berth.BerthError, match=PARTLY_BOUND) as raised, hold as held:
             answers = [held.bind() for _ in range(binds)]
-    assert (answers[0].failed, raised.value.reason) == (1, "BIND_REFUSED")
+    assert (answers[0].failed, raised.value.reason, raised.value.cause) == (1, "BIND_REFUSED", "BindFailed")
