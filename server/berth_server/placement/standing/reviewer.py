@@ -1,8 +1,12 @@
-"""Keeps the existing standing reservations up to date, and ends those that no longer help their recipient.
+"""Updates, moves and ends the existing standing reservations.
 
-Each check updates a reservation's expected start, or gives the reservation up after `giveUpAfter` without progress.
-Every REVIEW_SECONDS the check also plans again, and moves the reservation if other candidates are better. For example,
-the kept Node still runs a long Job, while another Node has become almost empty.
+The *recipient* of a reservation is the item or gang that waits for it. Its *plan* names the candidates on which the
+recipient is expected to start. Each check takes these steps for each reservation:
+
+1. End it if it blocks a Node that an autoscaler now manages.
+2. Every REVIEW_SECONDS, plan again. Move the reservation if other candidates are better, for example because the
+   reserved Node still runs a long Job, while another has become almost empty. End it if no plan is left.
+3. Update its expected start, or give it up after `giveUpAfter` without progress.
 
 Any `await` here may pause, and the reservation may end meanwhile. A new reservation of the same recipient gets a new
 `StandingProgress`, so the identity of that object tells whether the reservation is still the same.
@@ -78,8 +82,8 @@ class StandingReviewer:
             self._end_unless_replaced(uid, progress)
             return None
 
-        has_passed_review = await self._review_if_due(before, progress, planner, now)
-        if not has_passed_review:
+        is_still_useful = await self._review_if_due(before, progress, planner, now)
+        if not is_still_useful:
             self._end_unless_replaced(uid, progress)
             return None
 
@@ -88,7 +92,7 @@ class StandingReviewer:
     async def _update_or_give_up(
         self, uid: str, progress: StandingProgress, planner: StandingPlanner
     ) -> StandingReservation | None:
-        """Store how near the start is, or else give the reservation up and return it."""
+        """Store the new expected start. If there was no progress for too long, end the reservation and return it."""
         estimate = await planner.estimate_of(progress.plan)
         standing = self._standing_unless_replaced(uid, progress)  # a review may have stored a new version
         if standing is None:
@@ -118,12 +122,12 @@ class StandingReviewer:
     async def _review_if_due(
         self, standing: StandingReservation, progress: StandingProgress, planner: StandingPlanner, now: float
     ) -> bool:
-        """Review a reservation if that is due, or if one of its candidates is gone. Return False if it must end."""
+        """Plan again if it is time, or if a candidate or the priority has changed. Return False to end it."""
         has_lost_candidate = any(uid not in self._state.candidates for uid in standing.kept)
         entry = self._queue.entry(standing.uid)
         has_new_priority = entry is not None and entry.priority != standing.priority  # a Run's label can change
-        may_rest = now < progress.review_at or self._queue.awaits_victims(standing.uid)
-        if may_rest and not has_lost_candidate and not has_new_priority:
+        is_time = now >= progress.review_at and not self._queue.awaits_victims(standing.uid)
+        if not (is_time or has_lost_candidate or has_new_priority):
             return True
         progress.review_at = now + REVIEW_SECONDS
         return await self._review(standing.uid, progress, planner)
@@ -134,21 +138,26 @@ class StandingReviewer:
         if recipient is None:
             return False
 
-        # A blocking reservation may not move to an autoscaler's Nodes, or to candidates that were kept too long in
-        # vain.
+        # 1. Find the best plan from scratch. A blocking reservation may not move to an autoscaler's Nodes, or to
+        # candidates that were already reserved for too long without progress.
         excluded_candidates = await self._eligibility.excluded_candidates(
             recipient, planner, only_steers=progress.only_steers
         )
         old_plan = progress.plan
         alternative = await planner.soonest_plan(recipient, excluded_candidates, only_steers=progress.only_steers)
+
+        # 2. Choose between that plan and the current one.
         promised = self._eligibility.conflicts.promised_to_others(recipient)
         current_plan = await self._revalidate(recipient, progress, promised, planner)
         is_alternative_better = await self._should_move(recipient, current_plan, alternative, planner)
         plan = alternative if is_alternative_better else current_plan
+
+        # 3. If members of a gang fit right now on candidates outside the plan, move them there.
         partial_fit = await find_partial_fit(self._reader, recipient, promised, planner.pause)
         if plan is not None and not progress.only_steers and has_unplanned_place(plan, partial_fit):
             plan = await with_free_places(self._reader, planner, recipient, plan, excluded_candidates)
 
+        # 4. Store the result, unless it is outdated or not allowed.
         old = self._standing_unless_replaced(uid, progress)
         if old is None or progress.plan is not old_plan:
             return True  # it has ended during a pause, or has moved to a freed place
@@ -157,7 +166,7 @@ class StandingReviewer:
         if plan is None and needs_plan:
             return False
         if not self._eligibility.conflicts.allows(recipient, plan, only_steers=progress.only_steers):
-            return True
+            return True  # other work has a better claim to the new candidates, so the old plan stays
 
         self._records.reset_backoff_for_new_node(old, partial_fit)
         # The record is stored at once, so that the state never differs from the plan.
@@ -176,6 +185,7 @@ class StandingReviewer:
     async def _revalidate(
         self, recipient: Recipient, progress: StandingProgress, promised: frozenset[str], planner: StandingPlanner
     ) -> StandingPlan | None:
+        """Return the current plan if the recipient could still start by it, or else None."""
         plan = progress.plan
         if not promised.isdisjoint(plan.kept) and plan.has_all_candidates(self._state):
             return plan  # the item that a Node is promised to will end too, and the other Nodes must stay reserved
@@ -190,11 +200,9 @@ class StandingReviewer:
         ranked_entry = self._eligibility.ranked_entry(entry, only_steers=only_steers)
         recipient = await self._recipients.of_entry(ranked_entry, planner.pause)
         standing = self._state.kept_places.standing(uid)
-        return (
-            None
-            if recipient is None or standing is None
-            else replace(recipient, blocks_only_lower_priorities=standing.blocks_only_lower_priorities)
-        )
+        if recipient is None or standing is None:
+            return None
+        return replace(recipient, blocks_only_lower_priorities=standing.blocks_only_lower_priorities)
 
     async def _should_move(
         self,
@@ -211,7 +219,10 @@ class StandingReviewer:
         return alternative.has_all_candidates(self._state) and self._recipients.still_waits(recipient)
 
     async def keep_free_places(self, recipient: Recipient, partial_fit: Sequence[Placed], pause: Pause) -> None:
-        """Move a gang's blocking reservation to the places where its members fit right now."""
+        """Move a gang's blocking reservation to the places where its members fit right now.
+
+        This runs when capacity is freed, because a small item could take that capacity before the next review.
+        """
         uid = recipient.entry.uid
         progress = self._records.progress_of(uid)
         if progress is None or progress.only_steers or not has_unplanned_place(progress.plan, partial_fit):
@@ -228,9 +239,9 @@ class StandingReviewer:
         if old is None or plan is old_plan or progress.plan is not old_plan:
             return
         entry = self._eligibility.ranked_entry(recipient.entry, only_steers=False)
-        if not self._eligibility.leaves_pool_open(entry, plan.kept) or not self._eligibility.conflicts.allows(
-            recipient, plan
-        ):
+        if not self._eligibility.leaves_pool_open(entry, plan.kept):
+            return
+        if not self._eligibility.conflicts.allows(recipient, plan):
             return
         progress.plan = plan
         self._records.store_with_estimate(replace(old, kept=plan.kept, assignments=uid_pairs(plan.members)), estimate)
