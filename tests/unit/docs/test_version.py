@@ -32,5 +32,6 @@ def test_every_copy_of_the_version_is_current():
     assert not outdated, "run `make docs-update`"
 
 
-def test_the_changelog_has_the_version():
-    assert f"\n## {VERSION}\n" in (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
+def test_the_changelog_has_the_version_with_its_date():
+    changelog = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
+    assert re.search(rf"^## {re.escape(VERSION)} - \d{{4}}-\d\d-\d\d$", changelog, re.MULTILINE)
