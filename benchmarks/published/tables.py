@@ -75,8 +75,11 @@ def _drivers(results: Results) -> Iterator[str]:
     rows = []
     for row in _DRIVERS:
         round_trips = results[row.measurement][runs.ROUND_TRIPS][0]
-        rows.append((*_cells(row, results), _rounded(round_trips, digits=2)))
-    heads = ("2,000 Runs on 100 Runtime Pods", "separate driver", "built-in driver", "relative speed", "round trips")
+        # The table of Runs has the built-in driver's figures.
+        title, separate, _built_in, relative_speed = _cells(row, results)
+        rows.append((title, separate, relative_speed, _rounded(round_trips, digits=2)))
+    speed = "speed relative to the built-in driver"
+    heads = ("2,000 Runs on 100 Runtime Pods", "separate driver", speed, "round trips")
     return _table(heads, rows)
 
 

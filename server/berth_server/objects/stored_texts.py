@@ -1,7 +1,7 @@
 """Writes and reads the texts in which a leader leaves state for its successor, in the messages of conditions.
 
 In an upgrade or a rollback, the successor is of another release. So these texts are a stored format, and must not be
-reworded. `tests/compat/test_stored_texts.py` pins each, and docs/design/availability.md lists them.
+reworded. `tests/compat/test_stored_texts.py` pins each.
 """
 
 import re

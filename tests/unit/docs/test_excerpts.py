@@ -70,6 +70,15 @@ def test_pods_with_the_printed_labels_start_only_together(page, index, keys, wan
         assert [cluster.get(pod)["spec"].get("nodeName") for pod in pods] == ["n1"] * want_size
 
 
+@pytest.mark.parametrize(
+    "name", ["train-job", "job-set", "leader-worker-set", "ray-gang", "ray-cluster", "volcano-job"]
+)
+def test_the_gang_of_each_operator_fits_on_the_example_cluster(name):
+    examples = ROOT / "examples"
+    answer = cli.berth("simulate", "-f", f"{examples}/gangs/{name}.yaml", "--cluster", f"{examples}/groups.yaml")
+    assert "fits, 4 of 4 members" in answer.stdout
+
+
 def test_why_quotes_the_kubelet_as_printed(tmp_path):
     cluster = cli.Cluster(tmp_path, node_json("n1"), CREATING, event_json(CREATING, NO_SECRET, 72, count=5))
     shown = markdown.examples("tasks/pending-pod", "text")[-1]
