@@ -454,13 +454,14 @@ type GroupResult struct {
 	TopologyKey string `protobuf:"bytes,11,opt,name=topology_key,json=topologyKey,proto3" json:"topology_key,omitempty"`
 	// The value of `topology_key` that was chosen.
 	Domain string `protobuf:"bytes,12,opt,name=domain,proto3" json:"domain,omitempty"`
-	// The domains that were tried, in name order. Empty if the group has no topology constraint, or if earlier groups in
-	// the response already list 5,000 domains.
+	// The domains that were tried, in name order. If an ancestor fits in none of its own domains, the list has those that
+	// were tried within each of them. Empty if the group has no topology constraint, or if earlier groups in the response
+	// already list 5,000 domains.
 	Domains []*DomainResult `protobuf:"bytes,13,rep,name=domains,proto3" json:"domains,omitempty"`
 	// The members of a PodGroup: first those already assigned or reserved, then the others in scheduling order.
 	Members []*MemberResult `protobuf:"bytes,14,rep,name=members,proto3" json:"members,omitempty"`
 	// The children of a CompositePodGroup, in scheduling order. Their results are for the chosen domain, or for the first
-	// domain if none was chosen.
+	// domain if none was chosen. Only their `domains` cover the other domains too.
 	Children []*GroupResult `protobuf:"bytes,15,rep,name=children,proto3" json:"children,omitempty"`
 	// Set if the group lacks capacity: the nearest miss of the domain that is short of the fewest members.
 	NearestMiss *NearestMiss `protobuf:"bytes,16,opt,name=nearest_miss,json=nearestMiss,proto3" json:"nearest_miss,omitempty"`
@@ -637,7 +638,9 @@ type DomainResult struct {
 	// For a CompositePodGroup: the descendant that does not fit in this domain. `diagnosis` describes one of its members.
 	BlockingGroup string `protobuf:"bytes,7,opt,name=blocking_group,json=blockingGroup,proto3" json:"blocking_group,omitempty"`
 	// Set if the group lacks capacity in this domain.
-	NearestMiss   *NearestMiss `protobuf:"bytes,8,opt,name=nearest_miss,json=nearestMiss,proto3" json:"nearest_miss,omitempty"`
+	NearestMiss *NearestMiss `protobuf:"bytes,8,opt,name=nearest_miss,json=nearestMiss,proto3" json:"nearest_miss,omitempty"`
+	// The domains of the group's ancestors in which this one lies, from the root down, such as the zone of a rack.
+	Within        []string `protobuf:"bytes,9,rep,name=within,proto3" json:"within,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -724,6 +727,13 @@ func (x *DomainResult) GetBlockingGroup() string {
 func (x *DomainResult) GetNearestMiss() *NearestMiss {
 	if x != nil {
 		return x.NearestMiss
+	}
+	return nil
+}
+
+func (x *DomainResult) GetWithin() []string {
+	if x != nil {
+		return x.Within
 	}
 	return nil
 }
@@ -1644,7 +1654,7 @@ const file_berth_v1_group_service_proto_rawDesc = "" +
 	"\amembers\x18\x0e \x03(\v2\x16.berth.v1.MemberResultR\amembers\x121\n" +
 	"\bchildren\x18\x0f \x03(\v2\x15.berth.v1.GroupResultR\bchildren\x128\n" +
 	"\fnearest_miss\x18\x10 \x01(\v2\x15.berth.v1.NearestMissR\vnearestMiss\x12\x16\n" +
-	"\x06search\x18\x11 \x01(\tR\x06search\"\xc1\x02\n" +
+	"\x06search\x18\x11 \x01(\tR\x06search\"\xd9\x02\n" +
 	"\fDomainResult\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\tR\x05value\x120\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x16.berth.v1.GroupOutcomeR\aoutcome\x12\x16\n" +
@@ -1653,7 +1663,8 @@ const file_berth_v1_group_service_proto_rawDesc = "" +
 	"\x05score\x18\x05 \x01(\x03H\x00R\x05score\x88\x01\x01\x121\n" +
 	"\tdiagnosis\x18\x06 \x01(\v2\x13.berth.v1.DiagnosisR\tdiagnosis\x12%\n" +
 	"\x0eblocking_group\x18\a \x01(\tR\rblockingGroup\x128\n" +
-	"\fnearest_miss\x18\b \x01(\v2\x15.berth.v1.NearestMissR\vnearestMissB\b\n" +
+	"\fnearest_miss\x18\b \x01(\v2\x15.berth.v1.NearestMissR\vnearestMiss\x12\x16\n" +
+	"\x06within\x18\t \x03(\tR\x06withinB\b\n" +
 	"\x06_score\"\x9c\x01\n" +
 	"\vNearestMiss\x12\x18\n" +
 	"\amessage\x18\x01 \x01(\tR\amessage\x12\x16\n" +

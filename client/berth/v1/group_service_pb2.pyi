@@ -278,8 +278,9 @@ class GroupResult(_message.Message):
     """How the search for another placement ended, if there was one and it found none. `message` ends with this text."""
     @_builtins.property
     def domains(self) -> _containers.RepeatedCompositeFieldContainer[Global___DomainResult]:
-        """The domains that were tried, in name order. Empty if the group has no topology constraint, or if earlier groups in
-        the response already list 5,000 domains.
+        """The domains that were tried, in name order. If an ancestor fits in none of its own domains, the list has those that
+        were tried within each of them. Empty if the group has no topology constraint, or if earlier groups in the response
+        already list 5,000 domains.
         """
 
     @_builtins.property
@@ -289,7 +290,7 @@ class GroupResult(_message.Message):
     @_builtins.property
     def children(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupResult]:
         """The children of a CompositePodGroup, in scheduling order. Their results are for the chosen domain, or for the first
-        domain if none was chosen.
+        domain if none was chosen. Only their `domains` cover the other domains too.
         """
 
     @_builtins.property
@@ -339,6 +340,7 @@ class DomainResult(_message.Message):
     DIAGNOSIS_FIELD_NUMBER: _builtins.int
     BLOCKING_GROUP_FIELD_NUMBER: _builtins.int
     NEAREST_MISS_FIELD_NUMBER: _builtins.int
+    WITHIN_FIELD_NUMBER: _builtins.int
     value: _builtins.str
     """The value of the topology label."""
     outcome: Global___GroupOutcome.ValueType
@@ -359,6 +361,10 @@ class DomainResult(_message.Message):
     def nearest_miss(self) -> Global___NearestMiss:
         """Set if the group lacks capacity in this domain."""
 
+    @_builtins.property
+    def within(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The domains of the group's ancestors in which this one lies, from the root down, such as the zone of a rack."""
+
     def __init__(
         self,
         *,
@@ -370,10 +376,11 @@ class DomainResult(_message.Message):
         diagnosis: _resources_pb2.Diagnosis | None = ...,
         blocking_group: _builtins.str = ...,
         nearest_miss: Global___NearestMiss | None = ...,
+        within: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_score", b"_score", "diagnosis", b"diagnosis", "nearest_miss", b"nearest_miss", "score", b"score"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_score", b"_score", "blocking_group", b"blocking_group", "diagnosis", b"diagnosis", "message", b"message", "nearest_miss", b"nearest_miss", "outcome", b"outcome", "placed", b"placed", "score", b"score", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_score", b"_score", "blocking_group", b"blocking_group", "diagnosis", b"diagnosis", "message", b"message", "nearest_miss", b"nearest_miss", "outcome", b"outcome", "placed", b"placed", "score", b"score", "value", b"value", "within", b"within"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__score: _TypeAlias = _typing.Literal["score"]  # noqa: Y015
     _WhichOneofArgType__score: _TypeAlias = _typing.Literal["_score", b"_score"]  # noqa: Y015

@@ -91,6 +91,8 @@ class DomainResult(Frozen):
     diagnosis: Diagnosis | None = None
     """The diagnosis of the first member that did not fit."""
     nearest_miss: NearestMiss | None = None
+    within: Sequence[str] = ()
+    """The domains of the group's ancestors, from the root down."""
 
 
 class GroupName(Frozen):

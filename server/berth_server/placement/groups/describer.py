@@ -6,7 +6,6 @@ candidate or a message: why it was refused, why it was not tried, or why it was 
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from itertools import zip_longest
 from typing import Final
 
 from berth_server.api.group_results import (
@@ -78,9 +77,10 @@ class GroupDescriber:
 
     def describe(self, outcome: Outcome) -> GroupResult:
         """Describe the tree from the root."""
-        return self._describe_evaluated_group(outcome.group, outcome)
+        return self._describe_evaluated_group(outcome.group, outcome, [outcome])
 
-    def _describe_evaluated_group(self, tree: Tree, outcome: Outcome) -> GroupResult:
+    def _describe_evaluated_group(self, tree: Tree, outcome: Outcome, attempts: Sequence[Outcome]) -> GroupResult:
+        """`attempts` has the group's outcome in each domain of the ancestors that fit in none."""
         members = self._describe_members(tree, outcome) if isinstance(tree, Leaf) else ()
         api_outcome, message = outcome_of(outcome)
         chosen_domain = dict(outcome.region).get(tree.key, "") if api_outcome.is_success else ""
@@ -91,39 +91,47 @@ class GroupDescriber:
             message=message,
             topology_key=tree.key,
             domain=chosen_domain,
-            domains=self._describe_domains(tree, outcome),
+            domains=self._describe_domains(tree, attempts),
             nearest_miss=self._misses.of_group(outcome),
             search=outcome.search.value,
             members=members,
-            children=() if isinstance(tree, Leaf) else self._describe_children(tree, outcome),
+            children=() if isinstance(tree, Leaf) else self._describe_children(tree, outcome, attempts),
         )
 
-    def _describe_untried_group(self, tree: Tree) -> GroupResult:
-        """Describe a group that the evaluation did not reach."""
+    def _describe_untried_group(self, tree: Tree, attempts: Sequence[Outcome]) -> GroupResult:
+        """Describe a group that the evaluation did not reach in the chosen or first domain."""
+        name = self._name_group(tree)
         counts = _count_members(tree, placed=0)
-        result = GroupResult(self._name_group(tree), GroupOutcome.NOT_TRIED, counts, topology_key=tree.key)
+        domains = self._describe_domains(tree, attempts)
+        result = GroupResult(name, GroupOutcome.NOT_TRIED, counts, topology_key=tree.key, domains=domains)
         if isinstance(tree, Leaf):
             return replace(result, members=self._describe_members(tree, outcome=None))
-        return replace(result, children=[self._describe_untried_group(child) for child in tree.children])
+        return replace(result, children=self._describe_children(tree, None, attempts))
 
     def _name_group(self, tree: Tree) -> GroupName:
         group = self._ready.objects[tree.uid]
         return GroupName(group.kind, group.namespace, group.name, shown_uid(group.uid))
 
-    def _describe_domains(self, tree: Tree, outcome: Outcome) -> list[DomainResult]:
+    def _describe_domains(self, tree: Tree, attempts: Sequence[Outcome]) -> list[DomainResult]:
         if self._listed_domains >= MAX_DOMAINS:
             return []
-        self._listed_domains += len(outcome.tried)
-        return [_describe_domain(tried, self._misses.of_domain(tree, tried)) for tried in outcome.tried]
+        domains = [tried for attempt in attempts for tried in attempt.tried]
+        self._listed_domains += len(domains)
+        return [_describe_domain(tried, self._misses.of_domain(tree, tried)) for tried in domains]
 
-    def _describe_children(self, tree: Composite, outcome: Outcome) -> list[GroupResult]:
+    def _describe_children(
+        self, tree: Composite, outcome: Outcome | None, attempts: Sequence[Outcome]
+    ) -> list[GroupResult]:
+        outcomes = () if outcome is None else outcome.children
+        outcomes_by_domain = [each for attempt in attempts for each in _children_by_domain(attempt)]
         children = []
         # If the evaluation stopped early, the later children have no outcome.
-        for child, child_outcome in zip_longest(tree.children, outcome.children):
-            if child_outcome is None:
-                children.append(self._describe_untried_group(child))
+        for index, child in enumerate(tree.children):
+            own_attempts = [each[index] for each in outcomes_by_domain if index < len(each)]
+            if index < len(outcomes):
+                children.append(self._describe_evaluated_group(child, outcomes[index], own_attempts))
             else:
-                children.append(self._describe_evaluated_group(child, child_outcome))
+                children.append(self._describe_untried_group(child, own_attempts))
         return children
 
     # --- members --------------------------------------------------------------------------------------------------
@@ -234,6 +242,13 @@ def outcome_of(outcome: Outcome) -> tuple[GroupOutcome, str]:
     return _OUTCOME[outcome.verdict], "; ".join(parts)
 
 
+def _children_by_domain(outcome: Outcome) -> list[tuple[Outcome, ...]]:
+    """Return the outcomes of a composite's children in its chosen domain, or in each domain if it fits in none."""
+    if outcome.fits or not outcome.tried:
+        return [outcome.children]
+    return [tried.children for tried in outcome.tried]
+
+
 def _count_members(tree: Tree, placed: int) -> Counts:
     pod_groups = list(leaves(tree))
     return Counts(
@@ -246,7 +261,7 @@ def _count_members(tree: Tree, placed: int) -> Counts:
 
 def _describe_domain(tried: Tried, miss: NearestMiss | None) -> DomainResult:
     # A region has one (topology key, value) for each level of the tree. The last is that of this group.
-    _key, value = tried.region[-1]
+    *within, value = (value for _key, value in tried.region)
     first_refused = tried.first
     return DomainResult(
         value=value,
@@ -257,6 +272,7 @@ def _describe_domain(tried: Tried, miss: NearestMiss | None) -> DomainResult:
         score=tried.score,
         diagnosis=None if first_refused is None else first_refused.why.diagnosis,
         nearest_miss=miss,
+        within=within,
     )
 
 
