@@ -54,7 +54,7 @@ def test_wrong_command_lines(arguments: list[str], want: str) -> None:
             id="item",
         ),
         pytest.param(["why", "-f", "-"], "a: [", "error: stdin: line 2: broken YAML", id="broken-manifest"),
-        pytest.param(["why", "-f", "-"], "", "error: -: the file has no objects", id="empty-manifest"),
+        pytest.param(["why", "-f", "-"], "", "error: stdin: the file has no objects", id="empty-manifest"),
         pytest.param(
             ["why", "-f", "-"], "- 1", "error: stdin: document 1: must be an object with kind", id="no-object"
         ),
