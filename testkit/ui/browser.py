@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 from selenium import webdriver
 from selenium.common import WebDriverException
+from selenium.webdriver.common.by import By
 from selenium.webdriver.support.wait import WebDriverWait
 
 from testkit.e2e.process import DEADLINE, environment, short_directory
@@ -44,10 +45,11 @@ class Ui:
 
 
 @contextmanager
-def ui(*arguments: str, program: Path = _BERTH) -> Iterator[Ui]:
-    """Run `berth ARGUMENTS` on a free port, and check that it stops cleanly."""
+def ui(*arguments: str, program: Path = _BERTH, **variables: str) -> Iterator[Ui]:
+    """Run `berth ARGUMENTS` on a free port, with environment `variables`, and check that it stops cleanly."""
     command = [str(program), *arguments, "--port", "0", "--no-browser"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment(), cwd=ROOT) as process:
+    env = environment() | variables
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=env, cwd=ROOT) as process:
         try:
             url = process.stdout.readline().strip()
             assert url.startswith("http://127.0.0.1:"), f"berth printed {url!r}"
@@ -81,6 +83,13 @@ class Browser:
     def until(self, condition: Callable[[], object]) -> None:
         """Wait for the condition. A script fails if it runs while the page is replaced, so errors are retried."""
         WebDriverWait(self.driver, DEADLINE, 0.1, ignored_exceptions=[WebDriverException]).until(lambda _: condition())
+
+    def click(self, text: str) -> None:
+        """Click the first link or button that has this text, and wait for the next page."""
+        self.driver.execute_script("window.isLeft = true")
+        path = f"(//a|//button)[contains(normalize-space(), '{text}')]"
+        self.until(lambda: self.driver.find_element(By.XPATH, path).click() is None)
+        self.until(lambda: self.driver.execute_script("return !window.isLeft && document.readyState == 'complete'"))
 
     def errors(self) -> list[str]:
         """Return and clear the warnings and errors of the console."""

@@ -1,5 +1,7 @@
 """`berth ui` in headless Chromium. The tests share one browser."""
 
+import json
+
 import pytest
 from selenium.webdriver import ActionChains, Keys
 from selenium.webdriver.common.by import By
@@ -7,9 +9,10 @@ from selenium.webdriver.common.by import By
 import berth
 from berth.ui import server
 from testkit.cli import berth as run_berth
-from testkit.e2e.process import ANY_PORT, process
+from testkit.e2e.process import ANY_PORT, process, serving
 from testkit.paths import QUICKSTART
-from testkit.ui import markup
+from testkit.pods import node_json, pod_json
+from testkit.ui import gangs, markup
 from testkit.ui.browser import chromium, ui
 
 pytestmark = pytest.mark.programs
@@ -21,7 +24,7 @@ PAGES = {
     "/groups": "solver",
     "/podgroups/lab/solver": "needs 4 members in one rack",
     "/what-if": "Would it fit?",
-    "/decisions": "Placed",
+    "/decisions": "Reserved",
 }
 
 
@@ -125,8 +128,9 @@ def test_a_page_follows_the_server_and_survives_its_absence(browser, sockets):
             with berth.SyncClient(address, deadline=60) as client:
                 uid = client.list_pods(namespace="shop", names=["db-0"]).pods[0].key.uid
                 client.plan(berth.pod("db-0", namespace="shop", uid=uid))
-            browser.until(lambda: "shop/db-0 Pod Placed on worker-6" in browser.text())
+            browser.until(lambda: "shop/db-0 Pod Reserved on worker-6" in browser.text())
 
+            browser.driver.execute_script("getSelection().selectAllChildren(document.getElementById('live'))")
             server.close()
             browser.until(lambda: "No answer from Berth" in browser.text("#offline"))
             assert "shop/db-0" in browser.text(".stale")
@@ -134,10 +138,100 @@ def test_a_page_follows_the_server_and_survives_its_absence(browser, sockets):
 
             with process(*flags) as again:
                 again.until_serving()
-                browser.until(lambda: not browser.text("#offline") and "the leader changed" in browser.text())
+                # The selection holds back the new content, but not the end of the warning.
+                browser.until(lambda: not browser.text("#offline"))
+                assert "shop/db-0" in browser.driver.execute_script("return getSelection().toString()")
+                browser.driver.execute_script("getSelection().empty()")
+                browser.until(lambda: "the leader changed" in browser.text())
                 assert browser.driver.execute_script("return window.isSamePage")
                 assert browser.errors() == []
     browser.until(lambda: "berth ui has stopped" in browser.text("#offline"))
+
+
+def cluster_file(folder, *objects):
+    path = folder / "cluster.json"
+    path.write_text(json.dumps({"kind": "List", "items": objects}))
+    return path
+
+
+def test_waiting_leads_to_every_rack_of_the_group_that_does_not_fit(browser, tmp_path):
+    with ui("ui", "--cluster", str(cluster_file(tmp_path, *gangs.nested()))) as served:
+        browser.open(served, "/waiting?namespace=ns")
+        browser.click("Show what each domain lacks")
+        assert browser.driver.current_url == f"{served.origin}/podgroups/ns/workers?tab=waiting&namespace=ns"
+        assert browser.text("h1") == "workers"
+        assert browser.texts(".domain h3") == ["b1", "a1", "a2", "b2"]
+        assert browser.texts(".tree .badge") == ["Unschedulable", "Waits for its parent", "Unschedulable"]
+        workers = ".tree ul > li:last-child"
+        assert browser.texts(f"{workers} tbody th") == ["b1 in b", "a1 in a", "a2 in a", "b2 in b"]
+        assert "with driver placed first" in browser.text(f"{workers} thead").lower()
+
+
+def test_a_reservation_that_was_released_is_not_shown_as_placed(browser):
+    with serving("--driver", "off") as (_, address), ui("ui", "--server", address, "--timeout", "60s") as served:
+        with berth.SyncClient(address, deadline=60) as client:
+            for key in (pod.key for pod in client.list_pods(namespace="shop", names=["db-0", "forecast"]).pods):
+                plan = client.plan(berth.pod(key.name, namespace="shop", uid=key.uid))
+                if plan.HasField("reserved"):
+                    client.release(plan.reserved.id)
+        browser.open(served, "/decisions")
+        assert (browser.texts(".badge.idle"), browser.texts(".badge.bad")) == (["Reserved"], ["Unschedulable"])
+        assert browser.texts(".badge.good") == []
+
+
+def test_the_map_tells_an_empty_label_from_none_and_nearly_full_from_full(browser, tmp_path):
+    role = "node-role.kubernetes.io/worker"
+    nodes = [node_json("n1", cpu="3990m", labels={role: ""}), node_json("n2", cpu="1930m")]
+    pods = [pod_json("a", cpu="3900m", on="n1"), pod_json("b", cpu="1990m", on="n2")]
+    with ui("ui", "--cluster", str(cluster_file(tmp_path, *nodes, *pods))) as served:
+        for card, tile in (("With the label", "n1 3.9/3.99"), ("Without the label", "n2 1.99/1.93 Overcommitted")):
+            browser.open(served, f"/?by={role}&resource=cpu")
+            assert browser.texts(".domain h3") == ["With the label, no value", "Without the label"]
+            browser.click(card)
+            assert browser.texts(".tile") == [tile]
+            assert card in browser.text(".section-head h2")
+
+
+def test_what_was_typed_into_the_what_if_stays(browser):
+    typed = {
+        "manifest": "\n# draft\nkind: <b>",
+        "add": "2",
+        "like": "worker-1",
+        "drain": "worker-2",
+        "namespace": "x",
+    }
+
+    def form():
+        return {name: browser.driver.find_element(By.NAME, name).get_property("value") for name in typed}
+
+    with ui("ui", "--cluster", str(QUICKSTART)) as served:
+        browser.open(served, "/what-if")
+        for name, value in typed.items():
+            browser.driver.find_element(By.NAME, name).send_keys(value)
+        for clicks in (["Reload"], ["Cluster", "What if"], ["Simulate", "Cluster", "What if"], ["Simulate"]):
+            for text in clicks:
+                browser.click(text)
+            assert form() == typed, clicks
+
+        browser.driver.find_element(By.NAME, "add").send_keys("0")  # an edit of a form that came from its link
+        browser.click("Reload")
+        assert form() == typed | {"add": "20"}
+        browser.click("Cluster")
+        browser.driver.back()
+        browser.until(lambda: form() == typed | {"add": "20"})
+
+        browser.open(served, "/what-if?drain=worker-3")
+        assert form() == dict.fromkeys(typed, "") | {"drain": "worker-3"}
+
+
+def test_a_group_has_the_same_state_on_its_page_as_in_the_list(browser, tmp_path):
+    with ui("ui", "--cluster", str(cluster_file(tmp_path, *gangs.in_each_state()))) as served:
+        browser.open(served, "/groups")
+        assert browser.texts(".badge") == [state for _, (state, *_) in sorted(gangs.STATES.items())]
+        for name, (state, *_) in gangs.STATES.items():
+            browser.open(served, f"/podgroups/ns/{name}")
+            assert set(browser.texts(".badge")) == {"Fits" if state == "Pending" else state}, name
+            assert ("has finished" in browser.text(".why")) == (state == "Finished"), name
 
 
 def test_markup_is_shown_as_text(browser, tmp_path):

@@ -27,6 +27,8 @@ NODE = "(node)"
 """A card for the Runtime Pods on each Node."""
 NOTHING = "(nothing)"
 """A single card for all candidates."""
+NO_LABEL = "(none)"
+"""In a link, the domain of the candidates that lack the label. An empty string is a value, as for a Node's role."""
 
 MAX_ROWS: Final = 400
 """A map with more candidates shows each as a small square instead of a row."""
@@ -167,6 +169,11 @@ class Domain:
     tiles: list[Tile] = field(default_factory=list)
 
     @property
+    def key(self) -> str:
+        """What selects the domain in a link."""
+        return NO_LABEL if self.value is None else self.value
+
+    @property
     def capacity(self) -> int:
         """The total capacity."""
         return sum(tile.capacity for tile in self.tiles)
@@ -217,11 +224,12 @@ class Map:
         return Domain(None, [tile for domain in self.domains for tile in domain.tiles])
 
     def amount(self, value: int) -> str:
-        """Format an amount of the resource. Cores get one decimal, because millicores do not fit a tile."""
-        if self.kind == "Pod" and self.resource == "cpu" and value > 1000:
-            tenths_of_cores = value // 100
-            return f"{tenths_of_cores / 10:.1f}".removesuffix(".0")
-        return rounded(self.kind, self.resource, value)
+        """Format an amount of the resource."""
+        return _format_amount(self.kind, self.resource, value)
+
+    def share(self, part: int, whole: int) -> tuple[str, str]:
+        """Format two amounts of the resource that stand side by side."""
+        return format_share(self.kind, self.resource, part, whole)
 
     def short_names(self) -> dict[str, str]:
         """Return a label that fits a tile for each candidate's name."""
@@ -246,6 +254,26 @@ class Map:
             page.append(domain)
             tiles_on_page += len(domain.tiles)
         return [*full_pages, page]
+
+
+def format_share(kind: str, resource: str, part: int, whole: int) -> tuple[str, str]:
+    """Format two amounts so that they look equal only if they are: 15500Mi of 15524Mi, and not 15.1Gi of 15.1Gi."""
+    part_text = _format_amount(kind, resource, part)
+    whole_text = _format_amount(kind, resource, whole)
+    look_equal = part_text.replace(".0", "") == whole_text.replace(".0", "")  # 2.0Gi is a little more than 2Gi
+    if part == whole or not look_equal or not whole_text.endswith("i"):
+        return part_text, whole_text
+    for suffix, unit in (("Gi", 2**30), ("Mi", 2**20), ("Ki", 2**10)):
+        if part // unit != whole // unit:
+            return f"{part // unit}{suffix}", f"{whole // unit}{suffix}"
+    return str(part), str(whole)
+
+
+def _format_amount(kind: str, resource: str, value: int) -> str:
+    """Format cores exactly, as `3.92`, which is shorter than millicores. Other large amounts are rounded."""
+    if kind == "Pod" and resource == "cpu" and value > 1000:
+        return f"{value / 1000:.3f}".rstrip("0").removesuffix(".")
+    return rounded(kind, resource, value)
 
 
 def _default_resource(inventory: Inventory) -> str:

@@ -26,8 +26,16 @@ class ItemAnswer:
     """Whether the item would be placed. For a member of a group, this is the verdict on the whole group."""
 
     @property
+    def badge(self) -> str:
+        """The cause, or else the reason. For an item that has ended, it is the phase."""
+        answer = self.answer
+        return answer.cause.reason or (answer.phase if answer.reason == "Terminal" else answer.reason)
+
+    @property
     def style(self) -> str:
-        """The CSS class of the badge: only an item that is placed and has no trouble is `good`."""
+        """The CSS class of the badge: only an item that is placed or has succeeded, without trouble, is `good`."""
+        if self.badge in ("Succeeded", "Cancelled"):
+            return "good" if self.badge == "Succeeded" else "idle"
         if is_negative(self.verdict):
             return "bad"
         if self.verdict.code != VERDICT_CODE_PLACED:

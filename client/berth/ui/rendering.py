@@ -34,10 +34,19 @@ def url(path: str, **query: object) -> str:
     return f"{path}?{urlencode(given, safe='/')}" if given else path
 
 
-def object_url(kind: str, namespace: str, name: str) -> str:
-    """Return the link to a Run, Pod, PodGroup or CompositePodGroup."""
+def tab_url(section: str, namespace: str | None) -> str:
+    """Return the link to a section."""
+    return url("/" if section == "cluster" else f"/{section}", namespace=namespace)
+
+
+def object_url(
+    kind: str, namespace: str, name: str, *, tab: str = "", scope: str | None = None, **query: object
+) -> str:
+    """Return the link to a Run, Pod, PodGroup or CompositePodGroup. Its page keeps the `tab` and the chosen `scope`."""
     segments = (f"{kind.lower()}s", namespace or "default", name)
-    return "/" + "/".join(quote(segment, safe="") for segment in segments)
+    path = "/" + "/".join(quote(segment, safe="") for segment in segments)
+    is_usual_tab = tab in ("", {"Pod": "waiting", "Run": "runs"}.get(kind, "groups"))
+    return url(path, **query, tab=None if is_usual_tab else tab, namespace=scope)
 
 
 def percent(part: float, whole: float = 1) -> int:
@@ -85,7 +94,7 @@ def _environment() -> Environment:
         auto_reload=False,
     )
     # The functions and modules that the templates use.
-    environment.globals |= {"url": url, "object_url": object_url, "percent": percent, "counted": counted}
+    environment.globals |= {"url": url, "tab_url": tab_url, "percent": percent, "counted": counted}
     environment.globals |= {"span": span, "amounts": amounts, "matrices": matrices, "layout": cluster_map}
     environment.globals |= {"runtime_text": runtime_text, "columns": columns}
     environment.filters |= {"breakable": _with_line_break_hints, "cut": cut, "caveat": caveat, "all_clear": all_clear}

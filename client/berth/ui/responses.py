@@ -5,14 +5,15 @@ frame also tells the page's script when to ask again.
 """
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Final
 
 from aiohttp import web
 
-from berth.cli.failures import ServerError, failure_of
+from berth.cli.failures import ServerError, failure_of, is_leader_unreachable
 from berth.errors import BerthError
 from berth.ui.pages.page import Page, Query
-from berth.ui.rendering import render
+from berth.ui.rendering import object_url, render
 from berth.ui.source import MIN_SECONDS, Source
 from berth.v1.inspection_service_pb2 import GetServerInfoResponse
 
@@ -48,7 +49,16 @@ _TITLE_BY_SECTION: Final = {
 
 async def respond_with_page(source: Source, section: str, show: ShowPage, request: web.Request) -> web.Response:
     """Render the page that `show` builds, or an error page. `section` is the tab to highlight."""
-    query = {"namespace": source.namespace, **request.query, **request.match_info}
+    # A pasted name often has a space at its end.
+    filters = {"namespace": source.namespace} | {name: value.strip() for name, value in request.query.items()}
+    # Links keep the namespace that the user has chosen, and the page of an object keeps the tab that led to it.
+    scope = None if filters["namespace"] == source.namespace else filters["namespace"]
+    if filters.get("tab") in _TITLE_BY_SECTION:
+        section = filters["tab"]
+    query = filters | request.match_info  # the path of an object has the object's own namespace
+    if scope is not None:
+        query["scope"] = scope  # for a page that redirects
+
     info = None
     refresh_after: float | None
     try:
@@ -68,7 +78,8 @@ async def respond_with_page(source: Source, section: str, show: ShowPage, reques
         section=section,
         source=source,
         query=query,
-        path=request.path,
+        scope=scope,
+        object_url=partial(object_url, tab=section, scope=scope),
         tabs=_visible_tabs(source, info, section),
         wait=refresh_after if source.is_live else None,  # a snapshot never changes
         age=_age_of_data(page, source),
@@ -90,6 +101,9 @@ def _message_of(error: BerthError | ServerError, source: Source) -> str:
     server = source.session.settings.server
     if _code_of(error) == "UNAVAILABLE" and not error.reason:
         # gRPC's own text is long, and the CLI's advice about flags is of no use in a browser.
+        if isinstance(error, BerthError) and is_leader_unreachable(error):
+            leader = error.metadata["leader_address"]
+            return f"{server} is a standby, and its leader {leader} does not answer. This page keeps trying."
         return f"The connection to {server} failed. This page updates when the server answers again."
     if isinstance(error, BerthError):
         return failure_of(error, server, embedded=not source.is_live).message

@@ -24,7 +24,7 @@ from testkit.ui import racks
 SAYS = {
     "/": ("rack-a1", "worker-2 5/4 Overcommitted"),
     "/?by=topology.kubernetes.io/zone&resource=memory": ("zone-a 36Gi of 48Gi free",),
-    "/?by=disk&domain=": ("Without the label", "Nodes 5"),
+    "/?by=disk&domain=(none)": ("Without the label", "Nodes 5"),
     "/?search=nothing": ("None matches these filters",),
     "/?kind=Run&resource=gpu&by=topology.example.com/rack&namespace=lab": ("rack-a1 6 of 8 free",),
     "/?kind=Run&name=gpu-4&in=data": ("gpu-4 RuntimePodNotReady", "disk=ssd"),
@@ -118,8 +118,8 @@ async def test_errors_have_a_page(serve):
 async def test_a_tree_shows_the_domains_of_each_group(serve):
     text = await (await serve(ROOT / "examples" / "groups.yaml")).text("/podgroups/default/training-workers")
     assert "9 members would be placed in zone b" in text
-    assert "b1 chosen 8 of 8" in text
-    assert "b2 1 of 8" in text
+    assert "b1 in b chosen 8 of 8" in text
+    assert "b2 in b 1 of 8" in text
 
 
 @pytest.mark.costly
@@ -234,7 +234,7 @@ async def test_a_bad_what_if_keeps_the_form_and_names_the_problem(serve):
         ("/what-if?m=%C3%A9", "incomplete"),
         (f"/what-if?m={bomb}", "too large"),
         ("/what-if?drain=gone", "gone"),
-        ("/what-if?drain=a%3Db", "node/a=b"),
+        ("/what-if?drain=a%3Db", "no Node a=b"),
     ):
         text = await site.text(path)
         assert "Cannot simulate this" in text, path

@@ -6,6 +6,7 @@ from typing import Any, Final
 from berth import listing
 from berth.cli.failures import skip_if_unavailable
 from berth.cli.get import columns
+from berth.errors import PermissionDeniedError
 from berth.ui.cluster_map import POOL, Domain, Inventory, Map, map_of
 from berth.ui.labels import node_labels
 from berth.ui.pages.page import Page, Query, first, page_index
@@ -34,7 +35,14 @@ async def show(source: Source, query: Query) -> Page:
     asked_kind = query.get("kind")
     kinds = _kinds_with_tabs(await source.info(), asked_kind)
     kind = _choose_kind(kinds, asked_kind)
-    reading = await inventory_of(source, kind, query["namespace"])
+    try:
+        reading = await inventory_of(source, kind, query["namespace"])
+    except PermissionDeniedError:
+        # Nodes need a cluster-wide right. A tenant may still list the Runtime Pods of its namespace.
+        if asked_kind or kinds != ["Pod", "Run"]:
+            raise
+        kind = "Run"
+        reading = await inventory_of(source, kind, query["namespace"])
     inventory = reading.value
 
     layout = _build_map(inventory, query)
@@ -88,8 +96,7 @@ def _choose_kind(kinds: list[str], asked_kind: str | None) -> str:
 def _build_map(inventory: Inventory, query: Query) -> Map:
     layout = map_of(inventory, query.get("resource", ""), query.get("by", ""), search=query.get("search", ""))
     if "domain" in query:
-        # An empty `domain` selects the candidates without the label, whose value is None.
-        layout.domains = [domain for domain in layout.domains if (domain.value or "") == query["domain"]]
+        layout.domains = [domain for domain in layout.domains if domain.key == query["domain"]]
     return layout
 
 

@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from aiohttp import web
+
 from berth import listing
 from berth.cli.arguments import group_lookup
 from berth.cli.failures import is_not_watched, skip_if_unavailable
@@ -18,22 +20,35 @@ from berth.ui.labels import node_labels
 from berth.ui.outline import outline
 from berth.ui.pages.cluster import read_inventory
 from berth.ui.pages.page import Page, Query, first
+from berth.ui.rendering import object_url
 from berth.ui.source import Source
 from berth.v1 import group_service_pb2 as pb
-from berth.v1.inspection_service_pb2 import GroupSummary
+from berth.v1.inspection_service_pb2 import (
+    GROUP_STATE_FINISHED,
+    GROUP_STATE_PENDING,
+    GROUP_STATE_UNSCHEDULABLE,
+    GroupSummary,
+)
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 
 _MAX_GROUPS: Final = 1000
 # How many topology domains the page of a tree shows in its list, and on its map.
 _MAX_LISTED_DOMAINS: Final = 12
 _MAX_DRAWN_DOMAINS: Final = 4
+_STYLE_BY_STATE: Final = {
+    "Scheduled": "good",
+    "Degraded": "warn",
+    "PartiallyBound": "warn",
+    "Unschedulable": "bad",
+    "Invalid": "bad",
+}
 
 
 @dataclass(slots=True)
 class Tree:
     """What the page of a tree shows.
 
-    `preview` is the preview of a preemption, if one is relevant. `map` has the domains in which the root group fits or
+    `preview` is the preview of a preemption, if one is relevant. `map` has the domains in which the group fits or
     comes closest to fitting. `notes` say what could not be read.
     """
 
@@ -43,6 +58,20 @@ class Tree:
     notes: list[str] = field(default_factory=list)
     lines: Sequence[str] = ()
     """The text of `berth why`."""
+    summaries: dict[group_lookup.Named, GroupSummary] = field(default_factory=dict)
+
+    def badge(self, named: group_lookup.Named, outcome: int, group: pb.GroupResult) -> tuple[str, str]:
+        """Return a group's state as in the list of groups. For a group that waits, the dry run's outcome is newer."""
+        if outcome == pb.GROUP_OUTCOME_SCHEDULED and group_text.reserved_members(group):
+            return "Reserved", "idle"
+        if group.message.startswith("ancestor "):  # kube-scheduler's words for a group that fits while its tree fails
+            return "Waits for its parent", "idle"
+        if outcome == pb.GROUP_OUTCOME_NOT_TRIED and group.domains:  # it was tried in a later domain of an ancestor
+            outcome = pb.GROUP_OUTCOME_UNSCHEDULABLE
+        summary = self.summaries.get(named)
+        if summary is None or summary.state in (GROUP_STATE_PENDING, GROUP_STATE_UNSCHEDULABLE):
+            return _badge_of_outcome(outcome)
+        return _badge_of_state(summary)
 
 
 async def show_all(source: Source, query: Query) -> Page:
@@ -57,12 +86,12 @@ async def show_all(source: Source, query: Query) -> Page:
             raise
 
     reading = await source.read(("groups", query["namespace"]), read)
-    values = {"groups": reading.value, "most": _MAX_GROUPS, "columns": columns, "now": await source.now()}
+    values = {"groups": reading.value, "most": _MAX_GROUPS, "badge": _badge_of_state, "now": await source.now()}
     return Page("groups.html", "Groups", values, reading)
 
 
 async def show(source: Source, query: Query) -> Page:
-    """Show the tree that contains the group that the path names."""
+    """Show the tree that contains the group that the path names. `lacking` leads on to the group that does not fit."""
     kind = "PodGroup" if query["kind"] == "podgroups" else "CompositePodGroup"
     name = query["name"]
     namespace = query["namespace"]
@@ -74,6 +103,10 @@ async def show(source: Source, query: Query) -> Page:
     reading = await source.read(cache_key, lambda: _read_tree(source, namespace, kind_and_name))
 
     tree = reading.value
+    if "lacking" in query:
+        lacking = tree.plan.root.nearest_miss.pod_group or name
+        raise web.HTTPSeeOther(object_url(kind, namespace, lacking, tab=query.get("tab", ""), scope=query.get("scope")))
+
     blocks = outline(tree.lines)
     values = {
         "tree": tree,
@@ -93,26 +126,52 @@ async def _read_tree(source: Source, namespace: str, kind_and_name: group_lookup
     plan = await group_lookup.plan_dry_run(source.client, session, kind_and_name, profile="")
     tree = Tree(plan)
 
+    with skip_if_unavailable(tree.notes, "the states of the groups"):
+        tree.summaries = await _read_summaries(source, namespace, kind_and_name, plan)
+    # A plan cannot tell a group whose members have ended from one that is scheduled, or that waits for members.
+    summary = tree.summaries.get(kind_and_name)
+    if summary is not None and summary.state == GROUP_STATE_FINISHED and not plan.root.pending:
+        tree.lines = ["The group has finished: no member runs or waits any more."]
+        return tree
+
     # Even a tree that fits may wait, for a member's claim or for a rule of its own scheduler.
     explanation = await explain_subject(source.client, session, kind_and_name)
     tree.lines = explanation.lines
     tree.preview = explanation.preview
 
     first_member = next(group_text.members_of(plan), None)
-    if first_member is not None and plan.root.domains and plan.outcome != pb.GROUP_OUTCOME_SCHEDULED:
+    mapped = _group_to_map(plan, kind_and_name)
+    if first_member is not None and mapped.domains and plan.outcome != pb.GROUP_OUTCOME_SCHEDULED:
         with skip_if_unavailable(tree.notes, "the map"):
             scope = namespace if first_member.kind == "Run" else ""  # Nodes have no namespace
             inventory = await read_inventory(source, first_member.kind, scope)
             tree.notes += inventory.notes
-            tree.map = _build_map(inventory, plan)
+            tree.map = _build_map(inventory, plan, mapped)
     return tree
 
 
-def _build_map(inventory: Inventory, plan: pb.PlanGroupResponse) -> Map | None:
-    """Return a map of the root group's most promising domains, or None if the inventory has none of them."""
-    layout = map_of(inventory, resource=_first_lacking_resource(plan.root), by=plan.root.topology_key)
+async def _read_summaries(
+    source: Source, namespace: str, named: group_lookup.Named, plan: pb.PlanGroupResponse
+) -> dict[group_lookup.Named, GroupSummary]:
+    _, name = named
+    names = [name, *(group.name for group in group_text.groups_of(plan.root) if group.name)]
+    rows = listing.groups(source.client, namespace=namespace, names=names[:_MAX_GROUPS])
+    return {(row.kind, row.key.name): row async for row in rows}
+
+
+def _group_to_map(plan: pb.PlanGroupResponse, named: group_lookup.Named) -> pb.GroupResult:
+    """Return the named group if it lacks capacity in domains of its own, and otherwise the root."""
+    for group in group_text.groups_of(plan.root):
+        if (group.kind, group.name) == named and any(domain.nearest_miss.members for domain in group.domains):
+            return group
+    return plan.root
+
+
+def _build_map(inventory: Inventory, plan: pb.PlanGroupResponse, group: pb.GroupResult) -> Map | None:
+    """Return a map of the group's most promising domains, or None if the inventory has none of them."""
+    layout = map_of(inventory, resource=_first_lacking_resource(group), by=group.topology_key)
     domains_by_value = {domain.value: domain for domain in layout.domains}
-    promising_values = [result.value for result in _most_promising_domains(plan.root)]
+    promising_values = dict.fromkeys(result.value for result in _most_promising_domains(group))
     promising_domains = [domains_by_value[value] for value in promising_values if value in domains_by_value]
     if not promising_domains:
         return None
@@ -137,18 +196,21 @@ def _most_promising_domains(group: pb.GroupResult) -> list[pb.DomainResult]:
     """Return the chosen domain, then the others in which the group fits, then those that lack the fewest members."""
 
     def sort_key(domain: pb.DomainResult) -> tuple[bool, bool, float]:
-        is_chosen = domain.value == group.domain
         fits = domain.outcome == pb.GROUP_OUTCOME_FITS
+        is_chosen = fits and domain.value == group.domain
         lacking_members = domain.nearest_miss.members or math.inf  # a domain without that count comes last
         return not is_chosen, not fits, lacking_members
 
     return sorted(group.domains, key=sort_key)[:_MAX_LISTED_DOMAINS]
 
 
-def _badge_of_outcome(value: int, group: pb.GroupResult | None = None) -> tuple[str, str]:
+def _badge_of_state(summary: GroupSummary) -> tuple[str, str]:
+    state = columns.group_state(summary)
+    return state, _STYLE_BY_STATE.get(state, "idle")
+
+
+def _badge_of_outcome(value: int) -> tuple[str, str]:
     """Return an outcome as words, and the CSS class of its badge."""
-    if value == pb.GROUP_OUTCOME_SCHEDULED and group is not None and group_text.reserved_members(group):
-        return "Reserved", "idle"
     words = columns.enum_name(pb.GroupOutcome, value).replace("_", " ").capitalize()
     if value in (pb.GROUP_OUTCOME_FITS, pb.GROUP_OUTCOME_SCHEDULED):
         return words, "good"

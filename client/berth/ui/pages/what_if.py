@@ -14,18 +14,15 @@ from collections import Counter
 from io import BytesIO
 from typing import Any, Final, NamedTuple
 
-import click
-
 from berth import application
 from berth.cli.arguments.inputs import default_kinds
 from berth.cli.arguments.lookup import watched_kinds
-from berth.cli.failures import CliError, skip_if_unavailable
-from berth.cli.simulate import cluster_changes
+from berth.cli.failures import CliError, ServerError, skip_if_unavailable
 from berth.cli.simulate.cluster_changes import CandidateSpec
 from berth.cli.simulate.scenario import Scenario
 from berth.cli.simulate.simulation_report import SimulationReport
 from berth.cli.simulate.simulation_sums import is_runs
-from berth.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
+from berth.errors import BerthError, InvalidArgumentError, NotFoundError, PermissionDeniedError
 from berth.ui.cluster_map import Domain, Map, Tile, map_of
 from berth.ui.outline import outline
 from berth.ui.pages.cluster import inventory_of
@@ -39,6 +36,13 @@ TOO_LARGE: Final = "The manifest is larger than 1 MiB. Use `berth simulate -f` f
 MAX_LINK_BYTES: Final = 32 * 2**10
 # The fields of the form besides the manifest. `add` is a number of new Nodes, and `like` is the Node to copy.
 _FIELDS: Final = ("namespace", "add", "like", "drain")
+_MAX_ADDED: Final = 5000
+_LABELS: Final = {
+    r"changes\[\d+\]\.add\.like[\w.]*:": "Copies of Node:",
+    r"changes\[\d+\]\.add[\w.]*:": "Add Nodes:",
+    r"changes(\[\d+\]\.drain[\w.]*)?:": "Drain Nodes:",
+}
+"""The form's label for each field of the request that an error of the server can name."""
 _AS_MANY_AS_NEEDED: Final = 0
 """The count of new Nodes with which a simulation finds the number itself."""
 _EXAMPLE: Final = """\
@@ -83,10 +87,21 @@ async def show(source: Source, query: Query) -> Page:
         if is_filled_in:
             values |= await _run_simulation(source, form)
         else:
-            values["example"] = link({"manifest": await _example(source, form["namespace"])})
-    except (CliError, click.BadParameter, InvalidArgumentError, NotFoundError, PermissionDeniedError) as error:
-        values["problem"] = error.message
+            values["example"] = link(form | {"manifest": await _example(source, form["namespace"])})
+    except (CliError, InvalidArgumentError, NotFoundError, PermissionDeniedError) as error:
+        values["problem"] = _in_words_of_form(error, form)
     return Page("what_if.html", "What if", values)
+
+
+def _in_words_of_form(error: CliError | BerthError, form: Query) -> str:
+    if isinstance(error, NotFoundError) and (name := error.metadata.get("candidate")):
+        label = "Copies of Node" if name == _node(form["like"]).name else "Drain Nodes"
+        return f"{label}: there is no Node {name}."
+    message = error.message
+    if isinstance(error, ServerError):
+        for field, label in _LABELS.items():
+            message = re.sub(field, label, message)
+    return message
 
 
 async def _example(source: Source, namespace: str) -> str:
@@ -128,19 +143,30 @@ def _decompress_manifest(packed: str) -> str:
 
 async def _run_simulation(source: Source, form: Query) -> dict[str, Any]:
     """Run the simulation that the form describes, and return the values for the template."""
+    if not re.fullmatch(r"([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)?", form["namespace"]):
+        raise CliError("Namespace: write up to 63 lowercase letters, digits and hyphens.")
     session = source.session_in(form["namespace"] or source.session.settings.namespace)
     parsed = await asyncio.to_thread(_parse_manifest, form["manifest"], session.settings.namespace)
-    drained_nodes = _nodes_to_drain(form)
-    if not parsed.entries and not drained_nodes:
-        raise CliError("There is nothing to place. Paste a workload, or name a Node to drain.")
+    notes = [warning.replace("--kinds", "Berth's kinds.yaml") for warning in parsed.warnings]
+    if parsed.skipped:
+        notes.append(f"Skipped, because they need no capacity: {', '.join(sorted(parsed.skipped))}.")
 
-    scenario = Scenario(session, parsed, add=_nodes_to_add(form), drain=drained_nodes, remedies=True)
+    added_nodes = _nodes_to_add(form)
+    drained_nodes = [_node(name) for name in dict.fromkeys(form["drain"].replace(",", " ").split())]
+    if not parsed.entries and not drained_nodes:
+        reasons = notes or ["Paste a workload, or name a Node to drain."]
+        raise CliError("\n".join(["There is nothing to place.", *reasons]))
+    if added_nodes and _has_only_runs(parsed):
+        if not drained_nodes:
+            raise CliError("Add Nodes: a Run is placed on a Runtime Pod, so more Nodes do not help. Clear this field.")
+        if not form["like"]:  # the server picks a Node only for the Pods of manifests, or for a drain alone
+            raise CliError("Copies of Node: name the Node to copy.")
+
+    scenario = Scenario(session, parsed, add=added_nodes, drain=drained_nodes, remedies=True)
     report = await scenario.ask(source.client, profile="")
     results = report.results()
 
-    notes = list(parsed.warnings)
-    if parsed.skipped:
-        notes.append(f"Skipped, because they need no capacity: {', '.join(sorted(parsed.skipped))}.")
+    notes += [f"{refusal.title}: {refusal.message}" for refusal in report.answer.refused]
     maps = []
     with skip_if_unavailable(notes, "the map"):
         maps = await maps_of_simulation(source, report, {node.name for node in drained_nodes})
@@ -170,18 +196,25 @@ def _parse_manifest(manifest: str, namespace: str) -> application.Application:
         raise CliError(str(error)) from None
 
 
-def _nodes_to_drain(form: Query) -> list[CandidateSpec]:
-    names = form["drain"].replace(",", " ").split()
-    return [cluster_changes.candidate(f"node/{name}") for name in names]
+def _has_only_runs(parsed: application.Application) -> bool:
+    kinds = {entry.manifest.get("kind") for entry in parsed.entries}
+    return kinds - {"PodGroup", "CompositePodGroup"} == {"Run"}
+
+
+def _node(name: str, count: int = 1) -> CandidateSpec:
+    """Accept the name also as `kubectl get -o name` prints it."""
+    return CandidateSpec(is_node=True, name=re.sub(r"^nodes?/(?=.)", "", name), count=count, capacity={})
 
 
 def _nodes_to_add(form: Query) -> list[CandidateSpec]:
-    if form["add"] in ("", "0"):
+    count = form["add"].lower()
+    if count == "0" or not (count or form["like"]):
         return []
-    if not re.fullmatch(r"auto|[1-9][0-9]{0,3}", form["add"]):
-        raise CliError("Add Nodes: write a number up to 5000, or auto.")
-    count = _AS_MANY_AS_NEEDED if form["add"] == "auto" else int(form["add"])
-    return [CandidateSpec(is_node=True, name=form["like"], count=count, capacity={})]
+    if count == "auto":
+        return [_node(form["like"], _AS_MANY_AS_NEEDED)]
+    if not re.fullmatch(r"[1-9][0-9]{0,3}", count) or int(count) > _MAX_ADDED:
+        raise CliError(f"Add Nodes: write a number up to {_MAX_ADDED}, or auto, to say how many copies to add.")
+    return [_node(form["like"], int(count))]
 
 
 # --- the result on maps -----------------------------------------------------------------------------------------------

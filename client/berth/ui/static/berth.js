@@ -24,6 +24,20 @@ function showLoading() {
   });
 }
 
+// Keeps what was typed into the what-if form while this browser tab is open. A link that fills in the form takes
+// precedence, unless the draft is an edit of that very link.
+function keepDraft(form) {
+  const query = new URLSearchParams(location.search);
+  const save = (link) => (sessionStorage.draft = JSON.stringify({ link, fields: [...new FormData(form)] }));
+  const draft = JSON.parse(sessionStorage.draft ?? "null");
+  const isFilledIn = query.has("m") || query.has("drain");
+  if (draft && (!isFilledIn || draft.link === query.toString())) {
+    for (const [name, value] of draft.fields) form.elements[name].value = value;
+  }
+  form.addEventListener("input", () => save(query.toString()));
+  form.addEventListener("submit", () => save(null));
+}
+
 // Replaces the content, and keeps the keyboard focus and the scroll position of tables.
 function replace(live, fresh) {
   const focused = live.contains(document.activeElement) ? document.activeElement : null;
@@ -76,8 +90,9 @@ function follow(live, pulse, offline) {
     } else if (startedWithError) {
       history.replaceState(null, "", addressBelow(secretPath));
       location.reload();
-    } else if (!isPaused && !isSelecting()) {
+    } else {
       problem = "";
+      if (isPaused || isSelecting()) return wait;
       readAt = Date.now() - fresh.dataset.age * 1000;
       if (fresh.innerHTML !== shown) {
         shown = fresh.innerHTML;
@@ -125,6 +140,7 @@ addEventListener("DOMContentLoaded", () => {
   addEventListener("keydown", () => (usesPointer = false));
   addEventListener("change", ({ target }) => usesPointer && target.matches("select") && target.form.requestSubmit());
   showLoading();
+  document.querySelectorAll("form.scenario").forEach(keepDraft);
   if (age) countAge(age);
   if (pulse) follow(live, pulse, offline);
 });
