@@ -5,7 +5,7 @@ Nothing here reserves or binds, and the scheduler imports none of these modules.
 In reading order:
 
 - `inspector`: implements the read-only API. It passes each call to the modules and packages below.
-- `lists`, `queue_pages`: the pages of the List calls. `kept_listings` has what is kept between two pages.
+- `lists`, `queue_pages`: the pages of the List calls. `kept_listings` has the queue's order between two pages.
 - `server_info`: describes the server, and what it has looked at.
 - `standing`: standing reservations in lists and explanations.
 - `watch`: the stream of scheduling decisions.

@@ -35,7 +35,7 @@ class QueuePages:
     def __init__(self, service: PlacementService, pending_explainer: PendingExplainer) -> None:
         self._service = service
         self._pending_explainer = pending_explainer
-        self._kept = KeptListings[list[ListedEntry]]()
+        self._kept = KeptListings()
 
     async def page(self, query: ListQuery) -> Page[PendingItem]:
         """Return a page of the queue. After the queue come the pending items outside it, if the query asks for them."""

@@ -10,6 +10,7 @@ The state and its main parts:
 - `occupancy`: which candidates each item occupies. Its ledger has their exact usage, and is the source of truth.
 - `pool`: the candidates of one pool as numpy arrays, which mirror the ledger.
 - `groups`: PodGroups and CompositePodGroups, with their members and children.
+- `item_indexes`: the waiting items of each pool, and the sorted names of all items.
 
 Reading the state, and asking what-if questions:
 

@@ -22,6 +22,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
+from typing import Final
 
 from typing_extensions import override
 
@@ -33,6 +34,9 @@ from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.cluster import ClusterState
 from berth_server.state.journal import Table
 from berth_server.state.occupancy import Named, Presence
+
+_SKIPPED_IN_A_STEP: Final = 256
+"""To pass over an item of another namespace costs less than to yield."""
 
 
 @dataclass(slots=True)
@@ -98,7 +102,7 @@ class Fork(ClusterState):
         """Add the captured objects to the fork, and yield after each."""
         candidate_uids = {candidate.uid for candidate, _ in captured.candidates}
         # Add the items first, so that each candidate is written to its pool once, with its final usage.
-        for item in captured.items:
+        for number, item in enumerate(captured.items):
             presences = captured.presences_by_item.pop(item.uid, {})
             # Copy the items of the wanted namespaces, and any other item that occupies a copied candidate.
             if item.pool.namespace in namespaces or not candidate_uids.isdisjoint(presences):
@@ -106,7 +110,9 @@ class Fork(ClusterState):
                 self.occupancy.occupy(item.uid, presences)
                 if not item.assigned:
                     self._sync_nomination(item)  # a waiting item's nomination keeps capacity in the fork too
-            yield
+                yield
+            elif number % _SKIPPED_IN_A_STEP == 0:
+                yield
 
         for candidate, availability in captured.candidates:
             # Store the current availability and turn off heartbeats, so that it stays as it is.
@@ -218,10 +224,8 @@ class Fork(ClusterState):
         self.take_events()
 
     def _delete_item(self, uid: str) -> None:
-        item = self.items.pop(uid)
-        self.removed.setdefault(uid, item)
+        self.removed.setdefault(uid, self._pop_item(uid))
         self.generation += 1
-        self.groups.update_membership(before=item, after=None)
         self.occupancy.vacate(uid)
         self.kept_places.remove_nominee(uid)
         self._end_kept_places(uid)
@@ -315,15 +319,9 @@ class Fork(ClusterState):
                 self._set_item(item)
                 self._sync_nomination(item)
             elif uid in self.items:
-                item_created_since = self.items.pop(uid)
-                self.groups.update_membership(before=item_created_since, after=None)
+                self._pop_item(uid)  # it was created since
 
         self._undo_steps.append(restore)
-
-    def _set_item(self, item: Item) -> None:
-        """Store an item and its group membership. The caller updates the occupancy."""
-        self.groups.update_membership(self.items.get(item.uid), item)
-        self.items[item.uid] = item
 
 
 def _candidates_in_namespaces(state: ClusterState, namespaces: AbstractSet[str]) -> list[tuple[Candidate, int]]:

@@ -12,7 +12,7 @@ import pytest
 from berth_server.api.errors import PlacementError, Reason
 from berth_server.api.explanation import ExplainRequest
 from berth_server.api.paging import ListQuery
-from berth_server.inspection import kept_listings
+from berth_server.inspection import kept_listings, lists
 from berth_server.inspection.kept_listings import KeptListings
 from berth_server.kinds.run.objects import PRIORITY_LABEL
 from berth_server.objects import steps
@@ -137,16 +137,36 @@ async def test_an_item_that_has_joined_the_queue_is_not_listed_as_outside_it():
     assert [row.name for row in (await read_rest()).rows if not row.position] == ["o0", "o2", "o3"]
 
 
-async def test_passing_over_deleted_runs_yields_to_the_event_loop(monkeypatch):
+async def test_passing_over_unwanted_runs_yields_to_the_event_loop(monkeypatch):
     harness = await Harness(*(run(f"r{number}") for number in range(9))).start()
-    second = await page_of(harness, "list_items", (await page_of(harness, "list_items")).next_page_token)
-    for name in ("r6", "r7", "r8"):
-        await harness.delete("Run", name)
-    harness.pump()
     monkeypatch.setattr(steps, "STEP_SECONDS", 0)
     monkeypatch.setattr(steps, "NEXT_STEP", ContextVar("next step", default=(next_step := AsyncMock())))
-    assert not (await page_of(harness, "list_items", second.next_page_token)).rows
-    assert next_step.await_count == 3
+    assert not (await harness.inspector.list_items(ListQuery(kind="Run", pool="other"))).rows
+    assert next_step.await_count == 9
+
+
+@pytest.mark.parametrize("size", [1, 2, 100])
+@pytest.mark.parametrize(
+    ("query", "want"),
+    [
+        pytest.param({}, "a-b/x a/x a/x-1 a/y ab/x b/x", id="all"),
+        pytest.param({"namespace": "a"}, "a/x a/x-1 a/y", id="a namespace with which others begin"),
+        pytest.param({"namespace": "b"}, "b/x", id="the last namespace"),
+        pytest.param({"namespace": "aa"}, "", id="an empty namespace"),
+        pytest.param({"names": frozenset({"y"})}, "a/y", id="few of many"),
+    ],
+)
+async def test_items_are_listed_by_namespace_and_name(query, want, size, monkeypatch):
+    monkeypatch.setattr(lists, "_NAMES_AT_ONCE", 2)
+    names = [name.split("/") for name in ("b/x", "a/y", "a-b/x", "ab/x", "a/x-1", "a/x")]
+    harness = await Harness(*(run(name, namespace=namespace) for namespace, name in names)).start()
+    listed = []
+    token = ""
+    while token or not listed:
+        page = await harness.inspector.list_items(ListQuery(kind="Run", page_size=size, page_token=token, **query))
+        listed.append([f"{row.namespace}/{row.name}" for row in page.rows])
+        token = page.next_page_token
+    assert [name for names in listed for name in names] == want.split()
 
 
 def test_the_oldest_listings_are_dropped(monkeypatch):
@@ -171,3 +191,22 @@ async def test_explain_has_the_positions_of_the_list(seed, is_tried):
         place = (await harness.inspector.explain(ExplainRequest(harness.run(row.name)))).queue
         want = row.position, row.pool_position, 12, pools[harness.item(row.name).pool]
         assert (place.item.position, place.item.pool_position, place.of, place.pool_of) == want
+
+
+@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.one_in(3)
+async def test_explain_has_the_positions_of_the_list_if_shares_use_their_pools(seed):
+    """An entry's key then grows with each turn of its share, and by another amount in each pool."""
+    rng = random.Random(seed)
+    pods = [runtime_pod(f"pod-{name}", runtime=name, capacity={"runs": rng.choice([1, 2, 4])}) for name in "xy"]
+    harness = await Harness(priority_class("urgent", 1000), *pods, kinds=BY_TEAM).start()
+    for number in range(24):
+        harness.put(waiting_run(f"r{number:02}", rng))
+        harness.pump()
+        await harness.drive()
+        await harness.advance(rng.choice([0, 0, 60]))  # the oldest of a share becomes due
+    rows = (await page_of(harness, "list_pending", size=100)).rows
+    assert len(rows) >= 16
+    for row in rows:
+        place = (await harness.inspector.explain(ExplainRequest(harness.run(row.name)))).queue
+        assert (place.item.position, place.item.pool_position) == (row.position, row.pool_position)
