@@ -4,7 +4,8 @@ Proposals come in ladders. A ladder has parts, and its proposals use the first p
 Node, two more Nodes. The caller supplies the ladders, and a `Proof` that simulates one proposal.
 
 Each proof is costly, so the search bisects. For a ladder of 1 to 8 Nodes where 3 are needed, it tries 1 (fails), 8, 4,
-2 (fails) and 3. `Effort` bounds the work of all proofs, and a search that runs out of it is reported as incomplete.
+2 (fails) and 3. If the caller can guess the answer, the search goes on from there: 1, 8, 3 and 2. `Effort` bounds the
+work of all proofs, and a search that runs out of it is reported as incomplete.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
@@ -46,6 +47,8 @@ RELATED_PER_OBJECT: Final = 10
 
 Proof = Callable[[Proposal], Awaitable[Remedy | None]]
 """Simulates a proposal. Returns its remedy with what it places, or None unless the whole request fits."""
+Guess = Callable[[Remedy], int | None]
+"""Returns how many parts of a remedy that was just proven are probably enough, or None if that is unknown."""
 
 
 def work_for_overview(candidates: int) -> int:
@@ -89,7 +92,9 @@ class Remedies(Frozen):
     incomplete: bool = False
 
 
-async def find_remedies(ladders: Iterable[EscalatingProposals], prove: Proof) -> Remedies:
+async def find_remedies(
+    ladders: Iterable[EscalatingProposals], prove: Proof, guess: Guess = lambda _: None
+) -> Remedies:
     """Return up to `MAX_REMEDIES` proven remedies, at most one of each kind. Pass the least harmful ladder first."""
     proven: dict[RemedyKind, Remedy] = {}
     is_incomplete = False
@@ -97,7 +102,7 @@ async def find_remedies(ladders: Iterable[EscalatingProposals], prove: Proof) ->
         if first_remedy(ladder).kind in proven:
             continue
         try:
-            remedy = await _find_smallest_remedy(ladder, prove)
+            remedy = await _find_smallest_remedy(ladder, prove, guess)
         except OutOfEffortError:
             is_incomplete = True
             continue
@@ -119,7 +124,7 @@ def first_remedy(ladder: EscalatingProposals) -> Remedy:
     return ladder.propose(ladder.parts[:1]).remedy
 
 
-async def _find_smallest_remedy(ladder: EscalatingProposals, prove: Proof) -> Remedy | None:
+async def _find_smallest_remedy(ladder: EscalatingProposals, prove: Proof, guess: Guess) -> Remedy | None:
     """Return the remedy with the fewest parts of a ladder, or None if not even all parts help."""
     parts = ladder.parts
     with_one_part = await prove(ladder.propose(parts[:1]))
@@ -131,8 +136,9 @@ async def _find_smallest_remedy(ladder: EscalatingProposals, prove: Proof) -> Re
 
     too_few = 1
     enough = len(parts)
+    likely = guess(best)
     while enough - too_few > 1:
-        middle = (too_few + enough) // 2
+        middle = next_try(too_few, enough, likely)
         remedy = await prove(ladder.propose(parts[:middle]))
         if remedy is None:
             too_few = middle
@@ -144,6 +150,16 @@ async def _find_smallest_remedy(ladder: EscalatingProposals, prove: Proof) -> Re
     if ladder.is_set and enough <= _MAX_PARTS_TO_PRUNE:
         return await _prune_needless_parts(ladder, parts[:enough], best, prove)
     return best
+
+
+def next_try(too_few: int, enough: int, likely: int | None) -> int:
+    """Return a number between the first two. The steps from a `likely` answer double until they bisect."""
+    middle = (too_few + enough) // 2
+    if likely is None or likely > enough:
+        return middle
+    if likely == enough:
+        return likely - 1
+    return likely if likely > too_few else min(2 * too_few - likely + 1, middle)
 
 
 async def _prune_needless_parts(

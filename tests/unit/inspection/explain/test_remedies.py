@@ -1,10 +1,12 @@
 """Remedies: every reason has one, and each suggested remedy is sufficient by itself."""
 
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from berth_server.framework.profile import build
+from berth_server.inspection.remedies import backlog
 from berth_server.kinds.pod.eligibility import Ownership
 from berth_server.kinds.run.kind import run_kind
 from testkit.builders import ago, avoids, run, runtime_pod, term
@@ -107,3 +109,27 @@ async def test_a_run_that_ends_leaves_its_share() -> None:
     pod = runtime_pod(capacity={"runs": 1})
     harness = Harness(pod, team_run("busy", "a", on=pod), team_run("r", "a", age=90), team_run("x", "b"), kinds=BY_TEAM)
     assert "the end of 1 Run on p1" in (await explain(await harness.start())).would_fit_if
+
+
+@pytest.mark.parametrize(
+    ("capacity", "want", "most_plays"),
+    [
+        pytest.param({"runs": 1, "memory": 1000}, 31, 4, id="one slot each"),
+        pytest.param({"runs": 4, "memory": 1000}, 8, 5, id="four slots each"),
+        pytest.param({"runs": 9, "memory": 290}, 16, 13, id="memory is wasted"),
+    ],
+)
+async def test_a_backlog_of_different_runs_is_played_a_few_times(capacity, want, most_plays, monkeypatch) -> None:
+    full = runtime_pod("p1", capacity=capacity)
+    busy = [run(f"busy{number}", on=full) for number in range(capacity["runs"])]
+    waiting = [run(f"r{number:02}", requests={"memory": 100 + number}) for number in range(40)]
+    harness = await Harness(full, *busy, *waiting).start()
+    monkeypatch.setattr(backlog, "fill", cycles := AsyncMock(wraps=backlog.fill))
+    assert (await explain(harness, "r30")).remedies[0].count == want
+    assert cycles.await_count <= most_plays * len(waiting)
+
+    for number in range(want):
+        harness.put(runtime_pod(f"new{number}", capacity=capacity))
+    harness.pump()
+    await harness.drive()
+    assert harness.item("r30").assigned
