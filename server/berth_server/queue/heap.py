@@ -34,6 +34,11 @@ class EntryHeap:
         return iter(self._entries)
 
     @property
+    def entries(self) -> Collection[QueueEntry]:
+        """The entries, in arbitrary order."""
+        return self._entries.values()
+
+    @property
     def sub_heaps(self) -> Collection[SubHeapKey]:
         """The sub-heaps that have entries here."""
         return self._sub_heaps.keys()

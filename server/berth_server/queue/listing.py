@@ -4,8 +4,8 @@ The queue can hold 100,000 entries, and listing them in one go would block the e
 its caller says that time is up. It also sorts lazily, so that a caller who stops early does not pay for a full sort.
 """
 
-from collections import Counter
-from collections.abc import Callable, Iterator
+from collections import Counter, defaultdict
+from collections.abc import Callable, Generator, Hashable, Iterable, Iterator
 from heapq import heapify, heappop
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -14,6 +14,7 @@ from berth_server.queue.entry_info import QueuedEntryInfo
 from berth_server.queue.heap import EntryHeap
 from berth_server.queue.order import FairShareOrder
 from berth_server.queue.subqueues import SubQueues
+from berth_server.queue.unschedulable import EntryClass
 
 if TYPE_CHECKING:
     from berth_server.objects.candidate import PoolKey
@@ -64,23 +65,32 @@ class Positions:
         self._must_pause = must_pause
         self._scans: dict[EntryState, tuple[Iterator[ListedEntry | None], dict[str, ListedEntry]]] = {}
         """The rest of each listing that was begun, and the entries that it has yielded."""
+        self._is_first = True
 
     def find(self, uid: str) -> Iterator[EntryPlace | None]:
         """Yield the place of a queued entry, unless it changes its state meanwhile. Yield None for each pause."""
         info = self._queues.info_by_uid[uid]
         state = info.state
+        is_first = self._is_first
+        self._is_first = False
+        listed: ListedEntry | None
+        if is_first and state is EntryState.UNSCHEDULABLE:  # most calls ask about one entry
+            listed = yield from _find_by_turn(self._queues, info.entry, self._must_pause)
+        else:
+            listed = yield from self._find_in_listing(state, uid)
+        if listed is not None and info.state is state and uid in self._queues.info_by_uid:
+            # Entries may have left during a pause.
+            of = max(self._queues.counts()[state], listed.position)
+            yield EntryPlace(listed, of, max(self._queues.count_of(state, info.entry.pool), listed.pool_position))
+
+    def _find_in_listing(self, state: EntryState, uid: str) -> Generator[None, None, ListedEntry | None]:
         if state in self._scans:
             yield from self._scan(state, uid)
         if state not in self._scans or uid not in self._scans[state][1]:  # it may have come after that listing began
             order = _order_of(self._queues, state, self._must_pause)
             self._scans[state] = _with_positions(order, self._must_pause), {}
             yield from self._scan(state, uid)
-
-        listed = self._scans[state][1].get(uid)
-        if listed is not None and info.state is state and uid in self._queues.info_by_uid:
-            # Entries may have left during a pause.
-            of = max(self._queues.counts()[state], listed.position)
-            yield EntryPlace(listed, of, max(self._queues.count_of(state, info.entry.pool), listed.pool_position))
+        return self._scans[state][1].get(uid)
 
     def _scan(self, state: EntryState, uid: str) -> Iterator[None]:
         rest, seen = self._scans[state]
@@ -100,8 +110,56 @@ def _order_of(queues: SubQueues, state: EntryState, must_pause: Callable[[], boo
         return queues.active_in_order()
     if state is not EntryState.UNSCHEDULABLE:
         return _by_timer(queues.timed(state), must_pause)
-    entries = [queues.info_by_uid[uid].entry for each in queues.unschedulable.classes() for uid in each.members]
-    return _by_turn(entries, queues.shares.copy(), must_pause)
+    return _by_turn(_entries_of(queues.unschedulable.classes()), queues.shares.copy(), must_pause)
+
+
+def _entries_of(classes: Iterable[EntryClass]) -> list[QueueEntry]:
+    return [entry for each in classes for entry in each.member_heap.entries]
+
+
+def _find_by_turn(
+    queues: SubQueues, own: QueueEntry, must_pause: Callable[[], bool]
+) -> Generator[None, None, ListedEntry]:
+    """Return the positions of an unschedulable entry, and order as few entries of other pools as possible.
+
+    A key only grows as the turns go by. So an entry whose key is already larger than the final key of `own` stays
+    behind. And one with a smaller key is ahead, unless another entry of its share goes first.
+    """
+    of_pool = _entries_of(queues.unschedulable.classes_of(own.pool))
+    of_all_pools = _entries_of(queues.unschedulable.classes())
+    shares = queues.shares.copy(pools=[own.pool])
+    pool_position = yield from _turn_of(own, of_pool, shares, must_pause)
+    own_key = shares.order_of(own)
+
+    rivals_by_share: dict[Hashable, list[QueueEntry]] = defaultdict(list)
+    for entry in of_all_pools:
+        if entry.pool != own.pool and queues.shares.live_order_of(entry) < own_key:
+            rivals_by_share[entry.uid if entry.share is None else (entry.pool, entry.share)].append(entry)
+        if must_pause():
+            yield _PAUSE
+
+    contested = [entry for rivals in rivals_by_share.values() if len(rivals) > 1 for entry in rivals]
+    position = pool_position
+    if contested:
+        shares = queues.shares.copy(pools={own.pool, *(entry.pool for entry in contested)})
+        position = yield from _turn_of(own, of_pool + contested, shares, must_pause)
+    position += sum(len(rivals) == 1 for rivals in rivals_by_share.values())
+    return ListedEntry(own.uid, position, pool_position)
+
+
+def _turn_of(
+    own: QueueEntry, entries: list[QueueEntry], shares: FairShareOrder, must_pause: Callable[[], bool]
+) -> Generator[None, None, int]:
+    """Return the position of one of the entries, and leave `shares` as they are at its turn."""
+    position = 1
+    for entry in _by_turn(entries, shares, must_pause):
+        if entry is not _PAUSE:
+            if entry.uid == own.uid:
+                break
+            position += 1
+        if entry is _PAUSE or must_pause():
+            yield _PAUSE
+    return position
 
 
 def _with_positions(order: _Order, must_pause: Callable[[], bool]) -> Iterator[ListedEntry | None]:
@@ -136,8 +194,8 @@ def _by_turn(entries: list[QueueEntry], shares: FairShareOrder, must_pause: Call
             yield _PAUSE
     while heap:
         entry = heap.pop()
-        shares.simulate_placement(entry)
         yield entry
+        shares.simulate_placement(entry)
 
 
 def pending_row(queues: SubQueues, listed: ListedEntry) -> PendingRow | None:
