@@ -1,7 +1,6 @@
 """What is timed. A row's name starts with an RPC, or with `berth` and a verb."""
 
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final
 
 import grpc
@@ -38,15 +37,31 @@ def _renew_reservations(site: Site) -> float:
     return site.time(site.client.renew_reservations, [renewal])
 
 
-def _end_unknown_attempt(client: berth.SyncClient) -> None:
-    with suppress(berth.errors.FailedPreconditionError):
-        client.done("ended")
+def _pop(site: Site) -> float:
+    client = site.undriven.client
+    attempts: list[queue_pb.PoppedItem] = []
+    seconds = site.time(lambda: attempts.extend(client.pop()))
+    client.done(attempts[0].attempt_id)
+    return seconds
+
+
+def _done(site: Site) -> float:
+    """End the attempt on a Run that was rejected."""
+    client = site.undriven.client
+    while not (attempt := client.pop()[0]).item.run.name.startswith("waits"):
+        client.done(attempt.attempt_id)
+    client.plan(attempt.item, attempt_id=attempt.attempt_id)
+    return site.time(client.done, attempt.attempt_id)
 
 
 def _drive(site: Site) -> float:
     request = queue_pb.DriveRequest(calls=[queue_pb.DriveCall(id=1, pop=queue_pb.PopRequest(max_items=1))])
-    with grpc.insecure_channel(site.cluster.target) as channel:
-        return site.time(_first, lambda: queue_grpc.QueueServiceStub(channel).Drive(iter([request])))
+    responses: list[queue_pb.DriveResponse] = []
+    with grpc.insecure_channel(site.undriven.target) as channel:
+        stub = queue_grpc.QueueServiceStub(channel)
+        seconds = site.time(lambda: responses.append(next(stub.Drive(iter([request])))))
+    assert responses[0].answers[0].pop.items
+    return seconds
 
 
 def _replay(site: Site) -> float:
@@ -78,6 +93,7 @@ ABOUT_ONE_OBJECT: Final[dict[str, Row]] = {
     "BindGroup": lambda site: site.time(site.client.bind_group, _reserved_gang(site)),
     "ReleaseGroup": lambda site: site.time(site.client.release_group, _reserved_gang(site)),
     "Explain": lambda site: site.time(site.client.explain, _WAITS),
+    "Explain (small pool)": lambda site: site.time(site.client.explain, "small/waits"),
     "Simulate": lambda site: site.time(site.client.simulate, _WAITS),
     "PreviewPreemption": lambda site: site.time(site.client.preview_preemption, berth.pod("large")),
     "berth why run": _command("why run/waits-7"),
@@ -98,9 +114,8 @@ ABOUT_ONE_OBJECT: Final[dict[str, Row]] = {
 """These must cost at most twice as much beside ten times as many other pools."""
 
 ROWS: Final[dict[str, Row]] = ABOUT_ONE_OBJECT | {
-    # The built-in driver leaves nothing to pop. `make bench NAME=runs` measures the cycles of a separate driver.
-    "Pop": lambda site: site.time(site.client.pop, wait=0),
-    "Done": lambda site: site.time(_end_unknown_attempt, site.client),
+    "Pop": _pop,
+    "Done": _done,
     "Drive": _drive,
     "WatchQueueStats": lambda site: site.time(_first, site.client.watch_queue_stats),
     "ListRuns": lambda site: site.time_rows(listing.runs),

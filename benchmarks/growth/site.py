@@ -28,8 +28,10 @@ _EXIT_CODES_OF_ANSWERS: Final = (None, 0, 3)
 class Site:
     """A row prepares what it needs, and then returns the result of one of the `time` methods."""
 
-    def __init__(self, cluster: Cluster, folder: Path) -> None:
+    def __init__(self, cluster: Cluster, undriven: Cluster, folder: Path) -> None:
         self.cluster = cluster
+        self.undriven = undriven
+        """The same objects without the built-in driver, which leaves nothing to pop."""
         self.client = cluster.client
         self.folder = folder
         self._held: list[str] = []
@@ -108,8 +110,9 @@ def served(sizes: world.Sizes) -> Iterator[Site]:
     config = {"kinds": {"run": {"shareBy": "team"}}}
     with TemporaryDirectory() as name, berth.deadline(_PATIENCE_SECONDS):
         folder = Path(name)
-        with Cluster(world.write(sizes, folder), driver=True, config=config) as cluster:
-            site = Site(cluster, folder)
+        path = world.write(sizes, folder)
+        with Cluster(path, driver=True, config=config) as cluster, Cluster(path, config=config) as undriven:
+            site = Site(cluster, undriven, folder)
             while next(iter(site.client.watch_queue_stats())).items["active"]:
                 time.sleep(1)
             site.hold(sizes.held)

@@ -32,7 +32,7 @@ class Sizes:
 def write(sizes: Sizes, folder: Path) -> Path:
     """Write the cluster's objects to a file, and return its path."""
     path = folder / "cluster.json"
-    objects = [*_main_pool(sizes), *_other_pools(sizes), *_free_pool(sizes), *_nodes_and_gangs()]
+    objects = [*_main_pool(sizes), *_other_pools(sizes), *_small_pool(), *_free_pool(sizes), *_nodes_and_gangs()]
     path.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}))
     return path
 
@@ -54,6 +54,15 @@ def _other_pools(sizes: Sizes) -> Iterator[Json]:
         yield _runtime_pod(f"pod-{number}", namespace, runtime, runs=1)
         yield _run(f"busy-{number}", namespace, runtime, pod=f"pod-{number}")
         yield _run(f"waits-{number}", namespace, runtime)
+
+
+def _small_pool() -> Iterator[Json]:
+    """The question about this Run costs little, so it shows what the other pools add. It is the last in the queue."""
+    yield _runtime_pod("small-0", "small", "small", runs=1)
+    yield _run("busy", "small", "small", pod="small-0")
+    waits = _run("waits", "small", "small")
+    waits["metadata"]["creationTimestamp"] = "2026-01-01T00:00:01Z"
+    yield waits
 
 
 def _free_pool(sizes: Sizes) -> Iterator[Json]:

@@ -48,7 +48,8 @@ def test_only_a_limit_fails_a_figure(entry, figures, want):
 
 def test_each_rpc_and_verb_is_timed():
     rpcs = {path.rpartition("/")[2] for path in RIGHTS if path.startswith("/berth.")}
-    assert {" ".join(name.split()[:2]) for name in ROWS} | UNTIMED == rpcs | {f"berth {verb}" for verb in VERBS}
+    timed = {" ".join(name.partition(" (")[0].split()[:2]) for name in ROWS}
+    assert timed | UNTIMED == rpcs | {f"berth {verb}" for verb in VERBS}
 
 
 def test_each_limit_refers_to_a_figure():
