@@ -14,7 +14,7 @@ MOST_GROWTH: Final = 15
 MOST_GROWTH_BESIDE_POOLS: Final = 2
 _DIMENSIONS: Final = [field.name for field in fields(Sizes)]
 _TRIES: Final = 4
-_ENOUGH_SECONDS: Final = 0.5
+_ENOUGH_SECONDS: Final = 2
 
 
 def main() -> int:

@@ -120,7 +120,7 @@ class ActiveQueue:
 
     def in_order(self) -> Iterator[QueueEntry]:
         """Yield the entries in pop order, from a copy of the queue that is taken when iteration starts."""
-        shares = self._shares.copy()
+        shares = self._shares.copy(pools={pool for pools in self._by_priority.values() for pool in pools.heaps})
         highest_first = sorted(self._by_priority, reverse=True)
         copies = [self._by_priority[priority].copy(shares) for priority in highest_first]
         for pools in copies:

@@ -138,12 +138,13 @@ def _find_by_turn(
         if must_pause():
             yield _PAUSE
 
-    contested = [entry for rivals in rivals_by_share.values() if len(rivals) > 1 for entry in rivals]
+    with_several = [rivals for rivals in rivals_by_share.values() if len(rivals) > 1]
+    contested = [entry for rivals in with_several for entry in rivals]
     position = pool_position
     if contested:
         shares = queues.shares.copy(pools={own.pool, *(entry.pool for entry in contested)})
         position = yield from _turn_of(own, of_pool + contested, shares, must_pause)
-    position += sum(len(rivals) == 1 for rivals in rivals_by_share.values())
+    position += len(rivals_by_share) - len(with_several)
     return ListedEntry(own.uid, position, pool_position)
 
 

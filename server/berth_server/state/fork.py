@@ -22,7 +22,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
-from typing import Final
 
 from typing_extensions import override
 
@@ -34,9 +33,6 @@ from berth_server.objects.related import Related, RelatedKey
 from berth_server.state.cluster import ClusterState
 from berth_server.state.journal import Table
 from berth_server.state.occupancy import Named, Presence
-
-_SKIPPED_IN_A_STEP: Final = 256
-"""To pass over an item of another namespace costs less than to yield."""
 
 
 @dataclass(slots=True)
@@ -76,7 +72,9 @@ class Fork(ClusterState):
         """
         if only is None:
             candidates = _candidates_in_namespaces(state, namespaces)
-            items = list(state.items.values())
+            # An item of another namespace may occupy a copied candidate.
+            occupants = {uid for candidate, _ in candidates for uid in state.occupancy.ledger.items_on(candidate.uid)}
+            items = [item for uid, item in state.items.items() if item.pool.namespace in namespaces or uid in occupants]
         else:
             candidates = _candidates_with_uids(state, only)
             items = _items_on_candidates(state, only)
@@ -96,23 +94,17 @@ class Fork(ClusterState):
             self.kept_places.apply(record)
         for claimant, assumed in state.assumed.by_claimant.items():
             self.assumed.set(claimant, assumed)
-        return self._index_in_steps(captured, namespaces)
+        return self._index_in_steps(captured)
 
-    def _index_in_steps(self, captured: _CapturedState, namespaces: AbstractSet[str]) -> Iterator[None]:
+    def _index_in_steps(self, captured: _CapturedState) -> Iterator[None]:
         """Add the captured objects to the fork, and yield after each."""
-        candidate_uids = {candidate.uid for candidate, _ in captured.candidates}
         # Add the items first, so that each candidate is written to its pool once, with its final usage.
-        for number, item in enumerate(captured.items):
-            presences = captured.presences_by_item.pop(item.uid, {})
-            # Copy the items of the wanted namespaces, and any other item that occupies a copied candidate.
-            if item.pool.namespace in namespaces or not candidate_uids.isdisjoint(presences):
-                self._set_item(item)
-                self.occupancy.occupy(item.uid, presences)
-                if not item.assigned:
-                    self._sync_nomination(item)  # a waiting item's nomination keeps capacity in the fork too
-                yield
-            elif number % _SKIPPED_IN_A_STEP == 0:
-                yield
+        for item in captured.items:
+            self._set_item(item)
+            self.occupancy.occupy(item.uid, captured.presences_by_item.pop(item.uid, {}))
+            if not item.assigned:
+                self._sync_nomination(item)  # a waiting item's nomination keeps capacity in the fork too
+            yield
 
         for candidate, availability in captured.candidates:
             # Store the current availability and turn off heartbeats, so that it stays as it is.
