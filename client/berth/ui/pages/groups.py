@@ -128,16 +128,16 @@ async def _read_tree(source: Source, namespace: str, kind_and_name: group_lookup
 
     with skip_if_unavailable(tree.notes, "the states of the groups"):
         tree.summaries = await _read_summaries(source, namespace, kind_and_name, plan)
-    # A plan cannot tell a group whose members have ended from one that is scheduled, or that waits for members.
-    summary = tree.summaries.get(kind_and_name)
-    if summary is not None and summary.state == GROUP_STATE_FINISHED and not plan.root.pending:
-        tree.lines = ["The group has finished: no member runs or waits any more."]
-        return tree
 
     # Even a tree that fits may wait, for a member's claim or for a rule of its own scheduler.
     explanation = await explain_subject(source.client, session, kind_and_name)
     tree.lines = explanation.lines
     tree.preview = explanation.preview
+    # A plan cannot tell a group whose members have ended from one that is scheduled, or that waits for members.
+    summary = tree.summaries.get(kind_and_name)
+    has_work_left = plan.root.pending or "stalled" in explanation.data  # as when its Job cannot create new Pods
+    if summary is not None and summary.state == GROUP_STATE_FINISHED and not has_work_left:
+        tree.lines = ["The group has finished: no member runs or waits any more."]
 
     first_member = next(group_text.members_of(plan), None)
     mapped = _group_to_map(plan, kind_and_name)
