@@ -17,6 +17,7 @@ from berth_server.inspection.kept_listings import KeptListings
 from berth_server.kinds.run.objects import PRIORITY_LABEL
 from berth_server.objects import steps
 from berth_server.objects.selectors import Operator, Requirement, Selector
+from berth_server.state.item_indexes import SortedNames
 from testkit.builders import run, runtime_pod
 from testkit.harness import Harness
 from testkit.queueing.shares import BY_TEAM, priority_class
@@ -142,7 +143,21 @@ async def test_passing_over_unwanted_runs_yields_to_the_event_loop(monkeypatch):
     monkeypatch.setattr(steps, "STEP_SECONDS", 0)
     monkeypatch.setattr(steps, "NEXT_STEP", ContextVar("next step", default=(next_step := AsyncMock())))
     assert not (await harness.inspector.list_items(ListQuery(kind="Run", pool="other"))).rows
-    assert next_step.await_count == 9
+    assert next_step.await_count == 9 + 9  # each name is sorted, and then passed over
+
+
+def test_names_may_change_while_two_callers_sort_them():
+    a, b, c, d = (("Run", "ns", name) for name in "abcd")
+    names = SortedNames()
+    for name in (d, c, b, a):
+        names.add(name)
+    first = names.sort()
+    next(first)
+    names.remove(d)
+    names.remove(b)
+    list(names.sort())
+    list(first)
+    assert names.after("Run", "", "", 9) == [a, c]
 
 
 @pytest.mark.parametrize("size", [1, 2, 100])
