@@ -49,6 +49,19 @@ def rounded(kind: str, resource: str, value: int) -> str:
     return of_item(kind, resource, value)
 
 
+def side_by_side(kind: str, resource: str, part: int, whole: int) -> tuple[str, str]:
+    """Format two amounts so that they look equal only if they are: 15500Mi of 15524Mi, and not 15.1Gi of 15.1Gi."""
+    part_text = rounded(kind, resource, part)
+    whole_text = rounded(kind, resource, whole)
+    look_equal = part_text.replace(".0", "") == whole_text.replace(".0", "")  # 2.0Gi is a little more than 2Gi
+    if part == whole or not look_equal:
+        return part_text, whole_text
+    for suffix, unit in (("Gi", 2**30), ("Mi", 2**20), ("Ki", 2**10)):
+        if part // unit != whole // unit:
+            return f"{part // unit}{suffix}", f"{whole // unit}{suffix}"
+    return str(part), str(whole)
+
+
 def needed(kind: str, resource: str, value: int) -> str:
     """Format a request. It stays exact so that its author recognizes it, unless it is long: then it is rounded up."""
     exact_text = of_item(kind, resource, value)

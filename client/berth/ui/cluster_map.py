@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from os.path import commonprefix
 from typing import Final, NamedTuple
 
-from berth.amounts import rounded
+from berth.amounts import rounded, side_by_side
 from berth.v1 import resources_pb2 as pb
 from berth.v1.inspection_service_pb2 import CandidateSummary
 
@@ -257,16 +257,10 @@ class Map:
 
 
 def format_share(kind: str, resource: str, part: int, whole: int) -> tuple[str, str]:
-    """Format two amounts so that they look equal only if they are: 15500Mi of 15524Mi, and not 15.1Gi of 15.1Gi."""
-    part_text = _format_amount(kind, resource, part)
-    whole_text = _format_amount(kind, resource, whole)
-    look_equal = part_text.replace(".0", "") == whole_text.replace(".0", "")  # 2.0Gi is a little more than 2Gi
-    if part == whole or not look_equal or not whole_text.endswith("i"):
-        return part_text, whole_text
-    for suffix, unit in (("Gi", 2**30), ("Mi", 2**20), ("Ki", 2**10)):
-        if part // unit != whole // unit:
-            return f"{part // unit}{suffix}", f"{whole // unit}{suffix}"
-    return str(part), str(whole)
+    """Format two amounts for a tile, so that they look equal only if they are."""
+    if kind == "Pod" and resource == "cpu":
+        return _format_amount(kind, resource, part), _format_amount(kind, resource, whole)
+    return side_by_side(kind, resource, part, whole)
 
 
 def _format_amount(kind: str, resource: str, value: int) -> str:

@@ -232,6 +232,8 @@ def test_own_kind(cluster, tmp_path):
         (job_set(2, 1), "cpu: '1'", "cpu: 1x", "JobSet/x: spec.replicatedJobs[0].template.spec.template.spec.conta"),
         (volcano(2), "cpu: '1'", "cpu: 1x", "Job/x: spec.tasks[0].template.spec.containers[0].resources.requests.cpu"),
         (job(2, POD), "kind: Job", "kind: JOB", "JOB/x: kind: must be written Job"),
+        (job(2, POD), "kind: Job", "kind: Jbo", "Jbo/x: kind: must be written Job"),
+        (job(2, POD), "kind: Job", "kind: Jobs", "Jobs/x: kind: must be written Job"),
         (job_set(2, 1), "kind: JobSet", "kind: Jobset.", "Jobset./x: kind: must be written JobSet"),
         (job_set(2, 1), "replicas: 2", "replicas: -2", "JobSet/x: spec.replicatedJobs[0].replicas: must be an integer"),
         (

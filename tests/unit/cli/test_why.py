@@ -19,6 +19,7 @@ from testkit.explaining.waiting_pods import BESIDE_LOADER
 from testkit.harness import Harness
 from testkit.paths import QUICKSTART
 from testkit.pods import node_json, pod_json
+from testkit.ui import gangs
 
 ROOM = {"runs": 4, "gpu": 4}
 TRAIN = run("train", requests={"gpu": 2})
@@ -401,3 +402,10 @@ def explained(**fields: Any) -> ExplainResponse:
     times = {"createdAt": "2026-01-01T00:00:00Z", "now": "2026-01-01T00:04:12Z"}
     fields["plan"] = {"pool": {"runtime": "gpu"}, **fields.get("plan", {})}
     return ParseDict({**told, **times, **fields}, ExplainResponse())
+
+
+@pytest.mark.parametrize("name", gangs.STATES)
+def test_only_a_group_that_is_listed_as_finished_is_called_so(tmp_path, name):
+    state, *_ = gangs.STATES[name]
+    result = Cluster(tmp_path, *gangs.in_each_state()).ask("why", f"group/{name}")
+    assert ("has finished" in result.stdout) == (state == "Finished"), result.output

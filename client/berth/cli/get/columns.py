@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
-from berth.amounts import listed, rounded
+from berth.amounts import listed, side_by_side
 from berth.cli.output.table import Table
 from berth.cli.wording import runtime_text
 from berth.durations import span
@@ -103,8 +103,7 @@ def use(row: "inspection_pb.CandidateSummary | inspection_pb.RuntimeSummary") ->
     kind = getattr(row, "kind", "Run")
     parts = []
     for resource, amounts in sorted(row.resources.items()):
-        used = rounded(kind, resource, amounts.used)
-        capacity = rounded(kind, resource, amounts.capacity)
+        used, capacity = side_by_side(kind, resource, amounts.used, amounts.capacity)
         parts.append(f"{resource} {used}/{capacity}")
     return ", ".join(parts)
 

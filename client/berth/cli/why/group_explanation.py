@@ -46,7 +46,7 @@ from berth.v1.group_service_pb2 import (
     PlanGroupRequest,
     PlanGroupResponse,
 )
-from berth.v1.inspection_service_pb2 import ExplainResponse
+from berth.v1.inspection_service_pb2 import GROUP_STATE_FINISHED, ExplainResponse
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
 from berth.v1.resources_pb2 import VERDICT_CODE_INELIGIBLE, Item, Verdict
 
@@ -104,7 +104,20 @@ async def explain_named_group(client: Client, session: Session, group: group_loo
         raise
 
     group_explanation = await _explain_plan_of_named_group(client, session, group, plan, profile)
-    return await _with_stalled_workload(client, session, name, group_explanation)
+    group_explanation = await _with_stalled_workload(client, session, name, group_explanation)
+    has_work_left = plan.root.pending or "stalled" in group_explanation.data  # as when its Job cannot create new Pods
+    if not has_work_left and await _has_finished(client, session, group):
+        return replace(group_explanation, lines=["The group has finished: no member runs or waits any more."])
+    return group_explanation
+
+
+async def _has_finished(client: Client, session: Session, group: group_lookup.Named) -> bool:
+    """A plan cannot tell a group whose members have ended from one that is scheduled, or that waits for members."""
+    kind, name = group
+    with skip_if_unavailable(notes=[], what="its state"):  # this part is optional, so the note is dropped
+        page = await client.list_groups(namespace=session.settings.namespace, names=[name])
+        return {row.state for row in page.groups if kind in (row.kind, ANY_GROUP)} == {GROUP_STATE_FINISHED}
+    return False
 
 
 async def _with_stalled_workload(

@@ -24,7 +24,6 @@ from berth.ui.rendering import object_url
 from berth.ui.source import Source
 from berth.v1 import group_service_pb2 as pb
 from berth.v1.inspection_service_pb2 import (
-    GROUP_STATE_FINISHED,
     GROUP_STATE_PENDING,
     GROUP_STATE_UNSCHEDULABLE,
     GroupSummary,
@@ -133,11 +132,6 @@ async def _read_tree(source: Source, namespace: str, kind_and_name: group_lookup
     explanation = await explain_subject(source.client, session, kind_and_name)
     tree.lines = explanation.lines
     tree.preview = explanation.preview
-    # A plan cannot tell a group whose members have ended from one that is scheduled, or that waits for members.
-    summary = tree.summaries.get(kind_and_name)
-    has_work_left = plan.root.pending or "stalled" in explanation.data  # as when its Job cannot create new Pods
-    if summary is not None and summary.state == GROUP_STATE_FINISHED and not has_work_left:
-        tree.lines = ["The group has finished: no member runs or waits any more."]
 
     first_member = next(group_text.members_of(plan), None)
     mapped = _group_to_map(plan, kind_and_name)
