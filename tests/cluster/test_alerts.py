@@ -15,7 +15,7 @@ from testkit.e2e.process import ANY_PORT, process
 from testkit.programs.ports import free_port
 
 pytestmark = pytest.mark.cluster
-VALUES = {"acceptSharedNodes": True, "kinds": {"pod": {"mode": "schedule"}}}
+VALUES = {"kinds": {"pod": {"mode": "schedule"}}}
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
 FAULTS = {
     "BerthHasNoLeader": ((f"{RBAC}/namespaces/{NAMESPACE}/roles/berth-lease", "leases"), (), "berth_build_info"),
@@ -27,7 +27,7 @@ FAULTS = {
 
 @pytest.fixture
 def cluster(chart, bare_cluster):
-    chart.install(bare_cluster.kubeconfig(), NAMESPACE, VALUES)
+    chart.install(bare_cluster.kubeconfig(), NAMESPACE, VALUES | {"acceptSharedNodes": True})
     add_node(bare_cluster, "node", "64")
     return bare_cluster
 
