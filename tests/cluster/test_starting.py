@@ -11,12 +11,12 @@ import trustme
 import yaml
 
 from berth_server.config.file import Config
+from berth_server.config.loading import parse_config
 from berth_server.kube.client import sessions
 from berth_server.kube.client.connection import Connection
 from berth_server.kube.client.credentials import Source
 from berth_server.kube.informer import endpoint
 from berth_server.objects.decode import version_of
-from berth_server.objects.resources import BaseNode
 from testkit.calls.listing import listed
 from testkit.cluster.api import JSON, WritableKubernetesStore, admin
 from testkit.cluster.berth import Berth, built, serving, until
@@ -141,20 +141,16 @@ async def test_lists_come_in_pages(shared_cluster: Cluster, monkeypatch: pytest.
         await api.clear(namespace)
 
 
-async def test_of_nodes_only_the_metadata_is_asked_for(shared_cluster: Cluster) -> None:
-    """Lists and watches of Nodes fetch only metadata, not the status that the kubelet updates often."""
-    node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1", "labels": {"rack": "r1"}}}
+async def test_of_namespaces_only_the_metadata_is_asked_for(shared_cluster: Cluster) -> None:
+    """The list and the watch fetch only metadata."""
+    config = parse_config("kinds: {pod: {mode: read}}")
     async with admin(shared_cluster) as api, proxying(shared_cluster) as proxy:
-        proxy.on(lambda request: "/nodes?" in request.target, passing, times=2)
-        async with serving(shared_cluster.kubeconfig(server=proxy.url)) as berth:
-            version = int((await api.create(node))["metadata"]["resourceVersion"])
-            await until(lambda: berth.service.ingest.watch_caches["Node"].version >= version, "the Node is seen")
+        proxy.on(lambda request: "/v1/namespaces?" in request.target, passing, times=2)
+        async with serving(shared_cluster.kubeconfig(server=proxy.url), config=config) as berth:
+            namespace = await api.new_namespace()
+            related = berth.service.state.related
+            await until(lambda: ("Pod", "Namespace", "", namespace) in related, "the namespace is seen")
         assert [b"as=PartialObjectMetadata" in request.head for request in proxy.seen] == [True, True]
-        async with Connection(Source(str(shared_cluster.kubeconfig())), "berth-tests") as connection:
-            (found,) = (await listed(WritableKubernetesStore(connection), "Node")).resources
-        assert isinstance(found, BaseNode)
-        assert (found.metadata.name, found.metadata.labels) == ("n1", {"rack": "r1"})
-        await api.send("DELETE", "/api/v1/nodes/n1")
 
 
 async def test_the_command(shared_cluster: Cluster) -> None:

@@ -62,7 +62,7 @@ class Reader:
         self.arrivals = Arrivals(ingest.state)
         ingest.subscribe(self.arrivals.updated)
         self._ingest = ingest
-        self._copied_at: int | None = None
+        self.copied_at: int | None = None
         self._loaded_at = 0
 
         # Other modules set the rest. It is kept here because the code that needs it has only the reader.
@@ -84,19 +84,19 @@ class Reader:
 
     def stop_clock(self, copied_at: int) -> None:
         """Note that the cluster is a copy from that time, which has just been loaded."""
-        self._copied_at = copied_at
+        self.copied_at = copied_at
         self._loaded_at = self.clock.wall()
 
     def now(self) -> int:
         """Return the time from which ages and remaining run times count."""
-        return self._copied_at or self.clock.wall()
+        return self.copied_at or self.clock.wall()
 
     def time_before(self, seconds: float) -> int:
         """Return when something began that has lasted this long. The time that a copy lay in a file does not count."""
         moment = self.clock.wall() - round(seconds * SECOND)
-        if self._copied_at is None or moment >= self._loaded_at:
+        if self.copied_at is None or moment >= self._loaded_at:
             return moment
-        return moment - max(self._loaded_at - self._copied_at, 0)
+        return moment - max(self._loaded_at - self.copied_at, 0)
 
     # --- lookups --------------------------------------------------------------------------------------------------
 
