@@ -43,6 +43,7 @@ RIGHTS = {
         pytest.param([REPLACEMENT], "preempts allocates runtime", id="replacement"),
         pytest.param([SHARED], "", id="shared Nodes"),
         pytest.param([SHARED, "--set=config.preemption=null,config.kinds=null"], "", id="empty sections"),
+        pytest.param([ALL_PODS, "--set=preemption=null,config=null"], "allocates runtime", id="removed sections"),
         pytest.param([SHARED, PREEMPT], "preempts taints", id="preemption on shared Nodes"),
         pytest.param([DEDICATED, PREEMPT], "preempts", id="preemption on dedicated Nodes"),
         pytest.param([EXTENDER, PREEMPT], "preempts", id="preemption as an extender"),

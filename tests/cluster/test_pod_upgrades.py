@@ -41,10 +41,29 @@ def test_only_the_start_of_scheduling_on_shared_nodes_is_refused(helm, tmp_path)
         assert helm("upgrade", CHART, way)["kinds"]["pod"]["mode"] == "schedule"
 
 
-def test_the_way_back_from_routing_keeps_what_routed_pods_need(helm):
-    routed = helm("install", CHART, f"--values={FILES['all-pods']}")
-    after = helm("upgrade", CHART, "--reset-then-reuse-values", "--set=routing.enabled=false")
+@pytest.mark.parametrize(
+    ("flags", "allocates"),
+    [pytest.param([], True, id="all namespaces"), pytest.param(["--set=routing.namespaces={a}"], False, id="some")],
+)
+def test_the_way_back_from_routing_keeps_what_routed_pods_need(helm, flags, allocates):
+    routed = helm("install", CHART, f"--values={FILES['all-pods']}", *flags)
     del routed["kinds"]["pod"]["routing"]
-    assert after == routed
-    assert after["kinds"]["pod"]["allocateDevices"]
-    assert after["groups"]["podGroup"] == "v1beta1"
+    assert routed["preemption"]["enabled"]
+    assert routed["kinds"]["pod"].get("allocateDevices", False) == allocates
+    assert routed["groups"]["podGroup"] == "v1beta1"
+
+    for _ in range(3):
+        assert helm("upgrade", CHART, "--reset-then-reuse-values", "--set=routing.enabled=false") == routed
+
+
+@pytest.mark.parametrize("ending", ["kinds.pod.mode=read", "extender.enabled=true"])
+def test_former_routing_yields_to_values_and_ends_with_the_setup(helm, ending):
+    def upgrade(values):
+        return helm("upgrade", CHART, "--reset-then-reuse-values", f"--set={values}")
+
+    helm("install", CHART, f"--values={FILES['all-pods']}")
+    upgrade("routing.enabled=false")
+    assert "allocateDevices" not in upgrade("kinds.pod.allocateDevices=false")["kinds"]["pod"]
+
+    upgrade(ending)
+    assert "preemption" not in upgrade("kinds.pod.mode=schedule,acceptSharedNodes=true")
