@@ -46,17 +46,17 @@ async def test_each_gang_starts(bare_cluster_of, tmp_path):
 
 
 async def test_the_workload_guide_ends_with_a_running_gang(chart, bare_cluster_of, tmp_path):
-    """The API server and the chart get just the flags on the page, and Berth has just the chart's rights."""
+    """The API server gets just the flags on the page, and Berth has just the rights of a set-up of the chart."""
     page = TASKS / "workload-guide.md"
     cluster = bare_cluster_of("1.38", flags=(*FLAGS, *re.findall(r"`(--\S+)`", page.read_text())))
-    values = [f"--set={value}" for value in re.findall(r"`--set (\S+)`", page.read_text())]
+    values = [f"--values={markdown.ROOT}/examples/helm/second-scheduler.yaml"]
     write_server_files(chart.install(cluster.kubeconfig(), NAMESPACE, flags=values), tmp_path)
     source = ("--config", str(tmp_path / "berth.yaml"), "--kubeconfig", server_kubeconfig(cluster, tmp_path))
     ports = ("--listen", ANY_PORT, "--health-listen", ANY_PORT, "--metrics-listen", "off")
     terminal = Terminal(cluster, tmp_path)
     with process(*source, *ports, *PATIENT_LEASE):
         async with fake_kubelet(cluster) as kubelet:
-            await kubelet.add_node("node-1", {"cpu": "16"})
+            await kubelet.add_node("node-1", {"cpu": "16"}, labels={"dedicated": "berth"})
             await terminal.follow(page)
             await until_prints(terminal, "kubectl get podgroup demo -o jsonpath={..conditions[*].status}", "True")
     await terminal.output("python examples/gang_controller.py demo")  # a second pass does no harm
