@@ -63,7 +63,7 @@ def _fault_of(workload: Workload, steps: Sequence[SimulationResult], application
 def _has_yet_to_form(step: SimulationResult) -> bool:
     """Whether the step has new Pods, which wait for a gang that does not run already."""
     gang = step.group.root
-    has_formed = gang.scheduled >= gang.minimum > 0
+    has_formed = max(gang.scheduled, step.existing) >= gang.minimum > 0  # an update has removed the existing Pods
     has_new_pods = bool(step.items_requested or gang.pending)
     return has_new_pods and not has_formed and CAVEAT_PREFIX + LABEL_IS_IGNORED not in caveats_of(step)
 

@@ -18,7 +18,9 @@ from berth_server.api.requests import HypotheticalItem, InlineGroup, check_creat
 from berth_server.api.simulation import Step, StepResult
 from berth_server.api.verdict import VerdictCode
 from berth_server.inspection.simulate.creator import Creator
+from berth_server.inspection.simulate.forecast.templates import OLD_LIMITS, is_scheduled_alike
 from berth_server.inspection.simulate.limits import SimulationLimits
+from berth_server.objects.candidate import POD
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item, Stage
 from berth_server.objects.workload import direct_owner
@@ -28,7 +30,6 @@ from berth_server.state.fork import Fork
 # Caveats. Each names what Berth did not evaluate.
 _ALL_AT_ONCE: Final = "its rollout; Berth replaces all its Pods at once"
 _UNREAD_DEPLOYMENTS: Final = "whether a Deployment runs its old Pods; Berth could not list all deployments.apps"
-OLD_LIMITS: Final = "what a ResourceQuota counts for the limits and devices of the old Pods; Berth estimates it"
 _Owner = tuple[str, str]
 """A namespace, and `Kind/name`."""
 
@@ -46,6 +47,21 @@ class _Workload(Mutable):
     @property
     def running(self) -> list[Item]:
         return [item for item in self.existing if item.uses_capacity and not item.terminating]
+
+    def running_beside_tree(self) -> list[Item]:
+        """Return the running items, without the members that the result of a tree rightly counts as its own.
+
+        A member whose manifest now asks for something else says nothing about whether that manifest fits.
+        """
+        templates_by_group: dict[str | None, list[Item]] = {}
+        for template in self.templates:
+            templates_by_group.setdefault(template.group, []).append(template)
+
+        def is_unchanged_member(item: Item) -> bool:
+            templates = templates_by_group.get(item.group, []) if item.group else []
+            return any(item.kind != POD or is_scheduled_alike(item, template) for template in templates)
+
+        return [item for item in self.running if not is_unchanged_member(item)]
 
 
 class ExistingPods:
@@ -115,13 +131,10 @@ class ExistingPods:
     def with_running_count(self, result: StepResult) -> StepResult:
         """For a step that is no update, add to the result how many Pods of its workload were running already."""
         workload = self._workloads.get(result.step.field)
-        is_already_placed = result.last.code is VerdictCode.PLACED  # the step names a running Pod, and adds none
-        if workload is None or is_already_placed:
+        names_running_pod = result.last.code is VerdictCode.PLACED and not isinstance(result.step.what, InlineGroup)
+        if workload is None or names_running_pod:
             return result
-        # The existing members of the step's own groups are left out, because the result of a tree counts them.
-        own_groups = {template.group for template in workload.templates if template.group is not None}
-        other_pods = [item for item in workload.running if item.group not in own_groups]
-        return replace(result, existing=len(other_pods))
+        return replace(result, existing=len(workload.running_beside_tree()))
 
     def has_rollout(self, step: Step) -> bool:
         """Whether Berth has a model of the step's controller: that of a built-in kind whose Pods have no group."""

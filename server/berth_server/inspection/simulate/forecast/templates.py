@@ -40,6 +40,7 @@ _ANY_REPLICA: Final = -1
 # Caveats. Each names what Berth did not evaluate.
 _UNKNOWN_TEMPLATE: Final = "the template of an earlier revision, which Berth cannot read"
 _CHANGED_POD: Final = "the template of a Pod that has changed since it was created; Berth places a copy of that Pod"
+OLD_LIMITS: Final = "what a ResourceQuota counts for the limits and devices of the old Pods; Berth estimates it"
 
 
 class _PodManifest(NamedTuple):
@@ -205,7 +206,7 @@ class PodFactory:
         # A Pod made from the template may lack the group, the declared gang, the annotations or injected containers.
         if pod.group or pod.declaration or pod.annotations or _has_extra_containers(pod, from_template):
             return True
-        if _is_scheduled_alike(pod, from_template):
+        if is_scheduled_alike(pod, from_template):
             return False
         if _sets_node_name(from_template):
             return False  # a copy would lose the template's nodeName
@@ -238,7 +239,7 @@ def resembles(pod: Item, made: Item) -> bool:
     return size_matches and has_all_images and has_whole_selector
 
 
-def _is_scheduled_alike(pod: Item, from_template: Item) -> bool:
+def is_scheduled_alike(pod: Item, from_template: Item) -> bool:
     """Whether an existing Pod has the size and the placement rules of its template."""
     existing = needs_of(pod)
     templated = needs_of(from_template)

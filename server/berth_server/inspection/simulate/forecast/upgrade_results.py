@@ -11,13 +11,12 @@ from typing import Final
 from berth_server.api.simulation import Completion, StepResult
 from berth_server.api.verdict import Verdict
 from berth_server.inspection.controllers.base import IndexedModel
-from berth_server.inspection.simulate.existing import OLD_LIMITS
 from berth_server.inspection.simulate.forecast import blockers
 from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
 from berth_server.inspection.simulate.forecast.release_workload import (
     ReleaseWorkload,
 )
-from berth_server.inspection.simulate.forecast.templates import NEW
+from berth_server.inspection.simulate.forecast.templates import NEW, OLD_LIMITS
 from berth_server.kinds.pod.volumes.claims import claim_with_missing_class
 from berth_server.objects.candidate import POD
 from berth_server.objects.item import Item
