@@ -455,8 +455,8 @@ type GroupResult struct {
 	// The value of `topology_key` that was chosen.
 	Domain string `protobuf:"bytes,12,opt,name=domain,proto3" json:"domain,omitempty"`
 	// The domains that were tried, in name order. If an ancestor fits in none of its own domains, the list has those that
-	// were tried within each of them. Empty if the group has no topology constraint, or if earlier groups in the response
-	// already list 5,000 domains.
+	// were tried within each of them. Within a later one in which this group has room, it has only the best. Empty if the
+	// group has no topology constraint, or if earlier groups in the response already list 5,000 domains.
 	Domains []*DomainResult `protobuf:"bytes,13,rep,name=domains,proto3" json:"domains,omitempty"`
 	// The members of a PodGroup: first those already assigned or reserved, then the others in scheduling order.
 	Members []*MemberResult `protobuf:"bytes,14,rep,name=members,proto3" json:"members,omitempty"`

@@ -279,8 +279,8 @@ class GroupResult(_message.Message):
     @_builtins.property
     def domains(self) -> _containers.RepeatedCompositeFieldContainer[Global___DomainResult]:
         """The domains that were tried, in name order. If an ancestor fits in none of its own domains, the list has those that
-        were tried within each of them. Empty if the group has no topology constraint, or if earlier groups in the response
-        already list 5,000 domains.
+        were tried within each of them. Within a later one in which this group has room, it has only the best. Empty if the
+        group has no topology constraint, or if earlier groups in the response already list 5,000 domains.
         """
 
     @_builtins.property

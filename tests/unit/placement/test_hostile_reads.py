@@ -77,6 +77,23 @@ async def test_an_answer_lists_a_bounded_number_of_domains(monkeypatch: pytest.M
     assert (second.fits, second.group.HasField("root")) == (True, False)
 
 
+async def test_groups_with_room_leave_the_limit_to_the_group_without(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The domains within later zones count against the limit of a simulation too."""
+    monkeypatch.setattr(describer, "MAX_DOMAINS", 9)
+    monkeypatch.setattr(tree_placer, "MAX_DOMAINS", 14)
+    nodes = [node_json(f"{zone}{number}", labels={"zone": zone}) for zone in "abc" for number in range(3)]
+    tree = berth.inline_group(
+        composite("c", 2, key="zone"),
+        *(pod_group(name, 1, parent="c", key="kubernetes.io/hostname") for name in "fg"),
+        member_pod("f", "f"),
+        member_pod("g", "g", cpu="99"),
+    )
+    first, second = await simulate(await stage(*nodes), *[whatif.step(tree, 1)] * 2)
+    zones = ["".join(each.within[0] for each in child.domains) for child in first.group.root.children]
+    assert zones == ["aaabc", "aaabbbccc"]
+    assert not second.group.HasField("root")
+
+
 async def test_an_inline_tree_is_tried_in_a_bounded_number_of_domains(monkeypatch: pytest.MonkeyPatch) -> None:
     """An evaluation keeps a record for each pair of group and domain."""
     monkeypatch.setattr(inline_group, "MAX_TRIES", 11)

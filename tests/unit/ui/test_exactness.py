@@ -13,6 +13,7 @@ from berth.ui.cluster_map import format_share
 from berth.ui.pages.what_if import link
 from testkit.builders import run, runtime_pod
 from testkit.cli import Cluster
+from testkit.groups.group_objects import composite, member_pod, pod_group
 from testkit.pods import node_json, pod_json
 from testkit.ui import gangs
 
@@ -62,6 +63,19 @@ async def test_a_child_lists_its_racks_of_every_zone(site_of, is_reached):
     plan = await site.source.client.plan_group(composite_pod_group("training", namespace="ns"))
     assert [(*each.within, each.value) for each in plan.root.children[1].domains] == want
     assert re.search(r"workers Unschedulable PodGroup, .* b1 in b 8 of 9", await site.text("/podgroups/ns/driver"))
+
+
+async def test_a_child_that_fits_in_a_later_zone_is_not_unschedulable(site_of):
+    objects = gangs.nested()
+    next(each for each in objects if each["kind"] == "Pod")["spec"]["nodeSelector"] = {"zone": "b"}
+    objects = [each for each in objects if each["kind"] != "CompositePodGroup"]
+    small = [pod_group("eval", 1, parent="training", key="rack"), member_pod("eval", "eval")]
+    site = await site_of(*objects, composite("training", 3, key="zone"), *small)
+    text = await site.text("/podgroups/ns/driver")
+    assert re.findall(r"(eval|workers) (Unschedulable|Waits for its parent) PodGroup", text) == [
+        ("eval", "Waits for its parent"),
+        ("workers", "Unschedulable"),
+    ]
 
 
 async def test_a_rack_with_an_empty_name_is_not_called_chosen(site_of):

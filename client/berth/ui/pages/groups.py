@@ -63,9 +63,12 @@ class Tree:
         """Return a group's state as in the list of groups. For a group that waits, the dry run's outcome is newer."""
         if outcome == pb.GROUP_OUTCOME_SCHEDULED and group_text.reserved_members(group):
             return "Reserved", "idle"
-        if group.message.startswith("ancestor "):  # kube-scheduler's words for a group that fits while its tree fails
+        was_tried_later = outcome == pb.GROUP_OUTCOME_NOT_TRIED and group.domains  # in another domain of an ancestor
+        fits_later = was_tried_later and any(each.outcome == pb.GROUP_OUTCOME_FITS for each in group.domains)
+        # The message has kube-scheduler's words for a group that fits while its tree fails.
+        if fits_later or group.message.startswith("ancestor "):
             return "Waits for its parent", "idle"
-        if outcome == pb.GROUP_OUTCOME_NOT_TRIED and group.domains:  # it was tried in a later domain of an ancestor
+        if was_tried_later:
             outcome = pb.GROUP_OUTCOME_UNSCHEDULABLE
         summary = self.summaries.get(named)
         if summary is None or summary.state in (GROUP_STATE_PENDING, GROUP_STATE_UNSCHEDULABLE):

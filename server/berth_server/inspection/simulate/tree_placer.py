@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from berth_server.api.errors import invalid_field
-from berth_server.api.group_results import PlanGroupResult
+from berth_server.api.group_results import GroupResult, PlanGroupResult
 from berth_server.api.requests import MAX_MEMBERS, InlineGroup, ReadOptions
 from berth_server.api.results import SnapshotInfo
 from berth_server.api.simulation import Step, StepName, StepResult
@@ -244,15 +244,15 @@ class TreePlacer:
     def _describe_plan(self, ready: ReadyTree, outcome: Outcome, draft: Draft) -> PlanGroupResult:
         """Describe an outcome in full, or briefly once the response has many members or domains of earlier trees."""
         response_is_small = self._described_members < MAX_MEMBERS and self._described_domains < MAX_DOMAINS
-        self._described_domains += _count_domains(outcome)
         self._described_members += sum(draft.state.groups.size(group) for group in ready.objects.values())
         if response_is_small:
             plan = self._planner.evaluated(ready, outcome, self._read.profile, draft.state)
         else:
             plan = self._planner.briefly(ready, outcome)
+        self._described_domains += _count_domains(plan.root) if plan.root else 0
         return replace(plan, snapshot=self._snapshot)
 
 
-def _count_domains(outcome: Outcome) -> int:
-    """Count the topology domains that were tried for a tree and all its descendants."""
-    return len(outcome.tried) + sum(map(_count_domains, outcome.children))
+def _count_domains(group: GroupResult) -> int:
+    """Count the topology domains that are listed for a group and all its descendants."""
+    return len(group.domains) + sum(map(_count_domains, group.children))

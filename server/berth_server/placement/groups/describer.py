@@ -115,7 +115,8 @@ class GroupDescriber:
     def _describe_domains(self, tree: Tree, attempts: Sequence[Outcome]) -> list[DomainResult]:
         if self._listed_domains >= MAX_DOMAINS:
             return []
-        domains = [tried for attempt in attempts for tried in attempt.tried]
+        domains = [tried for attempt in attempts[:1] for tried in attempt.tried]
+        domains += [tried for attempt in attempts[1:] for tried in _chosen_or_all_domains(attempt)]
         self._listed_domains += len(domains)
         return [_describe_domain(tried, self._misses.of_domain(tree, tried)) for tried in domains]
 
@@ -240,6 +241,12 @@ def outcome_of(outcome: Outcome) -> tuple[GroupOutcome, str]:
     # After a failed greedy pass, `search` says in words how the search for another placement ended.
     parts = [part for part in (outcome.message, outcome.search.value) if part]
     return _OUTCOME[outcome.verdict], "; ".join(parts)
+
+
+def _chosen_or_all_domains(outcome: Outcome) -> Sequence[Tried]:
+    """Return few domains of a group that has room, so that MAX_DOMAINS leaves enough for the group that has none."""
+    chosen = [tried for tried in outcome.tried if tried.region == outcome.region and tried.verdict is OutcomeCode.FITS]
+    return chosen or outcome.tried
 
 
 def _children_by_domain(outcome: Outcome) -> list[tuple[Outcome, ...]]:
