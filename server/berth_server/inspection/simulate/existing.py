@@ -17,6 +17,7 @@ import msgspec
 from berth_server.api.requests import HypotheticalItem, InlineGroup, check_created
 from berth_server.api.simulation import Step, StepResult
 from berth_server.api.verdict import VerdictCode
+from berth_server.inspection.controllers.census import OwnerKey
 from berth_server.inspection.simulate.creator import Creator
 from berth_server.inspection.simulate.forecast.templates import OLD_LIMITS, is_scheduled_alike
 from berth_server.inspection.simulate.limits import SimulationLimits
@@ -43,6 +44,8 @@ class _Workload(Mutable):
     """An item for each manifest."""
     existing: list[Item] = msgspec.field(default_factory=list)
     """Its items in the cluster that have not ended."""
+    controllers: set[OwnerKey] = msgspec.field(default_factory=set)
+    """The workload itself, and what controls its items, such as the StatefulSets of a custom resource."""
 
     @property
     def running(self) -> list[Item]:
@@ -101,6 +104,7 @@ class ExistingPods:
             workload = self._workloads.setdefault(step.field, _Workload())
 
         workload.manifests.append((what, path))
+        workload.controllers.add(OwnerKey.of(what.namespace, (owner[1],)))
         self._by_owner.setdefault(owner, workload)
         for name in step.deployments:  # those that the custom resource's operator has created
             self._by_owner.setdefault((what.namespace, f"Deployment/{name}"), workload)
@@ -118,6 +122,7 @@ class ExistingPods:
                 continue
             if workload := self._workload_of(item):
                 workload.existing.append(item)
+                workload.controllers.add(OwnerKey.of_item(item))
 
         for workload in self._workloads.values():
             if updates or workload.existing:
@@ -144,14 +149,15 @@ class ExistingPods:
         template = self._workloads[step.field].templates[0]
         return not template.group
 
-    async def remove_old_pods(self, step: Step) -> None:
-        """Remove from the fork, and from the quotas, the existing items of an updated step that has no rollout."""
+    async def remove_old_pods(self, step: Step) -> set[OwnerKey]:
+        """Remove the items of an updated step without a rollout from the fork and the quotas. Return their owners."""
         workload = self._workloads.get(step.field)
         if workload is None:
-            return
+            return set()
         async for item in self._limits.pause.each(workload.existing):
             self._creator.admission.release(item, workload.templates)
             self._fork.delete(item.uid)
+        return workload.controllers
 
     def with_replaced_count(self, result: StepResult) -> StepResult:
         """After `remove_old_pods`, add to the step's result how many running Pods it has replaced, and the caveats."""

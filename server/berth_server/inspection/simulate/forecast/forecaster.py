@@ -228,7 +228,8 @@ class Forecaster:
         rehearsal = Rehearsal(self._survey, chance_for(number))
         # Workloads with Pending or terminating Pods take part too, because they take or free capacity meanwhile.
         for key in self._survey.changing_workloads:
-            await rehearsal.join(key)
+            if key not in self._survey.replaced_by_steps:
+                await rehearsal.join(key)
         return rehearsal
 
 

@@ -45,6 +45,8 @@ class Survey:
     # Set by the caller, before `collect_facts`.
     placed_by_steps: Collection[str] = ()
     """The UIDs of the items that steps of the request place. A rehearsal does not schedule them as well."""
+    replaced_by_steps: set[OwnerKey] = field(default_factory=set)
+    """The workloads whose Pods a step replaces all at once. Their controllers must not create the old Pods again."""
     never_preempts: bool = False
     """Set for the proof of a remedy, which must work without victims."""
     objects_before_request: dict[RelatedKey, Related | None] = field(default_factory=dict)
