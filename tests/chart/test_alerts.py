@@ -117,6 +117,12 @@ def group_decisions(quick):
             set(),
             id="the gauges of pools decide",
         ),
+        pytest.param(
+            {"berth_oldest_unclaimed_run_seconds": "0+60x60", 'berth_pool_oldest_wait_seconds{runtime="py"}': "0x60"},
+            {"BerthRunsWaitLong"},
+            id="a Run stays unclaimed",
+        ),
+        pytest.param({"berth_oldest_unclaimed_run_seconds": "90x60"}, set(), id="Runs are rescued"),
     ],
 )
 def test_alerts_fire_on_what_they_are_for(chart: Chart, series: Json, firing: set[str], tmp_path: Path) -> None:

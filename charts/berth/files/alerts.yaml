@@ -154,10 +154,11 @@ groups:
           max by (runtime_namespace, runtime) (berth_pool_oldest_wait_seconds{job="berth-metrics",namespace="berth"}) > 600
           or (max(berth_oldest_run_wait_seconds{job="berth-metrics",namespace="berth"}) > 600
           unless on () berth_pool_oldest_wait_seconds{job="berth-metrics",namespace="berth"})
+          or max(berth_oldest_unclaimed_run_seconds{job="berth-metrics",namespace="berth"}) > 600
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Runs have been waiting for a Runtime Pod for over ten minutes.
+          summary: Runs have been waiting for over ten minutes to get a Runtime Pod, or to start on it.
           description: >-
             `berth why -A` says what the Runs lack, and how many more Runtime Pods would start them. With
             kinds.run.poolMetrics, the labels name the runtime.

@@ -353,6 +353,9 @@ class Metrics:
         self.oldest_run_wait = self._gauge(
             "berth_oldest_run_wait_seconds", "Seconds since the oldest Run that waits for a Pod was created, or 0."
         )
+        self.oldest_unclaimed_run = self._gauge(
+            "berth_oldest_unclaimed_run_seconds", "The longest time that a Run has now been in phase Scheduled, or 0."
+        )
 
     def _add_pools(self) -> None:
         self.pool_gauges: list[_PoolGauge] = []

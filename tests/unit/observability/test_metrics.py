@@ -53,6 +53,7 @@ WANT_FAMILIES = {
     "berth_pool_busy_pods": "gauge",
     "berth_pool_blocked_runs": "gauge",
     "berth_oldest_run_wait_seconds": "gauge",
+    "berth_oldest_unclaimed_run_seconds": "gauge",
     "berth_pool_oldest_wait_seconds": "gauge",
     "berth_pools_omitted": "gauge",
     "berth_overcommitted_candidates": "gauge",

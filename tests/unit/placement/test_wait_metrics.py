@@ -3,7 +3,7 @@
 import pytest
 
 from berth_server.inspection import gauges
-from testkit.builders import ago, run, runtime_pod
+from testkit.builders import ago, run, runtime_pod, scheduled_ago
 from testkit.harness import Harness
 
 
@@ -45,3 +45,24 @@ async def test_the_oldest_wait_needs_no_setting(fields, want):
     harness = await Harness(runtime_pod(), created(10), created(900, "old", **fields)).start()
     gauges.refresh(harness.service)
     assert harness.metric("berth_oldest_run_wait_seconds") == want
+
+
+@pytest.mark.parametrize("mode", ["task", "session", "function"])
+@pytest.mark.parametrize(("phase", "want"), [("Scheduled", 900), ("Running", 10), ("Failed", 10)])
+@pytest.mark.parametrize(
+    "pods",
+    [
+        pytest.param([runtime_pod()], id="ready"),
+        pytest.param([runtime_pod(ready="False")], id="not ready"),
+        pytest.param([runtime_pod(stamp=ago(600))], id="silent"),
+        pytest.param([runtime_pod(terminating=True)], id="terminating"),
+        pytest.param([], id="gone"),
+    ],
+)
+async def test_an_unclaimed_run_shows_whatever_its_pod_does(pods, phase, want, mode):
+    other_pod = runtime_pod("other")
+    young = run("young", on=other_pod, phase="Scheduled", status=scheduled_ago(10))
+    old = run("old", on=runtime_pod(), phase=phase, status=scheduled_ago(900), mode={mode: {}})
+    harness = await Harness(*pods, other_pod, young, old).start()
+    gauges.refresh(harness.service)
+    assert harness.metric("berth_oldest_unclaimed_run_seconds") == want
