@@ -133,3 +133,11 @@ async def test_a_backlog_of_different_runs_is_played_a_few_times(capacity, want,
     harness.pump()
     await harness.drive()
     assert harness.item("r30").assigned
+
+
+@pytest.mark.parametrize("slots", [1, 2])
+async def test_a_run_ahead_that_fits_nowhere_takes_nothing_from_a_remedy(slots) -> None:
+    full = runtime_pod("p1", capacity={"runs": slots})
+    busy = run("busy", on=full, requests={"runs": slots})
+    harness = await Harness(full, busy, run("a", requests={"gpu": 1}), run("r", requests={"runs": slots})).start()
+    assert (await explain(harness, "r")).remedies[0].count == 1
