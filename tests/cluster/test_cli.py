@@ -335,3 +335,17 @@ async def test_a_terminal_shows_progress(cluster):
             await asyncio.to_thread(screen.until, b"listing the cluster: ")
             shown.set()
             await asyncio.to_thread(screen.until, b"\r\x1b[Kpod/web is Pending")
+
+
+def test_a_missing_class_is_a_no_only_for_a_user_who_may_list_classes(bare_cluster):
+    populate(bare_cluster)
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    volumes = [{"name": "data", "ephemeral": {"volumeClaimTemplate": {"spec": claim}}}]
+    pods = [pod_manifest("new", "1", runtimeClassName="sandbox"), pod_manifest("new", "1", volumes=volumes)]
+    without_classes = ["pods", "nodes", "namespaces", "priorityclasses", "persistentvolumes", "persistentvolumeclaims"]
+    line = ["simulate", "-f", "-", "-n", "shop", "--cluster", "kubernetes"]
+
+    for rights, want in ((EVERYTHING, 3), (without_classes, 0)):
+        kubeconfig = str(kubeconfig_of(bare_cluster, rights))
+        results = [berth(*line, text=json.dumps({"kind": "Pod", **pod}), KUBECONFIG=kubeconfig) for pod in pods]
+        assert [result.exit_code for result in results] == [want, want], [result.output for result in results]

@@ -245,7 +245,7 @@ def test_a_missing_class_is_a_no_unless_files_may_have_left_it_out(
     monkeypatch, kubeconfig, tmp_path, manifest, is_live
 ):
     system_class = {"apiVersion": "scheduling.k8s.io/v1", **SYSTEM_CLASS}
-    server = ApiServer(cluster_with(system_class))
+    server = ApiServer(asyncio.run(stage(node_json(), system_class)))
     monkeypatch.setattr(kubernetes, "RetryingConnection", lambda *_, **__: nullcontext(server))
     files = Cluster(tmp_path, node_json(), system_class).path
     source = ("--kubeconfig", str(kubeconfig)) if is_live else ("--cluster", str(files))

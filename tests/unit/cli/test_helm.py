@@ -63,6 +63,12 @@ def test_helms_progress_lines_are_skipped(tmp_path, monkeypatch, source, lines):
     assert read_release(source, BytesIO(printed.encode())) == HelmRelease("r", "ns", 2, named("a"), stored_bytes=ANY)
 
 
+def test_a_typo_that_the_dry_run_has_accepted_is_only_a_warning():
+    manifest = put(release(), ("spec", "template", "spec", "toleration"), [])
+    application = of_upgrade([TriedObject(manifest)], "ns", "")
+    assert ("unknown field" in application.warnings[0], application.misspelled) == (True, {})
+
+
 def test_an_unchanged_custom_resource_may_have_the_name_of_a_built_in_kind():
     service = WIDGET | {"kind": "Service"}
     assert not of_upgrade([TriedObject(service, is_unchanged=True)], "ns", "").warnings

@@ -205,3 +205,8 @@ def test_a_run_that_has_ended_shows_its_pod_but_is_not_listed_on_it(tmp_path: Pa
     assert cluster.ask("get", "runs", "--no-headers").stdout.split()[:4] == ["over", "py", phase, "p1"]
     assert re.search(r"Runtime Pod: +p1", cluster.ask("describe", "run/over").stdout)
     assert "over" not in cluster.ask("describe", "candidate/p1").stdout.split()
+
+
+def test_a_run_that_still_runs_has_not_ended_on_its_pod(tmp_path: Path) -> None:
+    listed = Cluster(tmp_path, P1, run("busy", on=P1)).ask("get", "runs", "-o", "json").stdout
+    assert ('"assigned"' in listed, '"endedOn"' in listed) == (True, False)

@@ -65,6 +65,12 @@ async def test_a_child_lists_its_racks_of_every_zone(site_of, is_reached):
     assert re.search(r"workers Unschedulable PodGroup, .* b1 in b 8 of 9", await site.text("/podgroups/ns/driver"))
 
 
+async def test_a_child_lists_only_its_racks_of_the_chosen_zone(site_of):
+    site = await site_of(*gangs.nested(), node_json("large", cpu="20", labels={"zone": "b", "rack": "b3"}))
+    plan = await site.source.client.plan_group(composite_pod_group("training", namespace="ns"))
+    assert [each.value for each in plan.root.children[1].domains] == ["b1", "b2", "b3"]
+
+
 async def test_a_child_that_fits_in_a_later_zone_is_not_unschedulable(site_of):
     objects = gangs.nested()
     next(each for each in objects if each["kind"] == "Pod")["spec"]["nodeSelector"] = {"zone": "b"}
