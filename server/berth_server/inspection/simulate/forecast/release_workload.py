@@ -32,7 +32,7 @@ from berth_server.objects.item import Item
 from berth_server.objects.json_values import at
 from berth_server.objects.updates import ReleasePhase, Strategy, UpdatePolicy
 
-_IMMUTABLE_KINDS: Final = ("Job", POD)
+IMMUTABLE_KINDS: Final = ("Job", POD)
 """The kinds whose Pod template cannot be changed."""
 # For a template that has no revision in the cluster, these stand in for the hash in the Pods' revision label.
 _HASH_AFTER_DRY_RUN: Final = "admitted"
@@ -124,7 +124,7 @@ def apply_manifest(rehearsal: Rehearsal, workload: ReleaseWorkload) -> None:
     """
     _maybe_keep_omitted_rules(rehearsal, workload)
 
-    if workload.owner.census.key.kind not in _IMMUTABLE_KINDS:
+    if workload.owner.census.key.kind not in IMMUTABLE_KINDS:
         _apply(rehearsal, workload, workload.policy, _find_target_revision(rehearsal, workload))
     elif _seems_unchanged(workload):
         _apply_unchanged_job_or_pod(rehearsal, workload)

@@ -13,9 +13,7 @@ from berth_server.api.verdict import Verdict
 from berth_server.inspection.controllers.base import IndexedModel
 from berth_server.inspection.simulate.forecast import blockers
 from berth_server.inspection.simulate.forecast.rehearsal import Rehearsal
-from berth_server.inspection.simulate.forecast.release_workload import (
-    ReleaseWorkload,
-)
+from berth_server.inspection.simulate.forecast.release_workload import IMMUTABLE_KINDS, ReleaseWorkload
 from berth_server.inspection.simulate.forecast.templates import NEW, OLD_LIMITS
 from berth_server.kinds.pod.volumes.claims import claim_with_missing_class
 from berth_server.objects.candidate import POD
@@ -152,8 +150,9 @@ def _caveats_of_pod_creation(rehearsal: Rehearsal, workload: ReleaseWorkload) ->
 
     if _may_lack_injected_containers(workload):
         yield _INJECTED
-    if _replaces_existing_job(workload):
-        yield "whether the old Job is deleted first; its template cannot be changed"
+    if _replaces_immutable_object(workload):
+        kind = workload.owner.census.key.kind
+        yield f"whether the old {kind} is deleted first; its {'spec' if kind == POD else 'template'} cannot be changed"
 
 
 def _may_lack_injected_containers(workload: ReleaseWorkload) -> bool:
@@ -164,12 +163,12 @@ def _may_lack_injected_containers(workload: ReleaseWorkload) -> bool:
     return is_template_new_to_cluster and not has_had_dry_run and owner.factory.has_injected_containers()
 
 
-def _replaces_existing_job(workload: ReleaseWorkload) -> bool:
-    """Whether the workload is a Job, other than a hook, whose Pods in the cluster give way to new ones."""
+def _replaces_immutable_object(workload: ReleaseWorkload) -> bool:
+    """Whether the workload is a Job or a bare Pod, other than a hook, whose Pods give way to new ones."""
     owner = workload.owner
     has_pods_in_cluster = bool(owner.census.items)
     is_replaced = has_pods_in_cluster and owner.model.policy.strategy is Strategy.RECREATE
-    return workload.is_job and is_replaced and not workload.policy.is_hook
+    return owner.census.key.kind in IMMUTABLE_KINDS and is_replaced and not workload.policy.is_hook
 
 
 def _caveats_of_pod_scheduling(rehearsal: Rehearsal, pod: Item) -> Iterator[str]:
