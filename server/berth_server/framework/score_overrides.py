@@ -14,6 +14,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.extension_points import FEASIBLE, NO_ROW
 from berth_server.framework.steering import ranking, steering_of
 from berth_server.objects.item import Item
+from berth_server.state.pool import Int64s
 from berth_server.state.refusals import Refusals
 from berth_server.state.view import Rows
 
@@ -86,16 +87,18 @@ def _apply_steering(cycle: Cycle, best_row: int, feasible: Rows | None) -> int:
 
 
 def _row_of_lowest_rank(cycle: Cycle, best_row: int, feasible: Rows | None) -> int:
-    ranks = []
-    for plugin in cycle.profile.last_resort_filters:
-        last_resort_ranks = plugin.last_resort_ranks(cycle.item, cycle.view)
-        if last_resort_ranks is not None:
-            ranks.append(last_resort_ranks)
-    if not any(last_resort_ranks[best_row] for last_resort_ranks in ranks):
+    ranks = total_last_resort_ranks(cycle)
+    if ranks is None or not ranks[best_row]:
         return best_row
     rows = _feasible_rows(cycle, feasible)
-    totals = np.sum(ranks, axis=0)[rows]
-    return ranking(cycle, rows[totals == totals.min()]).best()
+    return ranking(cycle, rows[ranks[rows] == ranks[rows].min()]).best()
+
+
+def total_last_resort_ranks(cycle: Cycle) -> Int64s | None:
+    """Return the sum of each row's ranks by all `LastResortFilter`s, or None if they avoid no row."""
+    by_plugin = (plugin.last_resort_ranks(cycle.item, cycle.view) for plugin in cycle.profile.last_resort_filters)
+    ranks = [each for each in by_plugin if each is not None]
+    return np.sum(ranks, axis=0) if ranks else None
 
 
 def _best_row_avoiding(cycle: Cycle, refused_rows: list[int], feasible: Rows | None) -> int:

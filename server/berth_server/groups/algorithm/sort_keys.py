@@ -3,8 +3,9 @@
 `batch_placer` compares the keys of many rows, and computes a key again only when its row gets a member. So a key must
 depend on its own row alone. A key is a tuple of integers, and the smallest key is best. Its parts are:
 
-1. The steering cost, if a waiting gang wants some rows.
-2. The scores. Usually that is one integer, which is smaller for a higher total score.
+1. The rank as a last resort, if some rows are avoided, such as the Runtime Pods on a cordoned Node.
+2. The steering cost, if a waiting gang wants some rows.
+3. The scores. Usually that is one integer, which is smaller for a higher total score.
 
 If a filter rejects the row, the first part is INFEASIBLE. Each score that applies is treated in one of three ways:
 
@@ -28,6 +29,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.cycle_state import call_on_feasible_rows, guarded
 from berth_server.framework.extension_points import Prepared, ScorePlugin
 from berth_server.framework.fast_paths import ArgmaxScore, IncrementalScore, IntegerOrderScore
+from berth_server.framework.score_overrides import total_last_resort_ranks
 from berth_server.framework.steering import Steering
 from berth_server.state.pool import Int64s
 from berth_server.state.view import Rows
@@ -66,6 +68,7 @@ class SortKeys:
     def __init__(self, cycle: Cycle, steering: Steering | None, predictable_plugins: Container[str]) -> None:
         """`predictable_plugins` names the plugins that have said that members do not change their scores."""
         self._cycle = cycle
+        self._last_resort_ranks = total_last_resort_ranks(cycle)
         self._steering = steering
         self._has_preferences = steering is not None and steering.has_preferences()
         self._predictable_plugins = predictable_plugins
@@ -104,6 +107,8 @@ class SortKeys:
 
         if self._steering is not None:
             keys = np.vstack((self._steering.costs()[rows], keys))  # the cost decides before the scores do
+        if self._last_resort_ranks is not None:
+            keys = np.vstack((self._last_resort_ranks[rows], keys))
         np.putmask(keys[0], rejected != 0, INFEASIBLE)
         return keys
 
