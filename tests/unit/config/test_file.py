@@ -119,7 +119,7 @@ def _plugin(text: str) -> str:
                 "profiles[0].plugins.LeastLoaded.weight: must be an integer, 1 to 1000000",
                 id=f"weight-{name}",
             )
-            for name, weight in {"boolean": "true", "float": "2.0", "text": '"2"', "list": "[1]"}.items()
+            for name, weight in {"boolean": "true", "fraction": "2.5", "text": '"2"', "list": "[1]"}.items()
         ),
         pytest.param(
             _plugin("{enabled: yes}"),
