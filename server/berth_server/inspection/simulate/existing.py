@@ -19,7 +19,7 @@ from berth_server.api.simulation import Step, StepResult
 from berth_server.api.verdict import VerdictCode
 from berth_server.inspection.controllers.census import OwnerKey
 from berth_server.inspection.simulate.creator import Creator
-from berth_server.inspection.simulate.forecast.templates import OLD_LIMITS, is_scheduled_alike
+from berth_server.inspection.simulate.forecast.templates import OLD_LIMITS, may_be_unchanged
 from berth_server.inspection.simulate.limits import SimulationLimits
 from berth_server.objects.candidate import POD
 from berth_server.objects.frozen import Mutable
@@ -62,7 +62,7 @@ class _Workload(Mutable):
 
         def is_unchanged_member(item: Item) -> bool:
             templates = templates_by_group.get(item.group, []) if item.group else []
-            return any(item.kind != POD or is_scheduled_alike(item, template) for template in templates)
+            return any(item.kind != POD or may_be_unchanged(item, template) for template in templates)
 
         return [item for item in self.running if not is_unchanged_member(item)]
 

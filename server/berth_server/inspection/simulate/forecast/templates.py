@@ -206,7 +206,7 @@ class PodFactory:
         # A Pod made from the template may lack the group, the declared gang, the annotations or injected containers.
         if pod.group or pod.declaration or pod.annotations or _has_extra_containers(pod, from_template):
             return True
-        if is_scheduled_alike(pod, from_template):
+        if _is_scheduled_alike(pod, from_template):
             return False
         if _sets_node_name(from_template):
             return False  # a copy would lose the template's nodeName
@@ -239,7 +239,24 @@ def resembles(pod: Item, made: Item) -> bool:
     return size_matches and has_all_images and has_whole_selector
 
 
-def is_scheduled_alike(pod: Item, from_template: Item) -> bool:
+def may_be_unchanged(pod: Item, from_template: Item) -> bool:
+    """Whether an existing Pod is scheduled like its template, but for what admission commonly adds.
+
+    That is a sidecar, node labels to select, as Kueue adds them, and a toleration for a device that the Pod requests.
+    """
+    existing = needs_of(pod)
+    templated = needs_of(from_template)
+    requests = dict(pod.requests)
+    asks_no_more = all(amount <= requests.get(resource, 0) for resource, amount in from_template.requests)
+    is_larger_by_sidecar = asks_no_more and _has_extra_containers(pod, from_template)
+    size_matches = is_larger_by_sidecar or _has_size_of_template(pod, from_template)
+    has_whole_selector = set(templated.selector) <= set(existing.selector)
+    keeps_tolerations = all(each in templated.tolerations or each.key in requests for each in existing.tolerations)
+    has_same_rules = existing.nodes == templated.nodes and existing.priority == templated.priority
+    return size_matches and has_whole_selector and keeps_tolerations and has_same_rules
+
+
+def _is_scheduled_alike(pod: Item, from_template: Item) -> bool:
     """Whether an existing Pod has the size and the placement rules of its template."""
     existing = needs_of(pod)
     templated = needs_of(from_template)
