@@ -27,6 +27,8 @@ from berth_server.objects.sensitive import OMITTED
 
 EXTENDER: Final = "extender"
 """The owner of the reservations for other schedulers' items, which the HTTP extender binds."""
+OWN_WRITE: Final = "the write of"
+"""How `waiting_for` begins while Berth itself writes to the claims."""
 UNCHECKED: Final = -1
 """The `checked_generation` of a reservation whose validity is in doubt."""
 
@@ -137,6 +139,11 @@ class Reservation:
     def hold_id(self) -> str:
         """Identifies the reservations that end together: the UID of their tree's root, or the ID of a single one."""
         return self.group or self.id
+
+    @property
+    def waits_for_others(self) -> bool:
+        """Whether another component, such as a provisioner, has yet to prepare the item's claims."""
+        return bool(self.waiting_for) and not self.waiting_for.startswith(OWN_WRITE)
 
     @property
     def outlasts_bind(self) -> bool:

@@ -8,8 +8,10 @@ import pytest
 
 import berth
 from berth.embedded import EmbeddedError, serving
+from berth_server.kube.memory.store import EmbeddedStore
 from testkit.builders import run, runtime_pod
 from testkit.cli import Cluster
+from testkit.paths import ROOT
 
 
 def _is_there(folder: Path) -> bool:
@@ -74,3 +76,16 @@ async def test_refuses_what_is_no_cluster(cluster: str, want: str) -> None:
         async with serving(cluster):
             pass
     assert want in str(caught.value)
+
+
+async def test_the_block_starts_after_a_slow_write_of_a_claim(monkeypatch) -> None:
+    apply = EmbeddedStore.apply
+
+    async def slowly(store, write):
+        await asyncio.sleep(0.05)
+        return await apply(store, write)
+
+    monkeypatch.setattr(EmbeddedStore, "apply", slowly)
+    async with serving(str(ROOT / "examples/devices.yaml"), driver=True) as target, berth.Client(target) as client:
+        nodes = {row.key.name: row.assigned.name for row in (await client.list_pods()).pods}
+    assert nodes == {"train": "node-1", "tune": ""}
