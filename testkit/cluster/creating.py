@@ -4,6 +4,9 @@
 Admission gives each new Node the not-ready taint, and no kubelet runs, so both functions for Nodes remove that taint.
 """
 
+import asyncio
+
+from berth_server.api.ports import RefusedError
 from testkit.cluster.api import JSON, Api
 from testkit.cluster.configs import SCHEDULER
 from testkit.objects.manifests import node_manifest, pod_manifest
@@ -23,6 +26,22 @@ async def create_node(api: Api, name: str, cpu: str, *, pods: str = "10") -> Non
     await api.create(node)
     await api.patch("Node", "", name, {"spec": {"taints": None}}, status=False)
     await api.patch("Node", "", name, {"status": status})
+
+
+async def create_priority_class(api: Api, manifest: JSON) -> None:
+    """Create a PriorityClass, and wait until admission, which reads from a cache, accepts a Pod that names it."""
+    await api.send("POST", "/apis/scheduling.k8s.io/v1/priorityclasses", manifest)
+    probe = pod_manifest("probe", "1", namespace="default", priorityClassName=manifest["metadata"]["name"])
+    async with asyncio.timeout(60):
+        while True:
+            try:
+                await api.send("POST", f"{DEFAULT_PODS}?dryRun=All", probe)
+            except RefusedError as error:
+                if "no PriorityClass" not in str(error):
+                    raise
+                await asyncio.sleep(0.05)
+            else:
+                return
 
 
 def add_pod(cluster, name, scheduler, cpu):

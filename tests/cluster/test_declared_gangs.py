@@ -8,6 +8,7 @@ import pytest
 from testkit.cluster.api import admin
 from testkit.cluster.berth import serving, until
 from testkit.cluster.configs import PREEMPTING
+from testkit.cluster.creating import create_priority_class
 from testkit.cluster.gang_story import PRIORITY_CLASS, SIZE, GangStory, eventually, reason_of
 from testkit.cluster.gates import admission_flags
 from testkit.cluster.processes import install
@@ -101,7 +102,7 @@ async def test_every_source(bare_cluster_of, release, has_status, tmp_path):
     async with admin(cluster) as api:
         await api.send("POST", f"{RBAC}/clusterroles", {"metadata": {"name": "berth"}, "rules": RELEASED_RULES})
         await api.send("POST", f"{RBAC}/clusterrolebindings", binding)
-        await api.send("POST", "/apis/scheduling.k8s.io/v1/priorityclasses", PRIORITY_CLASS)
+        await create_priority_class(api, PRIORITY_CLASS)
         async with serving(cluster.kubeconfig("nobody"), config=PREEMPTING) as berth:
             views = [berth.service.ingest.watch_caches[source.kind] for source in (COSCHEDULING, VOLCANO)]
             for source in (COSCHEDULING, VOLCANO):

@@ -11,7 +11,7 @@ from testkit.cluster.berth import serving
 from testkit.cluster.binaries import RELEASE
 from testkit.cluster.configs import WITH_POD_GROUPS
 from testkit.cluster.controllers import WORKLOADS, controlling
-from testkit.cluster.creating import create_node
+from testkit.cluster.creating import create_node, create_priority_class
 from testkit.cluster.gates import workload_flags
 from testkit.cluster.polling import bound, eventually
 from testkit.paths import ROOT
@@ -42,7 +42,7 @@ class Namespace:
     async def preempt(self, cpu):
         """Create an urgent Pod, and return the Pods that have the condition of a preemption once it is nominated."""
         urgent = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "urgent"}}
-        await self.api.send("POST", "/apis/scheduling.k8s.io/v1/priorityclasses", urgent | {"value": 9})
+        await create_priority_class(self.api, urgent | {"value": 9})
         spec = pod_spec(cpu) | {"priorityClassName": "urgent"}
         await self.api.send("POST", self.pods, {"metadata": {"name": "urgent"}, "spec": spec})
         return preempted(await eventually(self.api, self.pods, preempted))

@@ -6,6 +6,7 @@ from testkit.cluster.api import admin
 from testkit.cluster.berth import serving
 from testkit.cluster.configs import PREEMPTING
 from testkit.cluster.controllers import controlling
+from testkit.cluster.creating import create_priority_class
 from testkit.cluster.gang_story import PRIORITY_CLASS, SIZE, GangStory
 from testkit.cluster.gates import admission_flags
 from testkit.cluster.mpi_operator import operating
@@ -37,5 +38,5 @@ async def test_an_mpi_job_is_a_gang(bare_cluster_of, release):
     cluster = bare_cluster_of(release, flags=admission_flags("ServiceAccount"))
     with controlling(cluster, "job"), operating(cluster):
         async with admin(cluster) as api, serving(cluster.kubeconfig(), config=PREEMPTING):
-            await api.send("POST", "/apis/scheduling.k8s.io/v1/priorityclasses", PRIORITY_CLASS)
+            await create_priority_class(api, PRIORITY_CLASS)
             await GangStory(api, await api.new_namespace(), MPIJobs(api)).run()
