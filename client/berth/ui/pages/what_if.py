@@ -19,7 +19,7 @@ from berth.cli.arguments.inputs import default_kinds
 from berth.cli.arguments.lookup import watched_kinds
 from berth.cli.failures import CliError, ServerError, skip_if_unavailable
 from berth.cli.simulate.cluster_changes import CandidateSpec
-from berth.cli.simulate.scenario import Scenario
+from berth.cli.simulate.scenario import MAX_ADDED, Scenario
 from berth.cli.simulate.simulation_report import SimulationReport
 from berth.cli.simulate.simulation_sums import is_runs
 from berth.errors import BerthError, InvalidArgumentError, NotFoundError, PermissionDeniedError
@@ -36,7 +36,6 @@ TOO_LARGE: Final = "The manifest is larger than 1 MiB. Use `berth simulate -f` f
 MAX_LINK_BYTES: Final = 32 * 2**10
 # The fields of the form besides the manifest. `add` is a number of new Nodes, and `like` is the Node to copy.
 _FIELDS: Final = ("namespace", "add", "like", "drain")
-_MAX_ADDED: Final = 5000
 _LABELS: Final = {
     r"changes\[\d+\]\.add\.like[\w.]*:": "Copies of Node:",
     r"changes\[\d+\]\.add[\w.]*:": "Add Nodes:",
@@ -212,8 +211,8 @@ def _nodes_to_add(form: Query) -> list[CandidateSpec]:
         return []
     if count == "auto":
         return [_node(form["like"], _AS_MANY_AS_NEEDED)]
-    if not re.fullmatch(r"[1-9][0-9]{0,3}", count) or int(count) > _MAX_ADDED:
-        raise CliError(f"Add Nodes: write a number up to {_MAX_ADDED}, or auto, to say how many copies to add.")
+    if not re.fullmatch(r"[1-9][0-9]{0,3}", count) or int(count) > MAX_ADDED:
+        raise CliError(f"Add Nodes: write a number up to {MAX_ADDED}, or auto, to say how many copies to add.")
     return [_node(form["like"], int(count))]
 
 
