@@ -7,13 +7,15 @@ follows from Helm's hooks: a Job with `helm.sh/hook: pre-upgrade` runs to its en
 import re
 from dataclasses import replace
 from enum import Enum, auto
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
 from berth_server.objects.admitted_pods import admitted_spec
+from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.json_values import JSON, Complain, at
+from berth_server.objects.selectors import compile_selector
 
 
 class Strategy(Enum):
@@ -61,6 +63,13 @@ _ONE_POD = IntOrPercent(1)
 _QUARTER = IntOrPercent(25, is_percent=True)
 
 
+class RefusedUpdate(NamedTuple):
+    """Why the API server would refuse an update, and what the user can do about it."""
+
+    problem: str
+    fix: str
+
+
 class UpdatePolicy(Frozen):
     """How and when the Pods of a manifest replace the running Pods of the same workload."""
 
@@ -94,6 +103,8 @@ class UpdatePolicy(Frozen):
     hook_weight: int = 0
     admitted: bytes = b""
     """The kind and spec as JSON, with the template as admission has changed it. Empty unless a Pod had a dry run."""
+    refusal: RefusedUpdate | None = None
+    """A mistake for which the API server refuses the manifest, whether or not the workload exists."""
 
 
 class _StrategyRules(Frozen):
@@ -112,6 +123,7 @@ _STRATEGY_RULES: Final = {
     "DaemonSet": _StrategyRules("updateStrategy", (Strategy.ROLLING, Strategy.ON_DELETE), _NO_PODS, _ONE_POD),
 }
 _UPGRADE_HOOKS: Final = ("pre-upgrade", "post-upgrade")
+APPS_KINDS: Final = (*_STRATEGY_RULES, "ReplicaSet")
 REPLICA_SETS: Final = ("ReplicaSet", "ReplicationController")
 
 
@@ -139,7 +151,24 @@ def read_update_policy(owner: JSON, field: str, complain: Complain) -> UpdatePol
         starts_early="pre-upgrade" in hooks,
         hook_weight=_hook_weight(owner),
         admitted=msgspec.json.encode({"kind": kind, "spec": admitted}) if admitted else b"",
+        refusal=_find_refusal(kind, spec, policy.strategy),
     )
+
+
+def _find_refusal(kind: str, spec: JSON, strategy: Strategy) -> RefusedUpdate | None:
+    """Follows `ValidateDeploymentSpec` and `ValidateStatefulSetSpec`."""
+    # A DaemonSet may have `rollingUpdate` with any type.
+    if kind in ("Deployment", "StatefulSet") and strategy is not Strategy.ROLLING:
+        field = _STRATEGY_RULES[kind].field
+        if at(spec, field).get("rollingUpdate") is not None:
+            return RefusedUpdate(f"{strategy.value} allows no rollingUpdate", f"remove spec.{field}.rollingUpdate")
+
+    selector = compile_selector(at(spec, "selector"), "", Faults())
+    labels = {name: str(value or "") for name, value in at(spec, "template", "metadata", "labels").items()}
+    if kind in APPS_KINDS and selector is not None and not selector.matches(labels):
+        problem = "spec.selector does not match the template"
+        return RefusedUpdate(problem, "give the template the labels of the selector")
+    return None
 
 
 # --- when: hooks ---------------------------------------------------------------------------------------------------

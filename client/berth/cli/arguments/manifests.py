@@ -53,7 +53,7 @@ def needs_simulation(application: "Application") -> bool:
     from berth.application.values import pod_count  # noqa: PLC0415 - imports yaml
 
     items = single_items(application)
-    if items is None:
+    if items is None or application.has_paused_workload:
         return True
 
     # Only the report of a simulation shows the objects that were skipped although they may create Pods, and the

@@ -4,7 +4,7 @@ The usual case is a change to an immutable field, such as a Deployment's selecto
 before it plays the rollout. "Follows" names the function of Kubernetes that a rule follows.
 """
 
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import msgspec
 
@@ -15,66 +15,35 @@ from berth_server.objects.faults import Faults
 from berth_server.objects.json_values import JSON, at
 from berth_server.objects.quantity import parse_quantity
 from berth_server.objects.selectors import Requirement, Selector, compile_selector
-from berth_server.objects.updates import Strategy, UpdatePolicy
+from berth_server.objects.updates import APPS_KINDS, RefusedUpdate, Strategy, UpdatePolicy
 
-_STRATEGY_FIELDS: Final = {"Deployment": "strategy", "StatefulSet": "updateStrategy"}
-"""The field of the strategy, for the kinds that allow `rollingUpdate` only with the type RollingUpdate.
-
-A DaemonSet may have `rollingUpdate` with any type.
-"""
 ALL_AT_ONCE: Final = "set maxSurge to 0 and maxUnavailable to 100%, which stops all old Pods at once"
 """Advice with the effect of the strategy Recreate. Unlike a change to Recreate, every way of applying accepts it."""
-
-
-class RefusedUpdate(NamedTuple):
-    """Why the API server would refuse an update, and what the user can do about it."""
-
-    problem: str
-    fix: str
 
 
 def refusal_of_update(census: Census, policy: UpdatePolicy, chance: Chance) -> RefusedUpdate | None:
     """Return why the API server would refuse the update, or None if Berth knows of no problem.
 
-    `census` is the running workload, and `policy` comes from the new manifest. Follows `ValidateDeploymentSpec` and
-    `ValidateStatefulSetSpec`.
+    `census` is the running workload, and `policy` comes from the new manifest.
     """
     kind = census.key.kind
-    if kind not in ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet"):
-        return None
-    spec = msgspec.json.decode(policy.spec)
-    if refusal := _check_manifest(kind, spec, policy):
-        return refusal
-
+    if policy.refusal or kind not in APPS_KINDS:
+        return policy.refusal
     if policy.is_hook:
         return None  # a hook is deleted and created again, so the rules for updates do not apply
-    if field := _first_changed_immutable_field(census, spec):
+    if field := _first_changed_immutable_field(census, msgspec.json.decode(policy.spec)):
         return RefusedUpdate(f"spec.{field} cannot be changed", f"keep its present value, or delete the {kind} first")
     return _check_leftover_rolling_update(census, policy, chance)
-
-
-def _check_manifest(kind: str, spec: JSON, policy: UpdatePolicy) -> RefusedUpdate | None:
-    """Find a mistake that the new manifest has by itself."""
-    if _forbids_rolling_update(kind, policy):
-        field = _STRATEGY_FIELDS[kind]
-        if at(spec, field).get("rollingUpdate") is not None:
-            problem = f"{policy.strategy.value} allows no rollingUpdate"
-            return RefusedUpdate(problem, f"remove spec.{field}.rollingUpdate")
-
-    selector = _selector_of(spec)
-    if selector is not None and not selector.matches(_template_labels(policy)):
-        problem = "spec.selector does not match the template"
-        return RefusedUpdate(problem, "give the template the labels of the selector")
-    return None
 
 
 def _check_leftover_rolling_update(census: Census, policy: UpdatePolicy, chance: Chance) -> RefusedUpdate | None:
     """Refuse a new strategy that forbids `rollingUpdate`, if the running workload has that field and keeps it."""
     kind = census.key.kind
-    if not _forbids_rolling_update(kind, policy) or not _has_rolling_update(census.newest):
+    forbids_rolling_update = kind in ("Deployment", "StatefulSet") and policy.strategy is not Strategy.ROLLING
+    if not forbids_rolling_update or not _has_rolling_update(census.newest):
         return None
     if policy.is_merged:
-        return None  # the manifest comes from an API server and shows the result, which `_check_manifest` has checked
+        return None  # the manifest comes from an API server and shows the result, which `policy.refusal` covers
     # Whether the field stays depends on how the manifest is applied. Berth cannot know that, so each rehearsal assumes
     # one answer.
     if chance.assumes("whether the upgrade removes the default rollingUpdate, which server-side apply does not"):
@@ -83,21 +52,11 @@ def _check_leftover_rolling_update(census: Census, policy: UpdatePolicy, chance:
     problem = f"{policy.strategy.value} allows no rollingUpdate"
     if kind == "Deployment":
         return RefusedUpdate(problem, f"keep RollingUpdate, and {ALL_AT_ONCE}")
-    return RefusedUpdate(problem, f"patch spec.{_STRATEGY_FIELDS[kind]} by hand first")
-
-
-def _forbids_rolling_update(kind: str, policy: UpdatePolicy) -> bool:
-    return kind in _STRATEGY_FIELDS and policy.strategy is not Strategy.ROLLING
+    return RefusedUpdate(problem, "patch spec.updateStrategy by hand first")
 
 
 def _selector_of(spec: JSON) -> Selector | None:
     return compile_selector(at(spec, "selector"), "", Faults())
-
-
-def _template_labels(policy: UpdatePolicy) -> dict[str, str]:
-    template = msgspec.json.decode(policy.template)
-    labels = at(template, "metadata", "labels")
-    return {name: str(value or "") for name, value in labels.items()}
 
 
 def _has_rolling_update(stored: StoredController | None) -> bool:

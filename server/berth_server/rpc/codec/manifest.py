@@ -16,6 +16,7 @@ from berth_server.api.requests import HypotheticalItem
 from berth_server.objects import template
 from berth_server.objects.json_values import JSON
 from berth_server.objects.template import TEMPLATES, pod_of
+from berth_server.objects.updates import read_update_policy
 from berth_server.rpc.codec.fields import MAX_NAME, MAX_NAMESPACE, Violations
 from berth_server.rpc.codec.structs import struct_to_json
 
@@ -60,6 +61,8 @@ def item_from_manifest(manifest: JSON, field: str, check: Violations) -> Hypothe
     pod = pod_of(manifest, field, check.add) if kind in TEMPLATES else manifest
     # A claim that a controller has yet to create is described by its template.
     item = wrap_manifest(template.with_unmade_claims(pod, manifest), POD)
+    if kind in TEMPLATES and (refusal := read_update_policy(manifest, field, check.add).refusal):
+        item = replace(item, refusal=refusal.problem)
 
     may_have_pods_already = kind not in _KINDS_THAT_ONLY_ADD_PODS
     if may_have_pods_already:
@@ -70,14 +73,15 @@ def item_from_manifest(manifest: JSON, field: str, check: Violations) -> Hypothe
     # The Pods of a StatefulSet or an Indexed Job differ by their number, so each copy must be built separately.
     if template.is_numbered(pod, manifest):
         has_claims = bool(template.claim_templates(pod, manifest))
-        item = replace(item, numbered=partial(_numbered_pod_and_claims, pod, manifest), has_claims=has_claims)
+        numbered = partial(_numbered_pod_and_claims, pod, manifest, item.refusal)
+        item = replace(item, numbered=numbered, has_claims=has_claims)
     return item
 
 
-def _numbered_pod_and_claims(pod: JSON, controller: JSON, index: int) -> list[HypotheticalItem]:
+def _numbered_pod_and_claims(pod: JSON, controller: JSON, refusal: str, index: int) -> list[HypotheticalItem]:
     """Return the controller's Pod with this index, such as `db-2`, followed by its claims."""
-    manifests = template.numbered(pod, controller, index)
-    return [wrap_manifest(manifest, manifest["kind"]) for manifest in manifests]
+    copy, *claims = (wrap_manifest(each, each["kind"]) for each in template.numbered(pod, controller, index))
+    return [replace(copy, refusal=refusal), *claims]
 
 
 def wrap_manifest(manifest: JSON, kind: str) -> HypotheticalItem:
