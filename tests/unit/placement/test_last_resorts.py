@@ -2,9 +2,10 @@
 
 import pytest
 
-from berth_server.config.file import Config
-from testkit.builders import node_for_runs, run, runtime_pod
-from testkit.groups.group_objects import member_run, pod_group
+from berth_server.api.requests import GroupRef, PlanGroupRequest
+from berth_server.config.file import Config, PluginConfig, ProfileConfig
+from testkit.builders import avoids, node_for_runs, run, runtime_pod, term
+from testkit.groups.group_objects import RACK, composite, gang, member_run, pod_group
 from testkit.harness import Harness
 from testkit.queueing.shares import BY_TEAM
 
@@ -38,3 +39,95 @@ async def test_only_the_runs_that_fit_nowhere_else_go_there(is_gang, count, want
     await harness.drive()
     pods = [harness.status(f"r{number}")["assignedPod"] for number in range(count)]
     assert pods.count("avoided") == want_on_avoided
+
+
+SPREADING = Config()
+PACKING = Config(profiles=(ProfileConfig("default", (PluginConfig("LeastLoaded", enabled=False),)),))
+
+
+async def racks(slots_by_rack, cordoned="", failing="", config=SPREADING):
+    """Start with a Node and a Runtime Pod for each number of slots. Those of rack a are named a0, a1 and so on."""
+    nodes, pods = [], {}
+    for rack, slots in slots_by_rack.items():
+        for number, count in enumerate(slots):
+            name = f"{rack}{number}"
+            nodes.append(node_for_runs(name, labels={RACK: rack}) | {"spec": {"unschedulable": name in cordoned}})
+            pods[name] = runtime_pod(name, node=name, capacity={"runs": count, "memory": 100})
+    harness = await Harness(*nodes, *pods.values(), config=config, kinds=BY_TEAM).start()
+    for name in failing.split():
+        for attempt in "xyz":
+            harness.put(run(name + attempt, on=pods[name]))
+            await harness.set_status("Run", name + attempt, phase="Failed")
+    return harness
+
+
+async def pods_of(harness, groups, members):
+    """Return the sorted Pods that the members get, and check that PlanGroup has announced the same."""
+    for thing in (*groups, *members):
+        harness.put(thing)
+    harness.pump()
+    plan = await harness.service.plan_group(PlanGroupRequest(GroupRef("PodGroup", "ns", "g")))
+    await harness.drive()
+    assigned = (harness.status(member["metadata"]["name"]).get("assignedPod") for member in members)
+    pods = sorted(filter(None, assigned))
+    assert {leaf.domain for leaf in plan.root.children or [plan.root]} - {""} <= {pod[0] for pod in pods}
+    assert plan.root.counts.placed == len(pods)
+    return " ".join(pods)
+
+
+GROUPS = {
+    "gang": lambda minimum: [pod_group(minimum=minimum, key=RACK)],
+    "key-on-child": lambda minimum: [composite(minimum=1), pod_group(minimum=minimum, key=RACK, parent="c")],
+    "key-on-parent": lambda minimum: [composite(minimum=1, key=RACK), pod_group(minimum=minimum, parent="c")],
+}
+MEMBERS = {
+    "counted": lambda _number: {},
+    "unequal": lambda number: {"requests": {"memory": 1 + number}},
+    "one-by-one": lambda _number: {"affinity": avoids(preferred=[(1, term(app="other"))])},
+}
+
+
+@pytest.mark.parametrize("config", [SPREADING, PACKING], ids=["spreading", "packing"])
+@pytest.mark.parametrize(
+    ("trouble", "members"),
+    # A few failures do not override a Run's own preferences.
+    [
+        (trouble, kind)
+        for trouble in ("cordoned", "failing")
+        for kind in MEMBERS
+        if trouble != "failing" or kind != "one-by-one"
+    ],
+)
+@pytest.mark.parametrize("groups", GROUPS)
+@pytest.mark.parametrize(
+    ("slots", "troubled", "minimum", "want"),
+    [
+        pytest.param({"a": [3], "b": [9]}, "a0", 3, "b0 b0 b0", id="healthy-rack"),
+        pytest.param({"a": [3], "b": [2, 9]}, "a0 b1", 3, "b0 b0 b1", id="fewer-last-resorts"),
+        pytest.param({"a": [3, 1], "b": [9]}, "a1", 3, "a0 a0 a0", id="last-resort-not-needed"),
+        pytest.param({"a": [3], "b": [2]}, "a0", 3, "a0 a0 a0", id="fits-only-there"),
+        pytest.param({"a": [3], "b": [2]}, "a0", 2, "a0 a0 a0", id="no-member-is-given-up"),
+        pytest.param({"a": [3], "b": [2], "c": [30]}, "a0", 2, "c0 c0 c0", id="whole-beats-part"),
+    ],
+)
+async def test_a_gang_takes_the_domain_with_the_least_last_resorts(
+    slots, troubled, minimum, want, groups, trouble, members, config
+):
+    harness = await racks(slots, config=config, **{trouble: troubled})
+    runs = [member_run(f"r{number}", **MEMBERS[members](number)) for number in range(3)]
+    assert await pods_of(harness, GROUPS[groups](minimum), runs) == want
+
+
+async def test_a_few_failures_are_milder_than_a_cordon():
+    harness = await racks({"a": [2], "b": [9]}, cordoned="a0", failing="b0")
+    assert await pods_of(harness, GROUPS["gang"](2), gang(2)) == "b0 b0"
+
+
+async def test_children_that_avoid_last_resorts_do_not_crowd_out_their_siblings():
+    """The small children would take the healthy racks, which the large ones need. The search cannot undo so much."""
+    sizes = dict.fromkeys("ghijkl", 2) | dict.fromkeys("mnopqr", 3)
+    harness = await racks({rack: [size] for rack, size in sizes.items()}, cordoned="g0 h0 i0 j0 k0 l0")
+    children = [pod_group(name, size, key=RACK, parent="c") for name, size in sizes.items()]
+    members = [member for name, size in sizes.items() for member in gang(size, name)]
+    pods = await pods_of(harness, [composite(minimum=len(sizes)), *children], members)
+    assert len(pods.split()) == len(members)

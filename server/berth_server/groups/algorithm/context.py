@@ -13,6 +13,7 @@ cached rows are dropped if the state changed during the pause.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
 from typing import Final, TypeVar
 
 import numpy as np
@@ -21,7 +22,7 @@ from berth_server.framework.cycle import Cycle
 from berth_server.framework.engine import Engine
 from berth_server.framework.kinds import Kinds
 from berth_server.framework.profile import Profile
-from berth_server.framework.score_overrides import candidates_that_refused
+from berth_server.framework.score_overrides import candidates_that_refused, total_last_resort_ranks
 from berth_server.framework.steering import count_avoided_taints, steering_of
 from berth_server.groups.model.outcome import Placed, Region
 from berth_server.groups.model.tree import Tree, leaves, seats
@@ -71,6 +72,8 @@ class PlacementContext:
         self.kinds = kinds
         self.steers = False
         """Whether members avoid the capacity that other gangs wait for. `evaluate` sets it for its second pass."""
+        self.leaves_last_resorts = False
+        """Whether the first pass has used last resorts, which the second pass tries to do without."""
         self._state = state
         self._refusals = state.indexes.get(Refusals)
         """The candidates on which a bind has failed, which the item and similar items avoid."""
@@ -136,6 +139,18 @@ class PlacementContext:
         if not self._refusals:
             return 0
         return sum(1 for member in placed if member.candidate in candidates_that_refused(member.item, self._refusals))
+
+    async def last_resort_cost(self, placed: Sequence[Placed]) -> int:
+        """Return the sum of the ranks that the members' candidates have as last resorts. 0 means that none is one."""
+        total = 0
+        ranked = (member for member in placed if self.profile_of(member.item).last_resort_filters)
+        for _, (first, *alike) in groupby(ranked, lambda member: (member.item.pool, member.item.spec)):
+            await self.pause()
+            cycle = self.cycle(first.item)
+            if (ranks := total_last_resort_ranks(cycle)) is not None:
+                rows = (cycle.view.columns.row_of_uid.get(member.candidate) for member in (first, *alike))
+                total += sum(ranks.item(row) for row in rows if row is not None)
+        return total
 
     async def steering_cost(self, placed: Sequence[Placed], *, of_domain: bool = False) -> int:
         """Return how much these placements take from gangs that wait for the same candidates. 0 means nothing.

@@ -4,8 +4,8 @@ An evaluation has up to three phases:
 
 1. A greedy pass (`greedy`) tries each group in each allowed topology domain, and chooses the best domain.
 2. If the tree does not fit, a search (`search`) tries other orders of the members and other candidates.
-3. If the tree fits but takes capacity that another gang waits for, both phases are repeated with steering, which avoids
-   that capacity. The result that takes less of it wins.
+3. If the tree fits but takes last resorts, such as Runtime Pods on a cordoned Node, or capacity that another gang waits
+   for, both phases are repeated with steering, which avoids these. The result that takes less of them wins.
 
 All phases record their tentative placements in the context's trial, and undo them. So the decision exists only in the
 returned Outcome.
@@ -48,7 +48,7 @@ async def evaluate(
         search: Whether to search for another placement if the greedy pass fails.
         skip: Do not place members one by one in domains that cannot win. The placements and the message are the same,
             but the outcome does not describe every domain.
-        steer: Leave alone the capacity that other gangs wait for, as far as the members fit elsewhere.
+        steer: Avoid domains with last resorts, and the capacity that other gangs wait for, if members fit elsewhere.
     """
     await context.warm_up(pending_members(root))
     evaluate_once = partial(_evaluate_once, context, root, explain, search=search, skip=skip)
@@ -62,7 +62,7 @@ async def evaluate(
     except PluginError as error:
         return Outcome(root, OutcomeCode.ERROR, message=str(error))
     finally:
-        context.steers = False
+        context.steers = context.leaves_last_resorts = False
 
 
 async def _evaluate_once(
@@ -106,12 +106,14 @@ async def _search_after_failure(context: PlacementContext, root: Tree, greedy: G
 async def _improve_by_steering(
     context: PlacementContext, unsteered: Outcome, evaluate_again: Callable[[], Awaitable[Outcome]]
 ) -> Outcome:
-    """Return a steered outcome if it places no fewer members and takes less from waiting gangs, or else `unsteered`."""
-    unsteered_cost = await context.steering_cost(unsteered.placed)
-    if unsteered_cost == 0:
+    """Return a steered outcome if it places no fewer members and has a lower cost, or else `unsteered`."""
+    last_resort_cost = await context.last_resort_cost(unsteered.placed)
+    unsteered_cost = last_resort_cost, await context.steering_cost(unsteered.placed)
+    if not any(unsteered_cost):
         return unsteered
 
     context.steers = True
+    context.leaves_last_resorts = last_resort_cost > 0
     steered = await evaluate_again()
     if len(steered.placed) < len(unsteered.placed):
         return unsteered
@@ -119,7 +121,7 @@ async def _improve_by_steering(
     taints = await context.count_avoided_taints(steered.placed)
     if taints and taints > await context.count_avoided_taints(unsteered.placed):
         return unsteered
-    steered_cost = await context.steering_cost(steered.placed)
+    steered_cost = await context.last_resort_cost(steered.placed), await context.steering_cost(steered.placed)
     return steered if steered_cost < unsteered_cost else unsteered
 
 

@@ -15,6 +15,7 @@ With `skip`, step 3 takes a shortcut where regions are tried one after another: 
 capacity rules out, tries the others best first, and stops at one that no later region can beat.
 """
 
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -128,6 +129,8 @@ class GreedyPass:
 
     async def _try_all_regions_at_once(self, leaf: Leaf, regions: list[Region]) -> Outcome | None:
         """Evaluate a leaf with arrays, without the trial. Return None if its members must be tried one by one."""
+        if leaf.key and self._context.steers:
+            return None  # steering compares regions by each member's candidate, which counting does not give
         evaluator = await self._make_evaluator(leaf, regions)
         if evaluator is None:
             return None
@@ -154,8 +157,6 @@ class GreedyPass:
     async def _make_evaluator(self, leaf: Leaf, regions: list[Region]) -> DomainEvaluator | None:
         """Return an evaluator for all regions at once, or None if the leaf allows none."""
         context = self._context
-        if leaf.key and context.steers:
-            return None  # steering compares regions by each member's candidate, which counting does not give
         if is_unresolvable(leaf):
             return None  # the leaf has too few members, so it fails without any filter
         classes = await classes_of(context, leaf.pending)  # the sets of members that the plugins treat alike
@@ -214,6 +215,11 @@ class GreedyPass:
     async def _try_and_undo(self, group: Tree, region: Region) -> RegionResult:
         """Try a group in one region, then undo its placements. Return the outcome and the load that it would add."""
         await self._context.pause()
+        if self._context.leaves_last_resorts and isinstance(group, Leaf):
+            with suppress(IncomparableError):  # arrays give the same result faster, if the members allow them
+                if evaluator := await self._make_evaluator(group, [region]):
+                    ((outcome, load),) = await evaluator.outcomes()
+                    return await evaluator.completed(outcome), load
         trial_before = self._context.trial.mark()
         outcome = await self._place_group(group, region)
         await self._undo_trial(trial_before)

@@ -22,7 +22,7 @@ import numpy as np
 
 from berth_server.groups.algorithm.context import PlacementContext, chunks
 from berth_server.groups.model.outcome import Outcome, Placed, Region, Tried
-from berth_server.groups.model.tree import Tree, seats
+from berth_server.groups.model.tree import Tree, pending_members, seats
 from berth_server.objects.candidate import PoolKey
 from berth_server.objects.frozen import Mutable
 from berth_server.objects.item import Item
@@ -68,7 +68,10 @@ class RegionDrawbacks(NamedTuple):
 
     refused_members: int
     """The number of members that would go to a candidate on which a bind has failed before."""
-    steering_cost: int
+    members_left_out: int = 0
+    """Counts only while last resorts are avoided. Otherwise a region could avoid them by taking fewer members."""
+    last_resort_cost: int = 0
+    steering_cost: int = 0
     """How much the members would take from gangs that wait."""
 
 
@@ -107,9 +110,13 @@ async def _keep_least_drawbacks(context: PlacementContext, results: list[RegionR
 
 
 async def drawbacks_of(context: PlacementContext, outcome: Outcome) -> RegionDrawbacks:
-    """Return the drawbacks of an outcome's placements. Steering costs count only in a pass that steers."""
-    steering_cost = await context.steering_cost(outcome.placed, of_domain=True) if context.steers else 0
-    return RegionDrawbacks(context.count_refused(outcome.placed), steering_cost)
+    """Return the drawbacks of an outcome's placements. Only refusals count in a pass that does not steer."""
+    refused = context.count_refused(outcome.placed)
+    if not context.steers:
+        return RegionDrawbacks(refused)
+    left_out = len(pending_members(outcome.group)) - outcome.found if context.leaves_last_resorts else 0
+    steering_cost = await context.steering_cost(outcome.placed, of_domain=True)
+    return RegionDrawbacks(refused, left_out, await context.last_resort_cost(outcome.placed), steering_cost)
 
 
 def summarize_regions(
