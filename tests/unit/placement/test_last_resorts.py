@@ -104,6 +104,7 @@ MEMBERS = {
     [
         pytest.param({"a": [3], "b": [9]}, "a0", 3, "b0 b0 b0", id="healthy-rack"),
         pytest.param({"a": [3], "b": [2, 9]}, "a0 b1", 3, "b0 b0 b1", id="fewer-last-resorts"),
+        pytest.param({"a": [1, 2], "b": [2, 9]}, "a1 b1", 3, "b0 b0 b1", id="every-member-counts"),
         pytest.param({"a": [3, 1], "b": [9]}, "a1", 3, "a0 a0 a0", id="last-resort-not-needed"),
         pytest.param({"a": [3], "b": [2]}, "a0", 3, "a0 a0 a0", id="fits-only-there"),
         pytest.param({"a": [3], "b": [2]}, "a0", 2, "a0 a0 a0", id="no-member-is-given-up"),
