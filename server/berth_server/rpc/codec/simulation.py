@@ -31,7 +31,7 @@ from berth_server.api.simulation import (
 )
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
-from berth_server.objects.json_values import JSON, at, no_complaint
+from berth_server.objects.json_values import JSON, at
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.template import TEMPLATES
 from berth_server.objects.updates import read_update_policy
@@ -165,7 +165,7 @@ def _decode_manifest_step(step: pb.SimulationStep, field: str, check: Violations
     manifest = decode_manifest(step.item.manifest, manifest_field, check)
     manifest.pop("status", None)  # the API server drops it on create
     applied = _apply_manifest(manifest, manifest_field, check)
-    update = read_update_policy(manifest, manifest_field, no_complaint) if is_update else None
+    update = read_update_policy(manifest, manifest_field, check.add) if is_update else None
 
     # A DaemonSet has no number of replicas: it places one Pod on each candidate.
     if manifest.get("kind") == "DaemonSet":
