@@ -14,7 +14,7 @@ import msgspec
 from berth_server.objects.admitted_pods import admitted_spec
 from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen
-from berth_server.objects.json_values import JSON, Complain, at
+from berth_server.objects.json_values import JSON, Complain, at, no_complaint
 from berth_server.objects.selectors import compile_selector
 
 
@@ -151,24 +151,33 @@ def read_update_policy(owner: JSON, field: str, complain: Complain) -> UpdatePol
         starts_early="pre-upgrade" in hooks,
         hook_weight=_hook_weight(owner),
         admitted=msgspec.json.encode({"kind": kind, "spec": admitted}) if admitted else b"",
-        refusal=_find_refusal(kind, spec, policy.strategy),
+        refusal=refusal_of_manifest(owner),
     )
 
 
-def _find_refusal(kind: str, spec: JSON, strategy: Strategy) -> RefusedUpdate | None:
-    """Follows `ValidateDeploymentSpec` and `ValidateStatefulSetSpec`."""
-    # A DaemonSet may have `rollingUpdate` with any type.
-    if kind in ("Deployment", "StatefulSet") and strategy is not Strategy.ROLLING:
+def refusal_of_manifest(owner: JSON) -> RefusedUpdate | None:
+    """Find a mistake that a manifest has by itself. Follows `ValidateDeploymentSpec` and `ValidateStatefulSetSpec`."""
+    kind = str(owner.get("kind"))
+    if kind not in APPS_KINDS:
+        return None
+    spec = at(owner, "spec")
+    strategy = _read_strategy(kind, spec, "spec", no_complaint).strategy
+    if forbids_rolling_update(kind, strategy):
         field = _STRATEGY_RULES[kind].field
         if at(spec, field).get("rollingUpdate") is not None:
             return RefusedUpdate(f"{strategy.value} allows no rollingUpdate", f"remove spec.{field}.rollingUpdate")
 
     selector = compile_selector(at(spec, "selector"), "", Faults())
     labels = {name: str(value or "") for name, value in at(spec, "template", "metadata", "labels").items()}
-    if kind in APPS_KINDS and selector is not None and not selector.matches(labels):
+    if selector is not None and not selector.matches(labels):
         problem = "spec.selector does not match the template"
         return RefusedUpdate(problem, "give the template the labels of the selector")
     return None
+
+
+def forbids_rolling_update(kind: str, strategy: Strategy) -> bool:
+    """Whether the field `rollingUpdate` must be absent. A DaemonSet may have it with any strategy."""
+    return kind in ("Deployment", "StatefulSet") and strategy is not Strategy.ROLLING
 
 
 # --- when: hooks ---------------------------------------------------------------------------------------------------

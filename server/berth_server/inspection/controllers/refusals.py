@@ -15,7 +15,7 @@ from berth_server.objects.faults import Faults
 from berth_server.objects.json_values import JSON, at
 from berth_server.objects.quantity import parse_quantity
 from berth_server.objects.selectors import Requirement, Selector, compile_selector
-from berth_server.objects.updates import APPS_KINDS, RefusedUpdate, Strategy, UpdatePolicy
+from berth_server.objects.updates import APPS_KINDS, RefusedUpdate, UpdatePolicy, forbids_rolling_update
 
 ALL_AT_ONCE: Final = "set maxSurge to 0 and maxUnavailable to 100%, which stops all old Pods at once"
 """Advice with the effect of the strategy Recreate. Unlike a change to Recreate, every way of applying accepts it."""
@@ -39,8 +39,7 @@ def refusal_of_update(census: Census, policy: UpdatePolicy, chance: Chance) -> R
 def _check_leftover_rolling_update(census: Census, policy: UpdatePolicy, chance: Chance) -> RefusedUpdate | None:
     """Refuse a new strategy that forbids `rollingUpdate`, if the running workload has that field and keeps it."""
     kind = census.key.kind
-    forbids_rolling_update = kind in ("Deployment", "StatefulSet") and policy.strategy is not Strategy.ROLLING
-    if not forbids_rolling_update or not _has_rolling_update(census.newest):
+    if not forbids_rolling_update(kind, policy.strategy) or not _has_rolling_update(census.newest):
         return None
     if policy.is_merged:
         return None  # the manifest comes from an API server and shows the result, which `policy.refusal` covers

@@ -82,7 +82,8 @@ class ManifestItemBuilder:
     def _admit_and_translate(self, kind: Kind, extra_caveats: tuple[str, ...]) -> _ItemDraft:
         # The claims that a simulation has created for this manifest count against quotas too.
         admitted = self.admit(kind).with_parts(self._ref.created)
-        admitted = replace(admitted, refusal=self._ref.refusal or admitted.refusal)
+        if self._ref.refusal:
+            admitted = replace(admitted, refusal=self._ref.refusal)
         if extra_caveats:
             admitted = replace(admitted, caveats=(*admitted.caveats, *extra_caveats))
         return _ItemDraft(self._translate(admitted.manifest), admitted)

@@ -14,9 +14,9 @@ from google.protobuf.struct_pb2 import Struct
 from berth.manifests.metadata import non_string_entries, with_nulls_as_empty_strings
 from berth_server.api.requests import HypotheticalItem
 from berth_server.objects import template
-from berth_server.objects.json_values import JSON, no_complaint
+from berth_server.objects.json_values import JSON
 from berth_server.objects.template import TEMPLATES, pod_of
-from berth_server.objects.updates import read_update_policy
+from berth_server.objects.updates import refusal_of_manifest
 from berth_server.rpc.codec.fields import MAX_NAME, MAX_NAMESPACE, Violations
 from berth_server.rpc.codec.structs import struct_to_json
 
@@ -61,7 +61,7 @@ def item_from_manifest(manifest: JSON, field: str, check: Violations) -> Hypothe
     pod = pod_of(manifest, field, check.add) if kind in TEMPLATES else manifest
     # A claim that a controller has yet to create is described by its template.
     item = wrap_manifest(template.with_unmade_claims(pod, manifest), POD)
-    if kind in TEMPLATES and (refusal := read_update_policy(manifest, field, no_complaint).refusal):
+    if refusal := refusal_of_manifest(manifest):
         item = replace(item, refusal=refusal.problem)
 
     may_have_pods_already = kind not in _KINDS_THAT_ONLY_ADD_PODS
