@@ -4,7 +4,8 @@ import pytest
 
 from berth_server.api.requests import GroupRef, PlanGroupRequest
 from berth_server.config.file import Config, PluginConfig, ProfileConfig
-from testkit.builders import avoids, node_for_runs, run, runtime_pod, term
+from berth_server.groups.algorithm.evaluators import LeafInRegions
+from testkit.builders import avoids, node_for_runs, run, runtime_pod, term, workspace
 from testkit.groups.group_objects import RACK, composite, gang, member_run, pod_group
 from testkit.harness import Harness
 from testkit.queueing.shares import BY_TEAM
@@ -117,6 +118,37 @@ async def test_a_gang_takes_the_domain_with_the_least_last_resorts(
     harness = await racks(slots, config=config, **{trouble: troubled})
     runs = [member_run(f"r{number}", **MEMBERS[members](number)) for number in range(3)]
     assert await pods_of(harness, GROUPS[groups](minimum), runs) == want
+
+
+@pytest.mark.parametrize("members", ["counted", "unequal"])
+async def test_a_plan_places_members_in_few_of_the_domains_that_it_describes(members, monkeypatch):
+    harness = await racks({"a": [3]} | {f"b{number}x": [9] for number in range(20)}, cordoned="a0")
+    for thing in (*GROUPS["gang"](3), *(member_run(f"r{number}", **MEMBERS[members](number)) for number in range(3))):
+        harness.put(thing)
+    harness.pump()
+    completed = []
+    complete = LeafInRegions.complete_outcome
+
+    def record(subject, outcome, *args, **kwargs):
+        completed.append(outcome.region[-1][1])
+        return complete(subject, outcome, *args, **kwargs)
+
+    monkeypatch.setattr(LeafInRegions, "complete_outcome", record)
+    plan = await harness.service.plan_group(PlanGroupRequest(GroupRef("PodGroup", "ns", "g")))
+    assert set(completed) == {"a", plan.root.domain}
+    assert [domain.score is not None for domain in plan.root.domains] == [False] + [True] * 20
+
+
+@pytest.mark.parametrize("session", [0, 1], ids=["first", "last"])
+@pytest.mark.parametrize(("avoided", "want"), [("a", "b0 b1"), ("b", "a0 a1")], ids=["a", "b"])
+async def test_a_last_resort_of_one_member_decides_the_domain(avoided, want, session):
+    """Only the session avoids the Pods that have a workspace."""
+    harness = await racks({"a": [1, 1], "b": [1, 1]})
+    for number in range(2):
+        harness.put(workspace(f"w{number}", bound=f"{avoided}{number}"))
+    specs = [{"mode": {"session": {}}} if number == session else {} for number in range(2)]
+    runs = [member_run(f"r{number}", **spec) for number, spec in enumerate(specs)]
+    assert await pods_of(harness, GROUPS["gang"](2), runs) == want
 
 
 async def test_a_few_failures_are_milder_than_a_cordon():

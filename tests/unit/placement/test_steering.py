@@ -7,7 +7,7 @@ import pytest
 from berth import whatif
 from berth.v1.simulation_pb2 import SimulateRequest
 from berth_server.api.explanation import ExplainRequest
-from berth_server.api.requests import ExistingItem, ScoreRequest
+from berth_server.api.requests import ExistingItem, GroupRef, PlanGroupRequest, ScoreRequest
 from berth_server.app.dump_records import RECORDS
 from berth_server.config.file import Config, QueueConfig
 from berth_server.driver.four_calls import FourCallDriver
@@ -212,6 +212,19 @@ async def test_the_members_of_a_later_gang_are_steered(size, key, want):
     harness = await waiting(*busy("old", **{RACK: "b"}), *new, *gang())
     placed = await arrive(harness, *gang("h", size, cpu="1", key=key))
     assert sorted(placed[f"h{number}"] for number in range(size)) == want
+
+
+@pytest.mark.parametrize(("first", "want"), [([], "a"), (gang(), "b")], ids=["no gang waits", "a gang waits"])
+async def test_the_plan_of_a_later_gang_is_steered(first, want):
+    """The later gang would fill more of rack a, which therefore has the higher score."""
+    new = [empty(f"new{number}", **{RACK: "a"}) for number in range(2)]
+    small = [node_json(f"small{number}", cpu="3", labels={RACK: "b"}) for number in range(9)]
+    harness = await waiting(*small, *new, *first)
+    for thing in gang("h", 2, cpu="1", key=RACK):
+        harness.put(thing)
+    harness.pump()
+    plan = await harness.service.plan_group(PlanGroupRequest(GroupRef("PodGroup", "ns", "h")))
+    assert plan.root.domain == want
 
 
 async def test_steering_does_not_spoil_the_only_placement_of_a_later_gang():

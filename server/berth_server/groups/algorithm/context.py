@@ -152,6 +152,19 @@ class PlacementContext:
                 total += sum(ranks.item(row) for row in rows if row is not None)
         return total
 
+    async def regions_with_costs(self, members: Sequence[Item], regions: Sequence[Region]) -> set[Region]:
+        """Return the regions in which `last_resort_cost` or `steering_cost` may be above 0 for these members."""
+        kept_places = self._state.kept_places
+        if kept_places.waiting_gangs or kept_places.all_standings:
+            return set(regions)
+        found = set[Region]()
+        for member in {(member.pool, member.spec): member for member in members}.values():
+            await self.pause()
+            cycle = self.cycle(member)
+            if (ranks := total_last_resort_ranks(cycle)) is not None:
+                found.update(region for region in regions if ranks[self.rows(cycle.view, region)].any())
+        return found
+
     async def steering_cost(self, placed: Sequence[Placed], *, of_domain: bool = False) -> int:
         """Return how much these placements take from gangs that wait for the same candidates. 0 means nothing.
 

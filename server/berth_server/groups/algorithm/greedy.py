@@ -129,8 +129,9 @@ class GreedyPass:
 
     async def _try_all_regions_at_once(self, leaf: Leaf, regions: list[Region]) -> Outcome | None:
         """Evaluate a leaf with arrays, without the trial. Return None if its members must be tried one by one."""
-        if leaf.key and self._context.steers:
-            return None  # steering compares regions by each member's candidate, which counting does not give
+        costly = await self._regions_that_counting_cannot_compare(leaf, regions)
+        if len(costly) == len(regions):
+            return None
         evaluator = await self._make_evaluator(leaf, regions)
         if evaluator is None:
             return None
@@ -141,10 +142,15 @@ class GreedyPass:
         if isinstance(evaluator, CountingEvaluator):
             self._counted_leaf_ids.add(id(leaf))
 
+        for index, region in enumerate(regions):
+            if region in costly:
+                results[index] = await self._try_and_undo(leaf, region)
         if leaf.key:
             best = await choose_best_region(self._context, leaf, results, len(regions))
         else:
             best, _load = results[0]  # without a topology key, there is only one region
+        if best.region in costly:
+            return best
 
         # So far the members were only counted. Now find each member's candidate in the chosen region.
         try:
@@ -153,6 +159,14 @@ class GreedyPass:
             # The counts are still valid, so keep the chosen region and place the members there one by one.
             outcome, _load = await self._try_and_undo(leaf, best.region)
             return replace(outcome, tried=best.tried)
+
+    async def _regions_that_counting_cannot_compare(self, leaf: Leaf, regions: list[Region]) -> set[Region]:
+        """The costs that steering compares depend on each member's candidate, which counting does not give."""
+        if not (leaf.key and self._context.steers):
+            return set()
+        if self._skip:
+            return set(regions)  # trying the most promising regions first ends sooner
+        return await self._context.regions_with_costs(leaf.pending, regions)
 
     async def _make_evaluator(self, leaf: Leaf, regions: list[Region]) -> DomainEvaluator | None:
         """Return an evaluator for all regions at once, or None if the leaf allows none."""
