@@ -158,7 +158,7 @@ def _forecast_lines(result: pb.SimulationResult, change: str) -> Iterator[str]:
     # The result's own message is shown above, and an invalid field has a warning of its own.
     if blocker and blocker != result.message and not result.verdict.invalid_fields:
         yield from indented([blocker])
-    if forecast.fix:
+    if forecast.fix and forecast.fix not in result.message:
         yield from indented([Line(f"Fix: {forecast.fix}", "remedy")])
 
 

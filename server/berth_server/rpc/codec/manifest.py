@@ -62,7 +62,7 @@ def item_from_manifest(manifest: JSON, field: str, check: Violations) -> Hypothe
     # A claim that a controller has yet to create is described by its template.
     item = wrap_manifest(template.with_unmade_claims(pod, manifest), POD)
     if refusal := refusal_of_manifest(manifest):
-        item = replace(item, refusal=refusal.problem)
+        item = replace(item, refusal=f"{refusal.problem}; {refusal.fix}")
 
     may_have_pods_already = kind not in _KINDS_THAT_ONLY_ADD_PODS
     if may_have_pods_already:
