@@ -7,7 +7,7 @@ object, and how the object differs from the live object in the cluster.
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from berth.application.values import JSON, api_group, get, pod_count, put, template_of, text
+from berth.application.values import JSON, api_group, get, is_suspended, pod_count, put, template_of, text
 from berth.manifests.faults import shown
 
 HOOK: Final = "helm.sh/hook"
@@ -82,7 +82,7 @@ class TriedObject:
             return False
         if self.is_hook or not self.live:
             return True
-        if _is_suspended(self.live):  # the upgrade resumes it
+        if is_suspended(self.live):  # the upgrade resumes it
             return True
         if self.body["kind"] in ("Pod", "Job"):  # these are never replaced
             return False
@@ -110,11 +110,7 @@ def is_active_workload(body: JSON) -> bool:
         return False
     if not get(template_of(body), "spec"):
         return False
-    return pod_count(body) != 0 and not _is_suspended(body)
-
-
-def _is_suspended(workload: JSON) -> bool:
-    return get(workload, "spec", "suspend") is True
+    return pod_count(body) != 0 and not is_suspended(body)
 
 
 def comparable_template(workload: JSON) -> JSON:

@@ -129,6 +129,11 @@ def has_berth_gang(manifest: Any) -> bool:
     return has_berths_label or text(template_of(manifest), "spec", "schedulerName") == "berth"
 
 
+def is_suspended(workload: JSON) -> bool:
+    """Whether a workload, such as a Job or a CronJob, has `spec.suspend` set."""
+    return get(workload, "spec", "suspend") is True
+
+
 def pod_count(manifest: JSON) -> int:
     """Return how many Pods of a built-in kind run at once. An invalid count is left for the server to report."""
     spec = mapping(manifest, *template_path_of(manifest)[:-1])  # the counts are beside the template
