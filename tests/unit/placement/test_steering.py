@@ -21,9 +21,9 @@ from berth_server.placement.context.reader import Reader
 from berth_server.placement.cycle.evaluation import Evaluation
 from berth_server.queue.woken_entries import BURST_WORK
 from berth_server.rpc.codec.simulation import simulate_request
-from testkit.builders import run, runtime_pod
+from testkit.builders import node_for_runs, run, runtime_pod
 from testkit.fakes.clock import no_pause
-from testkit.groups.group_objects import RACK, composite, member_pod, pod_group, stage
+from testkit.groups.group_objects import RACK, composite, member_pod, member_run, pod_group, stage
 from testkit.groups.steering import (
     AUTOSCALED,
     DEFAULTS,
@@ -214,17 +214,40 @@ async def test_the_members_of_a_later_gang_are_steered(size, key, want):
     assert sorted(placed[f"h{number}"] for number in range(size)) == want
 
 
+async def planned_domain(harness, *things):
+    for thing in things:
+        harness.put(thing)
+    harness.pump()
+    plan = await harness.service.plan_group(PlanGroupRequest(GroupRef("PodGroup", "ns", "h")))
+    return plan.root.domain
+
+
 @pytest.mark.parametrize(("first", "want"), [([], "a"), (gang(), "b")], ids=["no gang waits", "a gang waits"])
 async def test_the_plan_of_a_later_gang_is_steered(first, want):
     """The later gang would fill more of rack a, which therefore has the higher score."""
     new = [empty(f"new{number}", **{RACK: "a"}) for number in range(2)]
     small = [node_json(f"small{number}", cpu="3", labels={RACK: "b"}) for number in range(9)]
     harness = await waiting(*small, *new, *first)
-    for thing in gang("h", 2, cpu="1", key=RACK):
-        harness.put(thing)
-    harness.pump()
-    plan = await harness.service.plan_group(PlanGroupRequest(GroupRef("PodGroup", "ns", "h")))
-    assert plan.root.domain == want
+    assert await planned_domain(harness, *gang("h", 2, cpu="1", key=RACK)) == want
+
+
+async def test_a_plan_is_steered_before_the_waiting_gang_has_a_reservation():
+    """The Node of rack a comes after the last check, so the first gang has gathered nothing yet."""
+    small = [node_json(f"small{number}", cpu="3", labels={RACK: "b"}) for number in range(9)]
+    harness = await waiting(*small, *gang())
+    domain = await planned_domain(harness, added("new", labels={RACK: "a"}), *gang("h", 2, cpu="1", key=RACK))
+    assert (owners(harness), domain) == ({}, "b")
+
+
+async def test_a_plan_is_steered_by_a_waiting_gang_of_runs():
+    """Such a gang has only a reservation, because new Nodes cannot start it."""
+    nodes = [node_for_runs(rack, labels={RACK: rack}) for rack in "ab"]
+    wanted = runtime_pod("a", node="a", capacity={"runs": 4, "memory": 4})
+    other = runtime_pod("b", node="b", capacity={"runs": 9})
+    first = [pod_group("g", 2), *(member_run(f"g{number}", requests={"memory": 2}) for number in range(2))]
+    harness = await waiting(*nodes, wanted, other, run("busy", on=wanted, requests={"memory": 1}), *first, config=SOON)
+    later = [pod_group("h", 2, key=RACK), member_run("h0", "h"), member_run("h1", "h")]
+    assert await planned_domain(harness, *later) == "b"
 
 
 async def test_steering_does_not_spoil_the_only_placement_of_a_later_gang():
