@@ -54,7 +54,7 @@ PROJECT = {
 def test_a_wrong_result_and_an_endless_loop_are_kills_but_a_flaky_test_is_none(tmp_path, first_import):
     for name, text in PROJECT.items():
         (tmp_path / name).write_text(textwrap.dedent(text).replace("IMPORT_AT_COLLECTION", first_import))
-    ran = run_module("pytest", "-qq", "-p", "no:cacheprovider", f"--rootdir={tmp_path}", str(tmp_path))
+    ran = run_module("pytest", "--verbosity=-2", "-p", "no:cacheprovider", f"--rootdir={tmp_path}", str(tmp_path))
     verdicts = [line.removeprefix("verdict: ") for line in ran.stdout.splitlines() if line.startswith("verdict: ")]
     assert verdicts == ["None", "('test_total', False)", "('test_total', True)"], ran.stdout + ran.stderr
     assert (tmp_path / "prices.py").read_text() == textwrap.dedent(PROJECT["prices.py"])
