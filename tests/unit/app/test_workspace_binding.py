@@ -15,15 +15,24 @@ GENERATIONS = {"earlier": {}, "later": {"boundPodUID": {}}}
 
 
 class Schemas:
-    """Like an API server, it redirects a request that has an outdated hash. A generation's name is its hash."""
+    """Like an API server, it redirects a request that has an outdated hash. A generation's name is its hash.
+
+    The URL in the index has the prefix of a proxy.
+    """
 
     indexed = served = ""
+    is_down = False
     downloads = 0
 
     async def request(self, method, path, seconds):
+        if self.is_down:
+            return Response(503, b"")
         if path == "/openapi/v3":
-            url = f"/openapi/v3/{GROUP}?hash={self.indexed}"
-            return Response(200, json.dumps({"paths": {GROUP: {"serverRelativeURL": url}}}).encode())
+            url = f"/clusters/a/openapi/v3/{GROUP}?hash={self.indexed}"
+            paths = {GROUP: {"serverRelativeURL": url}} if self.indexed else {}
+            return Response(200, json.dumps({"paths": paths}).encode())
+        if not path.startswith(f"/openapi/v3/{GROUP}"):
+            return Response(404, b"")
         if path.removeprefix(f"/openapi/v3/{GROUP}") not in ("", f"?hash={self.served}"):
             return Response(301, b"")
         self.downloads += 1
@@ -48,7 +57,18 @@ async def test_the_first_check_reads_the_schema_and_later_checks_only_the_index(
     service, schemas = Harness().service, Schemas()
     watch = WorkspaceBindingWatch(service, schemas)
     schemas.served = "later"
-    for schemas.indexed in (indexed, "later", "later", "later"):
+    for schemas.indexed in (indexed, "later", "", "later"):  # "" is an API server that has just started
         await watch.check()
         assert BINDS_WORKSPACES.key in service.state.related
     assert schemas.downloads == want_downloads
+
+
+@pytest.mark.parametrize(("outages", "want"), [((True, True), 1), ((False, True), 0)], ids=["at first", "later"])
+async def test_an_outage_is_reported_only_before_the_first_read_and_once(outages, want, monkeypatch):
+    service, schemas, warnings = Harness().service, Schemas(), []
+    monkeypatch.setattr(type(service.telemetry.log), "warning", lambda _, message, **fields: warnings.append(message))
+    watch = WorkspaceBindingWatch(service, schemas)
+    schemas.indexed = schemas.served = "later"
+    for schemas.is_down in outages:
+        await watch.check()
+    assert len(warnings) == want
