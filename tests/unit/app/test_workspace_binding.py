@@ -64,11 +64,10 @@ async def test_the_first_check_reads_the_schema_and_later_checks_only_the_index(
 
 
 @pytest.mark.parametrize(("outages", "want"), [((True, True), 1), ((False, True), 0)], ids=["at first", "later"])
-async def test_an_outage_is_reported_only_before_the_first_read_and_once(outages, want, monkeypatch):
-    service, schemas, warnings = Harness().service, Schemas(), []
-    monkeypatch.setattr(type(service.telemetry.log), "warning", lambda _, message, **fields: warnings.append(message))
-    watch = WorkspaceBindingWatch(service, schemas)
+async def test_an_outage_is_reported_only_before_the_first_read_and_once(outages, want):
+    harness, schemas = Harness(), Schemas()
+    watch = WorkspaceBindingWatch(harness.service, schemas)
     schemas.indexed = schemas.served = "later"
     for schemas.is_down in outages:
         await watch.check()
-    assert len(warnings) == want
+    assert len(harness.log.lines) == want
