@@ -1,7 +1,6 @@
 """Plays a stream of Runs through the real service and driver, one virtual second at a time.
 
-kruntimes is a model. runtimed claims each Run at once, and stops when its Pod is deleted. The Runs of that Pod then
-fail, because they have no retry policy.
+kruntimes is that of the test kit. The Runs of a Pod that is deleted fail, because they have no retry policy.
 """
 
 import math
@@ -14,9 +13,9 @@ from typing import Final, NamedTuple
 from benchmarks.operations.pool import Pool
 from benchmarks.operations.scenarios import Scenario
 from berth_server.config.file import Config
-from berth_server.placement.context.updates import Update
-from testkit.builders import ago, run
-from testkit.harness import Harness
+from testkit.kruntimes import manifests
+from testkit.kruntimes.controller import JSON
+from testkit.kruntimes.virtual import virtual_cluster
 
 _WARM_UP_SECONDS: Final = 60
 _MEDIAN_SECONDS: Final = 23
@@ -45,31 +44,38 @@ class Task:
     arrives_at: int
     seconds: int
     is_faulty: bool = False
-    pod: str = ""
-    ends_at: int = 0
-    is_doomed: bool = False
     waited: int = _GIVE_UP_SECONDS
     has_failed: bool = True
+
+    def as_run(self) -> JSON:
+        """Return its manifest."""
+        return manifests.task(self.name, f"sleep {self.seconds}; exit {int(self.is_faulty)}")
 
 
 async def play(scenario: Scenario, setup: Setup) -> list[Task]:
     """Return every Run with its result."""
     config = Config() if setup.has_guards else Config(pause_failing_pods=False)
-    harness = await Harness(config=config, queue=config.queue).start()
-    harness.service.scheduler.queueing.pop_and_done.has_driver = True
     tasks = _draw_tasks(scenario, setup)
-    pool = Pool(harness, setup.pods, setup.slots, Random(f"pool {setup.seed}"), shows_cordons=setup.has_guards)
-    kruntimes = _Kruntimes(harness, pool, tasks)
-    try:
+    coming = deque(tasks)
+    async with virtual_cluster(config=config) as cluster:
+        kruntimes = cluster.kruntimes
+        began = cluster.api.now()
+        pool = Pool(cluster, setup.pods, setup.slots, Random(f"pool {setup.seed}"), shows_cordons=setup.has_guards)
         for now in range(_WARM_UP_SECONDS + scenario.seconds + _GIVE_UP_SECONDS):
             await scenario.act(pool, now - _WARM_UP_SECONDS)
             await pool.step(now)
-            await kruntimes.step(now)
-            if not kruntimes.unfinished:
+            while coming and coming[0].arrives_at <= now:
+                await kruntimes.create(coming.popleft().as_run())
+            if not coming and not kruntimes.unfinished():
                 break
-            await harness.advance(1)
-    finally:
-        harness.kill()
+            await cluster.run_for(1)
+
+    phases = kruntimes.phases()
+    started_at = {start.run: start.at - began for start in kruntimes.journal.starts}
+    for task in tasks:
+        task.has_failed = phases[task.name] != "Succeeded"
+        if task.name in started_at:
+            task.waited = round(started_at[task.name] - task.arrives_at)
     return tasks
 
 
@@ -88,50 +94,3 @@ def _draw_tasks(scenario: Scenario, setup: Setup) -> list[Task]:
     for second in scenario.faulty_arrivals:
         tasks.append(Task(f"run-{len(tasks):05}", _WARM_UP_SECONDS + second, _FAULTY_SECONDS, is_faulty=True))
     return sorted(tasks, key=lambda task: task.arrives_at)
-
-
-class _Kruntimes:
-    """Submits the Runs, starts those that Berth has assigned, and ends them."""
-
-    def __init__(self, harness: Harness, pool: Pool, tasks: list[Task]) -> None:
-        self.unfinished = {task.name: task for task in tasks}
-        self._harness = harness
-        self._pool = pool
-        self._coming = deque(tasks)
-        self._assigned: dict[str, str] = {}
-        """The Pod of each Run that has yet to be claimed."""
-        harness.service.ingest.subscribe(self._updated)
-
-    def _updated(self, change: Update) -> None:
-        if change.after is not None and change.after.phase == "Scheduled":
-            self._assigned[change.after.name] = change.after.assigned_name
-
-    async def step(self, now: int) -> None:
-        """Play one second."""
-        for task in list(self.unfinished.values()):
-            if task.pod and (task.ends_at <= now or task.pod not in self._pool.pods):
-                await self._end(task)
-
-        while self._coming and self._coming[0].arrives_at <= now:
-            manifest = run(self._coming.popleft().name)
-            manifest["metadata"]["creationTimestamp"] = ago(-now)
-            self._harness.put(manifest)
-
-        self._harness.pump()
-        await self._harness.drive()
-        while self._assigned:
-            name, pod = self._assigned.popitem()
-            await self._claim(self.unfinished[name], pod, now)
-
-    async def _claim(self, task: Task, pod: str, now: int) -> None:
-        is_pod_broken = self._pool.pods[pod].is_broken
-        task.pod = pod
-        task.waited = now - task.arrives_at
-        task.is_doomed = task.is_faulty or is_pod_broken
-        task.ends_at = now + (1 if is_pod_broken else task.seconds)
-        await self._harness.set_status("Run", task.name, phase="Running", startTime=ago(-now))
-
-    async def _end(self, task: Task) -> None:
-        del self.unfinished[task.name]
-        task.has_failed = task.is_doomed or task.pod not in self._pool.pods
-        await self._harness.set_status("Run", task.name, phase="Failed" if task.has_failed else "Succeeded")

@@ -11,7 +11,7 @@ from random import Random
 from typing import Final
 
 from testkit.builders import node_for_runs, runtime_pod
-from testkit.harness import Harness
+from testkit.kruntimes.virtual import VirtualCluster
 
 _PODS_ON_A_NODE: Final = 2
 _BOOT_SECONDS: Final = (14, 26)
@@ -32,11 +32,12 @@ class Pod:
 class Pool:
     """Call `step` once a second."""
 
-    def __init__(self, harness: Harness, replicas: int, slots: int, rng: Random, *, shows_cordons: bool) -> None:
+    def __init__(self, cluster: VirtualCluster, replicas: int, slots: int, rng: Random, *, shows_cordons: bool) -> None:
         self.pods: dict[str, Pod] = {}
         self.nodes: list[str] = []
         self.rng = rng
-        self._harness = harness
+        self._harness = cluster.berth
+        self._kruntimes = cluster.kruntimes
         self._replicas = replicas
         self._slots = slots
         self._shows_cordons = shows_cordons
@@ -74,6 +75,9 @@ class Pool:
             if not pod.is_ready and pod.ready_at <= now:
                 pod.is_ready = True
                 await self._harness.set_ready(pod.name, "True")
+        await self._kruntimes.step()  # starts their runtimeds
+        for name, runtimed in self._kruntimes.runtimeds.items():
+            runtimed.fails_runs = self.pods[name].is_broken
 
         new = [pod for pod in self.pods.values() if pod.version == self._version]
         old = [pod for pod in self.pods.values() if pod.version != self._version]

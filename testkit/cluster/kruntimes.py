@@ -1,26 +1,24 @@
-"""Simulates the kruntimes components whose writes Berth reads: Runtime Pods, runtimed and the reaper.
+"""Runs and Runtime Pods on a real API server, for tests that make each move of kruntimes themselves.
 
-runtimed claims a Run that is Scheduled on its Pod (by name and UID) with a conditional write, executes it and ends it.
-After a retryable failure the Run goes back to Pending, unassigned, with attempt + 1 and the condition Running=False.
-The reaper does the same for Runs whose Runtime Pod is gone.
+The statuses are those of `testkit.kruntimes`, which plays the whole of it.
 """
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from typing import Any
 
-import msgspec
 import yaml
 
 from berth_server.api.ports import ConflictError, NotFoundError
-from berth_server.objects.conditions import OwnCondition, with_own_conditions
 from berth_server.objects.timestamps import format_time
-from testkit.cluster.api import JSON, Api
+from testkit.cluster.api import JSON, Api, path_of
 from testkit.cluster.processes import CRDS
+from testkit.kruntimes import statuses
+from testkit.kruntimes.runtimed import HEARTBEAT_SECONDS
 
-HEARTBEAT_SECONDS = 4.0
 GENERATIONS = ("cad3923", "0.0.5")
 
 
@@ -130,35 +128,25 @@ async def beating(
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def write_status(api: Api, run: JSON, status: JSON, *own: OwnCondition) -> JSON | None:
-    """Patch a Run's status at the version that was read. Return None if it has since changed or been deleted."""
-    metadata = run["metadata"]
-    conditions = with_own_conditions(
-        msgspec.json.encode(run.get("status", {}).get("conditions")), own, datetime.now(UTC)
-    )
-    body = {
-        "metadata": {"resourceVersion": metadata["resourceVersion"]},
-        "status": {**status, "conditions": conditions},
-    }
-    try:
-        return await api.patch("Run", metadata["namespace"], metadata["name"], body)
-    except (ConflictError, NotFoundError):
-        return None
-
-
 async def claim(api: Api, run: JSON) -> JSON | None:
     """Start a Run that is Scheduled, as the runtimed of its Pod does."""
-    return await write_status(api, run, {"phase": "Running"}, OwnCondition("Running", "True", "Started"))
+    return await _write_status(api, run, statuses.claimed(run, time.time()))
 
 
 async def succeed(api: Api, run: JSON) -> JSON | None:
     """Mark a Run as Succeeded."""
-    over = OwnCondition("Running", "False", "Succeeded"), OwnCondition("Completed", "True", "Succeeded")
-    return await write_status(api, run, {"phase": "Succeeded", "completionTime": now()}, *over)
+    return await _write_status(api, run, statuses.ended(run, time.time(), "Succeeded"))
 
 
-async def send_back(api: Api, run: JSON, reason: str) -> JSON | None:
-    """Return a Run to Pending for a retry, as runtimed does after a failure and the reaper when its Pod is gone."""
-    attempt = run["status"].get("attempt", 1) + 1
-    status = {"phase": "Pending", "attempt": attempt, "assignedPod": None, "assignedPodUID": None}
-    return await write_status(api, run, status, OwnCondition("Running", "False", reason))
+async def reap(api: Api, run: JSON) -> JSON | None:
+    """Return a Run to Pending, as the reaper does if its Pod is gone and it has attempts left."""
+    return await _write_status(api, run, statuses.sent_back(run, time.time(), "PodGone"))
+
+
+async def _write_status(api: Api, run: JSON, status: JSON) -> JSON | None:
+    """Write at the version that was read. Return None if the Run has since changed or been deleted."""
+    path = path_of("Run", run["metadata"]["namespace"], run["metadata"]["name"])
+    try:
+        return await api.send("PUT", f"{path}/status", run | {"status": status})
+    except (ConflictError, NotFoundError):
+        return None

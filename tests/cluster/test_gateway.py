@@ -192,7 +192,7 @@ async def test_the_run_of_a_killed_gateway_is_deleted_and_a_retried_run_is_place
 
         (run,) = (await stage.runs()).values()
         assert run["metadata"]["name"] == accepted["run"]
-        assert await kruntimes.send_back(stage.api, run, "ExecutionFailed")
+        assert await kruntimes.reap(stage.api, run)
         await eventually(stage.api, RUNS, lambda found: found["items"][0]["status"]["phase"] == "Scheduled")
 
 
@@ -218,5 +218,5 @@ async def test_bad_input_is_refused_and_only_a_run_that_was_never_bound_is_delet
         assert (status, run["status"]["phase"], PLACED_BY in run["metadata"]["labels"]) == (201, "Scheduled", True)
 
         cluster.call("PUT", role, complete)
-        assert await kruntimes.send_back(stage.api, run, "ExecutionFailed")
+        assert await kruntimes.reap(stage.api, run)
         await eventually(stage.api, RUNS, lambda found: found["items"][0]["status"]["phase"] == "Scheduled")

@@ -22,8 +22,8 @@ from testkit.cluster.kruntimes import (
     claim,
     crds_of,
     now,
+    reap,
     run_manifest,
-    send_back,
     succeed,
 )
 from testkit.cluster.processes import install_crd
@@ -82,7 +82,7 @@ async def test_runs_wait_retry_and_end_in_each_generation(bare_cluster, generati
 
             await succeed(api, large)
             started = await claim(api, await in_phase(api, "retried", "Scheduled"))
-            await send_back(api, started, "RuntimeError")
+            await reap(api, started)
             assert (await in_phase(api, "retried", "Scheduled"))["status"]["attempt"] == 2
 
 

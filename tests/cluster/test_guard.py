@@ -20,10 +20,12 @@ from testkit.cluster.api import admin, connected, path_of
 from testkit.cluster.controllers import OWN_ACCOUNTS, controlling
 from testkit.cluster.guard import NAME, guarding
 from testkit.cluster.polling import events_of
-from testkit.cluster.processes import Cluster, Process, install_crd
+from testkit.cluster.processes import Cluster, Process
 from testkit.cluster.terminal import Terminal
 from testkit.e2e.process import ANY_PORT, COMMAND
 from testkit.files import markdown
+from testkit.kruntimes.manifests import job, workflow_run
+from testkit.kruntimes.real_api import install_controller_crds
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 DATA = runtime.NAMESPACE
@@ -39,7 +41,7 @@ class Stage:
     """A Runtime on the Node `worker-1`. Its `pool` fails the test if a Run loses its Pod."""
 
     cluster: Cluster
-    pool: runtime.PlayedRuntime
+    pool: runtime.Pool
     replicas: list[Process]
     terminal: Terminal
     rng: Random
@@ -48,7 +50,7 @@ class Stage:
     async def until(self, condition, *, runs=LOAD, seconds=(2, 6)):
         """Keep that many Runs in the pool until the condition holds."""
         while not condition():
-            while len(self.pool.seconds_of) < runs:
+            while len(self.pool.unfinished) < runs:
                 await self.pool.submit(f"r{next(self.numbers)}", self.rng.uniform(*seconds))
             await self.pool.step()
 
@@ -84,7 +86,7 @@ def longest_wait():
 @pytest.fixture
 async def stage(chart, new_cluster, tmp_path, seed, longest_wait):
     cluster = new_cluster()
-    install_crd(cluster, runtime.CRD)
+    install_controller_crds(cluster)
     cluster.call("POST", "/api/v1/namespaces", {"metadata": {"name": DATA}})
     cluster.call("POST", "/api/v1/nodes", {"metadata": {"name": "worker-1"}})
     cluster.call("POST", runtime.RUNTIME.rpartition("/")[0], runtime.manifest(image="v1", replicas=PODS))
@@ -101,11 +103,11 @@ async def stage(chart, new_cluster, tmp_path, seed, longest_wait):
         stack.callback(server.kill)
         replicas = stack.enter_context(guarding(cluster, rendered, tmp_path))
         stack.enter_context(controlling(cluster, "deployment", "replicaset", "garbage-collector", flags=OWN_ACCOUNTS))
-        async with admin(cluster) as api:
-            made = Stage(cluster, runtime.PlayedRuntime(api), replicas, Terminal(cluster, tmp_path), Random(seed))
-            made.pool.node = "worker-1"
-            await made.until(lambda: len(made.pool.ready) == PODS, runs=0)
-            made.pool.node = "worker-2"
+        async with admin(cluster) as api, runtime.watched_pool(api) as pool:
+            made = Stage(cluster, pool, replicas, Terminal(cluster, tmp_path), Random(seed))
+            pool.kubelets.node = "worker-1"
+            await made.until(lambda: len(pool.ready) == PODS, runs=0)
+            pool.kubelets.node = "worker-2"
             yield made
 
 
@@ -123,6 +125,16 @@ async def test_a_rollout_and_a_scale_down_fail_no_run(stage):
     await stage.run_under_load(SHRINK)
     await stage.until(lambda: len(pool.pods) == pool.spec["replicas"] < PODS)
     assert not await stage.marked()
+
+
+@pytest.mark.xfail(strict=True, raises=AssertionError, reason="the guard closes a Pod to a job's next step")
+async def test_a_workflow_finishes_across_a_rollout(stage):
+    kruntimes = stage.pool.kruntimes
+    await kruntimes.create(workflow_run("ci", build=job(8, 1, 1, runtime=runtime.NAME)))
+    await stage.until(lambda: stage.pool.running, runs=0)
+    await stage.terminal.output(ROLL_OUT)
+    await stage.until(lambda: not kruntimes.unfinished("WorkflowRun") or "v1" not in stage.pool.pods.values(), runs=0)
+    assert kruntimes.phases("WorkflowRun") == {"ci": "Succeeded"}
 
 
 async def test_a_replica_set_goes_on_after_it_has_deleted_an_idle_pod(stage):
@@ -195,6 +207,7 @@ async def test_no_workspace_is_bound_to_a_leaving_pod(stage):
     api = stage.pool.api
     await stage.fill_for_good()
     leaving, staying, _ = stage.pool.pods
+    stage.pool.kruntimes.are_controllers_down = True  # the test chooses the Pods in place of the hash
 
     async def bind(name, pod):
         await api.patch("PersistentWorkspace", DATA, name, {"status": {"phase": "Bound", "boundPod": pod}})

@@ -1,20 +1,18 @@
-"""The lifecycle of Runs with simulated kruntimes components, and the status and Events that Berth writes."""
+"""The lifecycle of Runs with the played kruntimes, and the status and Events that Berth writes."""
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
 from datetime import datetime
 from typing import Any
 
 import pytest
 
-from berth_server.kinds.run.objects import Run
-from testkit.calls.listing import listed
-from testkit.cluster.api import JSON, Api, WritableKubernetesStore, admin, path_of
+from testkit.cluster.api import JSON, Api, admin, path_of
 from testkit.cluster.berth import serving, until
-from testkit.cluster.kruntimes import add_pod, beating, claim, in_parallel, run_manifest, send_back, succeed
+from testkit.cluster.kruntimes import add_pod, in_parallel, run_manifest
 from testkit.cluster.polling import events_of, until_told
 from testkit.cluster.processes import Cluster
+from testkit.kruntimes.manifests import task
+from testkit.kruntimes.real_api import playing
 
 pytestmark = pytest.mark.cluster
 
@@ -27,65 +25,6 @@ FOREIGN: JSON = {
     "lastTransitionTime": "2026-01-01T00:00:00Z",
     "aNewerField": {"list": [1, 2.5, None], "big": 9007199254740993},
 }
-
-
-class Components:
-    """Simulates the runtimed of every Pod in a namespace, and the reaper."""
-
-    def __init__(self, api: Api, namespace: str) -> None:
-        self._api = api
-        self._namespace = namespace
-        self._taken: set[tuple[str, int]] = set()
-        self.stuck: set[str] = set()
-        """Names of Runs that start and never end."""
-        self.ran: list[tuple[str, int, str]] = []
-        """(Run, attempt, Pod) of each started execution, in order."""
-
-    async def run(self) -> None:
-        """Work until cancelled."""
-        store = WritableKubernetesStore(self._api.connection)
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._reap())
-            listing = await listed(store, "Run")
-            async for event in store.watch("Run", listing.version):
-                run = event.resource
-                if isinstance(run, Run) and run.metadata.namespace == self._namespace and run.status is not None:
-                    key = (run.metadata.uid, run.status.attempt or 1)
-                    if run.status.phase == "Scheduled" and key not in self._taken:
-                        self._taken.add(key)
-                        tasks.create_task(self._live(run.metadata.name))
-
-    async def _live(self, name: str) -> None:
-        run = await self._api.get("Run", self._namespace, name)
-        running = await claim(self._api, run)
-        assert running is not None, "nobody but runtimed writes a Run that is Scheduled"
-        self.ran.append((name, running["status"].get("attempt", 1), running["status"]["assignedPod"]))
-        if name not in self.stuck:
-            await asyncio.sleep(0.2)
-            assert await succeed(self._api, running) is not None
-
-    async def _reap(self) -> None:
-        while True:
-            await asyncio.sleep(0.5)
-            pods = await self._api.send("GET", path_of("Pod", self._namespace))
-            there = {pod["metadata"]["uid"] for pod in pods["items"]}
-            runs = await self._api.send("GET", path_of("Run", self._namespace))
-            for run in runs["items"]:
-                status = run.get("status") or {}
-                if status.get("phase") in {"Scheduled", "Running"} and status["assignedPodUID"] not in there:
-                    self.stuck.discard(run["metadata"]["name"])
-                    await send_back(self._api, run, "RuntimePodLost")
-
-
-@asynccontextmanager
-async def working(components: Components) -> AsyncIterator[None]:
-    task = asyncio.create_task(components.run())
-    try:
-        yield
-    finally:
-        task.cancel()
-        with suppress(asyncio.CancelledError):
-            await task
 
 
 async def status_of(api: Api, namespace: str, name: str) -> JSON:
@@ -108,33 +47,37 @@ def condition(status: JSON, kind: str) -> JSON:
 
 
 async def test_runs_run_and_are_tried_again(shared_cluster: Cluster) -> None:
-    """Finished Runs free their capacity. A Run whose Pod is lost moves to another Pod after its retry delay."""
+    """Finished Runs free their capacity. A failed attempt is repeated on its Pod, and a lost Pod's Run on another."""
     async with admin(shared_cluster) as api:
         namespace = await api.new_namespace()
-        pods = [await add_pod(api, namespace, f"p{index}", {"runs": 2}) for index in range(3)]
-        components = Components(api, namespace)
-        components.stuck.add("sticky")
-        retry = {"maxAttempts": 3, "backoff": "2s"}
-        async with beating(api, pods), working(components), serving(shared_cluster.kubeconfig()) as berth:
-            await api.create(run_manifest(namespace, "sticky", retryPolicy=retry))
+        for index in range(3):
+            await add_pod(api, namespace, f"p{index}", {"runs": 2})
+        retry = {"maxAttempts": 2, "backoff": "2s"}
+        async with playing(api, namespace) as kruntimes, serving(shared_cluster.kubeconfig()) as berth:
+            await kruntimes.create(task("sticky", "sleep infinity", retryPolicy=retry))
             first = await until_status(api, namespace, "sticky", phase="Running")
-            # Twelve Runs on the five slots that are left.
+            await kruntimes.create(task("faulty", "exit 1", retryPolicy=retry))
+            # Twelve Runs on the four slots that are left.
             names = [f"r{index}" for index in range(12)]
-            await in_parallel(api.create(run_manifest(namespace, name)) for name in names)
+            await in_parallel(kruntimes.create(task(name, "sleep 0.2")) for name in names)
             for name in names:
                 await until_status(api, namespace, name, phase="Succeeded")
+            faulty = await until_status(api, namespace, "faulty", phase="Failed")
+
             await api.send("DELETE", path_of("Pod", namespace, first["assignedPod"]), {"gracePeriodSeconds": 0})
+            await until(lambda: kruntimes.journal.interrupted, "the Pod is gone")
+            await kruntimes.change("Run", "sticky", {"metadata": {"labels": {"wakes": "the-reaper"}}})
             back = await until_status(api, namespace, "sticky", attempt=2)
             ended = datetime.fromisoformat(condition(back, "Running")["lastTransitionTime"])
-            last = await until_status(api, namespace, "sticky", phase="Succeeded", attempt=2)
+            last = await until_status(api, namespace, "sticky", phase="Running", attempt=2)
             await berth.quiet()
-            assert berth.scheduled == len(names) + 2
+            assert berth.scheduled == len(names) + 3
         assert last["assignedPod"] != first["assignedPod"]
-        scheduled = datetime.fromisoformat(condition(last, "Running")["lastTransitionTime"])
-        assert (scheduled - ended).total_seconds() >= 2.0
-        assert sorted(each[:2] for each in components.ran) == sorted(
-            [("sticky", 1), ("sticky", 2), *((name, 1) for name in names)]
-        )
+        assert (datetime.fromisoformat(last["startTime"]) - ended).total_seconds() >= 2.0
+        starts = kruntimes.journal.starts
+        assert [each.pod for each in starts if each.run == "faulty"] == [faulty["assignedPod"]] * 2
+        twice = [(name, attempt) for name in ("sticky", "faulty") for attempt in (1, 2)]
+        assert sorted(each[:2] for each in starts) == sorted([*twice, *((name, 1) for name in names)])
         await api.clear(namespace)
 
 

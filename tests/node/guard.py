@@ -1,4 +1,4 @@
-"""The guard on a real node, with the values for kruntimes. The test plays runtimed, in Pods of a real Deployment.
+"""The guard on a real node, with the values for kruntimes. kruntimes is played, and its Pods are real.
 
 Each step builds on those before it. To run them: `make node SCENARIO=guard`.
 """
@@ -7,17 +7,18 @@ import asyncio
 import json
 import secrets
 import time
-from contextlib import suppress
 from typing import Final
 
 import pytest
 import pytest_asyncio
 
-from berth_server.api.ports import KubeError
-from testkit.cluster.kruntimes import HEARTBEAT_SECONDS, claim, run_manifest, succeed
+from testkit.kruntimes.manifests import runtime, task
+from testkit.kruntimes.played import Kruntimes
+from testkit.kruntimes.real_api import CONTROLLER_CRDS, playing
 from testkit.node.commands import PATIENCE, WAIT, eventually, sh, until_prints
+from testkit.node.daemons import PAUSE_IMAGE
 from testkit.node.fixtures import node, release
-from testkit.node.release import Release, container_id, heartbeat, is_ready, runtime_pod
+from testkit.node.release import Release, container_id, is_ready
 
 __all__ = ["node", "release"]  # fixtures
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.timeout(3 * PATIENCE)]
@@ -28,52 +29,22 @@ RUN_SECONDS: Final = 20
 INSTALL: Final = (
     f"helm upgrade --install berth charts/berth -n {NAMESPACE} --values examples/helm/kruntimes.yaml {WAIT}"
 )
-RESTART: Final = "kubectl -n data rollout restart deployment/runtime-bash"
 
 
 class Pool:
-    """Keeps every slot of `data/bash` busy, and records each Run whose Pod goes before the Run has ended."""
+    """Keeps every slot of `data/bash` busy."""
 
-    def __init__(self, release: Release) -> None:
+    def __init__(self, release: Release, kruntimes: Kruntimes) -> None:
         self.release = release
-        self.pods = {}
-        self.started = {}
-        self.lost = set()
-        self._beats = {}
+        self.kruntimes = kruntimes
+        self.pods = kruntimes.runtimeds
+        self.lost = kruntimes.journal.interrupted
 
-    async def play(self) -> None:
+    async def keep_busy(self) -> None:
         while True:
-            with suppress(KubeError):  # a Pod has just gone
-                await self._step()
+            if len(self.kruntimes.unfinished() - set(self.lost)) <= PODS * SLOTS:
+                await self.kruntimes.create(task(secrets.token_hex(4), f"sleep {RUN_SECONDS}", runtime="bash"))
             await asyncio.sleep(0.3)
-
-    async def _step(self) -> None:
-        api = self.release.api
-        # Pods are read first, so that a Run which is still active afterwards was active when its Pod went.
-        pods = await self.release.items("Pod", "data")
-        runs = await self.release.items("Run", "data")
-        self.pods = {pod["metadata"]["name"]: pod for pod in pods if is_ready(pod)}
-        for name in self.pods:
-            if time.monotonic() > self._beats.get(name, 0):
-                self._beats[name] = time.monotonic() + HEARTBEAT_SECONDS
-                await heartbeat(api, "data", name)
-
-        unfinished = [run for run in runs if run.get("status", {}).get("phase") != "Succeeded"]
-        for run in unfinished:
-            await self._execute(run)
-        # kruntimes would fail the lost Runs.
-        if len({run["metadata"]["name"] for run in unfinished} - self.lost) <= PODS * SLOTS:
-            await api.create(run_manifest("data", secrets.token_hex(4), runtime="bash"))
-
-    async def _execute(self, run) -> None:
-        name = run["metadata"]["name"]
-        pod = run.get("status", {}).get("assignedPod")
-        if pod and pod not in self.pods:
-            self.lost.add(name)
-        elif pod and name not in self.started and await claim(self.release.api, run):
-            self.started[name] = time.monotonic()
-        elif name in self.started and time.monotonic() > self.started[name] + RUN_SECONDS:
-            await succeed(self.release.api, run)
 
     async def until_whole(self, without=()) -> None:
         """Wait until the pool has only its replicas, all open and none among `without`."""
@@ -89,9 +60,8 @@ class Pool:
 
     async def until_busy(self) -> None:
         async def check() -> None:
-            runs = await self.release.items("Run", "data")
-            young = {name for name, since in self.started.items() if time.monotonic() < since + RUN_SECONDS / 2}
-            assert {run["status"]["assignedPod"] for run in runs if run["metadata"]["name"] in young} >= set(self.pods)
+            young = [start for start in self.kruntimes.journal.starts if time.time() < start.at + RUN_SECONDS / 2]
+            assert {start.pod for start in young} >= set(self.pods)
             assert len(self.pods) == PODS
 
         await eventually(check)
@@ -99,18 +69,21 @@ class Pool:
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def pool(release: Release):
-    pod = runtime_pod("data", "bash", SLOTS)
-    labels = {"runtime": "bash", "app": "kruntimes-bash"}
-    template = {"metadata": {"labels": labels, "annotations": pod["metadata"]["annotations"]}, "spec": pod["spec"]}
-    spec = {"replicas": PODS, "selector": {"matchLabels": labels}, "template": template}
-    await sh("kubectl create namespace data")
-    deployment = {"metadata": {"name": "runtime-bash"}, "spec": spec}
-    await release.api.send("POST", "/apis/apps/v1/namespaces/data/deployments", deployment)
-    played = Pool(release)
-    playing = asyncio.create_task(played.play())
-    yield played
-    assert not playing.done(), playing.exception()
-    playing.cancel()
+    await sh(f"kubectl create namespace data; kubectl apply -f {CONTROLLER_CRDS}")
+    await sh("kubectl wait crd --all --for condition=Established")
+    async with playing(release.api, "data") as kruntimes:
+        await kruntimes.create(runtime("bash", PAUSE_IMAGE, slots=SLOTS, replicas=PODS, daemonImage=PAUSE_IMAGE))
+        played = Pool(release, kruntimes)
+        submitting = asyncio.create_task(played.keep_busy())
+        yield played
+        assert not submitting.done(), submitting.exception()
+        submitting.cancel()
+
+
+async def roll_out() -> None:
+    variables = [{"name": "VERSION", "value": secrets.token_hex(4)}]
+    patch = [{"op": "add", "path": "/spec/template/spec/containers/0/env", "value": variables}]
+    await sh(f"kubectl -n data patch runtime bash --type json --patch '{json.dumps(patch)}'")
 
 
 async def kill_a_replica_and_the_leader(release: Release) -> None:
@@ -136,7 +109,7 @@ async def test_a_rollout_fails_no_run_although_replicas_are_killed(release: Rele
     await pool.until_busy()
     old_pods = set(pool.pods)
     await kill_a_replica_and_the_leader(release)
-    await sh(RESTART)
+    await roll_out()
     await pool.until_whole(without=old_pods)
     assert not pool.lost
     assert "still has" in await sh("kubectl -n data get events --field-selector reason=WaitingForRuns")
@@ -165,7 +138,7 @@ async def test_no_marked_or_ownerless_pod_is_left_in_the_middle_of_a_rollout(poo
     await until_doctor_reaches_both_replicas()
     await pool.until_busy()
     old_pods = set(pool.pods)
-    await sh(RESTART)
+    await roll_out()
     await until_prints("kubectl -n data get pods -o yaml", "berth.dev/leaving")
     await sh(removal)
     await pool.until_whole(without=old_pods)

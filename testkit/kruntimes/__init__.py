@@ -1,0 +1,19 @@
+"""A played kruntimes, as of its commit 4ffa13f. The same code runs on the virtual clock and on a real API server.
+
+    kruntimes = Kruntimes(EmbeddedApi(harness.api, harness.clock))
+    await kruntimes.create(workflow_run("ci", build=job(10, 20)))
+    await kruntimes.step()
+
+It plays kruntimes' defects too, and knows nothing of Berth's decisions. No container runs: runtimed interprets a few
+shell commands. docs/contributing/testing.md lists the behaviours.
+
+- `played`: joins the programs of one namespace, and is what a test holds.
+- `manifests`: builds the objects that a user creates.
+- `runtimed`: claims and executes the Runs of one Runtime Pod. `scripts` interprets their commands.
+- `reaper`, `runtimes`, `workspaces`, `workflows`: the controllers of kruntimes.
+- `statuses`: the statuses that runtimed and the reaper write.
+- `controller`: the cache and the work queue on which all of them run.
+- `embedded_api`, `real_api`: the two API servers.
+- `kubelets`: starts and stops Runtime Pods on a real API server that has no Nodes.
+- `virtual`: runs Berth and kruntimes side by side on the virtual clock.
+"""

@@ -1,0 +1,262 @@
+"""The played kruntimes behaves as the real one does, defects included. Berth places its Runs."""
+
+import pytest
+
+from berth_server.api.ports import RefusedError
+from testkit.builders import runtime_pod
+from testkit.kruntimes.controller import WORKSPACE, condition_of, timestamp
+from testkit.kruntimes.manifests import function, job, runtime, session, task, workflow_run, workspace
+from testkit.kruntimes.statuses import FINALIZER
+from testkit.kruntimes.virtual import virtual_cluster
+
+RETRY = {"maxAttempts": 3, "backoff": "2s"}
+
+
+@pytest.fixture
+async def cluster():
+    async with virtual_cluster(pods=2) as started:
+        yield started
+
+
+async def assign(cluster, manifest, pod, phase="Scheduled"):
+    """Create a Run on a Pod, as a scheduler that ignores all rules would."""
+    name = manifest["metadata"]["name"]
+    await cluster.kruntimes.create(manifest)
+    await move(cluster, name, pod, phase)
+
+
+async def move(cluster, name, pod, phase="Scheduled"):
+    await cluster.berth.set_status("Run", name, phase=phase, assignedPod=pod, assignedPodUID=f"ns/{pod}")
+    await cluster.settle()
+
+
+async def test_a_claim_is_one_write(cluster):
+    await cluster.kruntimes.create(task("a", "sleep 5"))
+    await cluster.settle()
+    status = cluster.kruntimes.status("a")
+    assert (status["phase"], status["startTime"]) == ("Running", timestamp(cluster.api.now()))
+    assert condition_of(status, "Running")["reason"] == "Claimed"
+    assert condition_of(status, "Scheduled")["reason"] == "Assigned"
+
+
+@pytest.mark.parametrize(
+    ("manifest", "seconds", "want_before", "want_after"),
+    [
+        pytest.param(task("a", "sleep 5"), 5, "Running", "Succeeded", id="a task"),
+        pytest.param(task("a", "sleep 5; exit 3"), 5, "Running", "Failed", id="a faulty task"),
+        pytest.param(task("a", "sleep 9", timeout="5s"), 5, "Running", "Timeout", id="a slow task"),
+        pytest.param(task("a", "sleep 1; exit 1", retryPolicy=RETRY), 9, "Running", "Failed", id="three attempts"),
+        pytest.param(session("a", lease_seconds=7), 7, "Ready", "Timeout", id="an abandoned session"),
+        pytest.param(session("a", timeout="1m0s"), 60, "Ready", "Timeout", id="a session's timeout"),
+        pytest.param(function("a", idle_seconds=7), 7, "Ready", "Timeout", id="an idle function"),
+        pytest.param(function("a", retryPolicy=RETRY), 40, "Ready", "Ready", id="a function stays"),
+        pytest.param(session("a", timeout="5m"), 9, "Scheduled", "Scheduled", id="a timeout that Go spells otherwise"),
+        pytest.param(function("a", retryPolicy={"maxAttempts": 3}), 9, "Scheduled", "Scheduled", id="no backoff"),
+    ],
+)
+async def test_how_a_run_ends(cluster, manifest, seconds, want_before, want_after):
+    await cluster.kruntimes.create(manifest)
+    await cluster.run_for(seconds - 1)
+    assert cluster.kruntimes.phases() == {"a": want_before}
+    await cluster.run_for(1)
+    assert cluster.kruntimes.phases() == {"a": want_after}
+
+
+async def test_a_retry_keeps_its_pod_and_its_slot(cluster):
+    await cluster.kruntimes.create(task("a", "exit 1", retryPolicy=RETRY))
+    await cluster.run_for(3)
+    assert (cluster.kruntimes.status("a")["attempt"], cluster.kruntimes.executing()) == (3, {"a": "p1"})
+    await cluster.run_for(3)
+    assert [start[:3] for start in cluster.kruntimes.journal.starts] == [("a", attempt, "p1") for attempt in (1, 2, 3)]
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        pytest.param([task("a", "sleep 3"), task("b", "sleep 3")], task("c", "sleep 9"), id="no slot"),
+        pytest.param([task("a", "sleep 3")], session("c"), id="a session behind a task"),
+        pytest.param([session("a", lease_seconds=3)], task("c", "sleep 9"), id="a task behind a session"),
+    ],
+)
+async def test_a_claim_is_tried_each_second(cluster, first, second):
+    for manifest in (*first, second):
+        await assign(cluster, manifest, "p1")
+    await cluster.run_for(2)
+    assert cluster.kruntimes.phases()["c"] == "Scheduled"
+    await cluster.run_for(2)
+    assert cluster.kruntimes.executing() == {"c": "p1"}
+
+
+@pytest.mark.parametrize(
+    ("manifest", "is_other_ready", "want_phase", "want_pods"),
+    [
+        pytest.param(task("a", "sleep 9"), False, "Running", ["p1"], id="claims a Run that is Scheduled elsewhere"),
+        pytest.param(task("a", "sleep 9"), True, "Failed", ["p2"], id="fails a task that runs elsewhere"),
+        pytest.param(function("a"), True, "Ready", ["p2", "p1"], id="registers a function again"),
+    ],
+)
+async def test_a_runtimed_that_looks_again_does_not_check_the_pod(
+    cluster, manifest, is_other_ready, want_phase, want_pods
+):
+    runtimeds = cluster.kruntimes.runtimeds
+    runtimeds["p1"].is_healthy = False
+    runtimeds["p2"].is_frozen = not is_other_ready
+    await assign(cluster, manifest, "p1")
+    runtimeds["p1"].is_healthy = True
+    await move(cluster, "a", "p2")
+    await cluster.run_for(1)
+    assert cluster.kruntimes.phases() == {"a": want_phase}
+    assert [start.pod for start in cluster.kruntimes.journal.starts] == want_pods
+
+
+async def remove(cluster):
+    await cluster.berth.delete("Pod", "p1")
+
+
+async def replace(cluster):
+    await remove(cluster)
+    cluster.berth.put(runtime_pod("p1", uid="another", ready="False"))
+
+
+async def terminate(cluster):
+    await cluster.berth.change("Pod", "p1", {"metadata": {"deletionTimestamp": timestamp(cluster.api.now())}})
+
+
+async def freeze(cluster):
+    cluster.kruntimes.runtimeds["p1"].is_frozen = True
+
+
+@pytest.mark.parametrize(
+    ("upset", "seconds", "want_reason"),
+    [
+        (remove, 30, "PodGone"),
+        (replace, 30, "PodGone"),
+        (terminate, 30, "PodTerminating"),
+        (freeze, 60, "PodUnhealthy"),
+    ],
+)
+async def test_the_reaper_fails_a_run_at_its_next_look(cluster, upset, seconds, want_reason):
+    await assign(cluster, session("a"), "p1")
+    await upset(cluster)
+    await cluster.run_for(seconds - 1)
+    assert cluster.kruntimes.phases() == {"a": "Ready"}
+    await cluster.run_for(1)
+    assert condition_of(cluster.kruntimes.status("a"), "Completed")["reason"] == want_reason
+    assert not cluster.kruntimes.cache.get("Run", "a")["metadata"]["finalizers"]
+
+
+@pytest.mark.parametrize(
+    "manifest",
+    [task("a", "sleep 99", retryPolicy=RETRY), session("a", retryPolicy=RETRY), function("a", retryPolicy=RETRY)],
+    ids=["task", "session", "function"],
+)
+async def test_a_run_with_attempts_left_starts_again_on_another_pod(cluster, manifest):
+    await assign(cluster, manifest, "p1")
+    await remove(cluster)
+    await cluster.run_for(35)
+    assert [start[1:3] for start in cluster.kruntimes.journal.starts] == [(1, "p1"), (2, "p2")]
+    assert cluster.kruntimes.journal.interrupted == ["a"]
+
+
+async def test_the_reaper_ignores_a_scheduled_run(cluster):
+    cluster.berth.kill()
+    await assign(cluster, task("a", ""), "gone")
+    for _ in range(9):
+        cluster.berth.clock.advance(10)
+        await cluster.kruntimes.step()
+    assert cluster.kruntimes.phases() == {"a": "Scheduled"}
+
+
+async def test_a_drained_session_is_finalizing_before_it_ends(cluster):
+    await assign(cluster, session("a"), "p1")
+    await cluster.kruntimes.terminate("a", "Drain")
+    phases = []
+    while await cluster.kruntimes.step():
+        phases.append((cluster.kruntimes.phases()["a"], cluster.kruntimes.executing()))
+    assert phases[:2] == [("Finalizing", {"a": "p1"}), ("Succeeded", {})]
+
+
+@pytest.mark.parametrize("has_pod", [True, False])
+async def test_a_finished_session_can_be_deleted_only_while_its_pod_is_there(cluster, has_pod):
+    await assign(cluster, session("a"), "p1")
+    await cluster.kruntimes.terminate("a")
+    await cluster.settle()
+    assert cluster.kruntimes.cache.get("Run", "a")["metadata"]["finalizers"] == [FINALIZER]
+    if not has_pod:
+        await remove(cluster)
+    await cluster.kruntimes.delete("Run", "a")
+    await cluster.run_for(35)
+    assert cluster.kruntimes.phases() == ({} if has_pod else {"a": "Cancelled"})
+
+
+async def test_the_sdk_deletes_a_sandbox_that_is_not_ready_in_time(cluster):
+    for name in "abc":
+        await cluster.kruntimes.open_sandbox(name, patience=5)
+        await cluster.settle()
+    await cluster.run_for(5)
+    assert cluster.kruntimes.phases() == {"a": "Ready", "b": "Ready"}
+
+
+@pytest.mark.parametrize("existing", [workspace("other"), workspace("w", runtime="go")], ids=["missing", "of go"])
+async def test_a_run_needs_its_workspace_to_be_admitted(cluster, existing):
+    await cluster.kruntimes.create(existing)
+    with pytest.raises(RefusedError):
+        await cluster.kruntimes.create(task("a", "", workspace="w"))
+
+
+async def test_a_workflow_has_all_workspaces_at_once_and_one_run_for_each_job_at_a_time(cluster):
+    kruntimes = cluster.kruntimes
+    await kruntimes.create(workflow_run("ci", build=job(2, 2), test=job(1, needs=["build"])))
+    await cluster.run_for(1)
+    assert kruntimes.phases(WORKSPACE) == {"ci-build": "Bound", "ci-test": "Bound"}
+    assert kruntimes.phases() == {"ci-build-s0": "Running"}
+    in_use = [condition_of(kruntimes.status(name, WORKSPACE), "InUse")["status"] for name in ("ci-build", "ci-test")]
+    assert in_use == ["True", "False"]
+
+    await cluster.run_for(4)
+    assert kruntimes.phases("WorkflowRun") == {"ci": "Succeeded"}
+    assert kruntimes.status("ci-test", WORKSPACE)["lastUsedTime"] == timestamp(cluster.api.now())
+    assert set(kruntimes.phases(WORKSPACE).values()) == {"Bound"}
+
+
+async def test_a_step_on_another_pod_misses_its_file_and_fails_the_workflow(cluster):
+    kruntimes = cluster.kruntimes
+    await kruntimes.create(workflow_run("ci", build=job(2, 2), test=job(1, needs=["build"])))
+    await cluster.run_for(1)
+    (other,) = {"p1", "p2"} - set(kruntimes.executing().values())
+    cluster.berth.kill()
+    cluster.berth.clock.advance(1)
+    while await kruntimes.step():
+        pass
+    await move(cluster, "ci-build-s1", other)
+    assert kruntimes.journal.missed_files == ["ci-build-s1"]
+    jobs = kruntimes.status("ci", "WorkflowRun")["jobs"]
+    assert (jobs["build"]["phase"], jobs["test"]["phase"]) == ("Failed", "Skipped")
+
+
+async def test_a_refused_binding_is_repeated_with_the_same_pod_and_a_loss_is_final(cluster):
+    tried = []
+
+    async def refuse_thrice(_old, new):
+        if new["kind"] == WORKSPACE and len(tried) < 3:
+            tried.append(new["status"]["boundPod"])
+            raise RefusedError("not now", code=429, reason="TooManyRequests")
+
+    cluster.api.status_webhooks.append(refuse_thrice)
+    await cluster.kruntimes.create(workspace("w"))
+    await cluster.run_for(4)
+    pod = cluster.kruntimes.status("w", WORKSPACE)["boundPod"]
+    assert tried == [pod] * 3
+
+    await cluster.berth.delete("Pod", pod)
+    await cluster.kruntimes.create(task("a", "", workspace="w"))
+    await cluster.run_for(5)
+    assert (cluster.kruntimes.phases(WORKSPACE), cluster.kruntimes.phases()) == ({"w": "Lost"}, {"a": "Pending"})
+
+
+@pytest.mark.parametrize(("replicas", "want"), [(3, 3), (0, 1)])
+async def test_a_runtime_becomes_a_deployment(cluster, replicas, want):
+    await cluster.kruntimes.create(runtime("py", "python:2", replicas=replicas))
+    await cluster.settle()
+    spec = cluster.kruntimes.cache.get("Deployment", "runtime-py")["spec"]
+    assert (spec["replicas"], spec["template"]["spec"]["containers"][0]["image"]) == (want, "python:2")
