@@ -7,7 +7,7 @@ from typing import Final
 from testkit.paths import ROOT
 from testkit.programs import needs
 
-COMMIT: Final = "1d1710de"
+COMMIT: Final = "89ee6e25"
 
 
 def export(folder: Path, *paths: str) -> None:

@@ -4085,9 +4085,7 @@ type GetServerInfoResponse struct {
 	// The cluster that the server answers about.
 	Cluster *ClusterInfo `protobuf:"bytes,11,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	// The commit of the server's build, followed by `-dirty` if its tree had changes. Empty if it is not known.
-	Revision string `protobuf:"bytes,12,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Always true. Only a driver of 0.10.0 reads it, and a later release removes it.
-	FourCalls     bool `protobuf:"varint,13,opt,name=four_calls,json=fourCalls,proto3" json:"four_calls,omitempty"`
+	Revision      string `protobuf:"bytes,12,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4204,13 +4202,6 @@ func (x *GetServerInfoResponse) GetRevision() string {
 		return x.Revision
 	}
 	return ""
-}
-
-func (x *GetServerInfoResponse) GetFourCalls() bool {
-	if x != nil {
-		return x.FourCalls
-	}
-	return false
 }
 
 // The cluster that a server answers about.
@@ -4641,7 +4632,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x06absent\x18\x06 \x01(\tR\x06absent\x12\x1e\n" +
 	"\n" +
 	"limitation\x18\a \x01(\tR\n" +
-	"limitation\"\xad\x04\n" +
+	"limitation\"\xa0\x04\n" +
 	"\x15GetServerInfoResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1a\n" +
 	"\binstance\x18\x02 \x01(\tR\binstance\x12\x16\n" +
@@ -4657,12 +4648,11 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05as_of\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\x04asOf\x12/\n" +
 	"\acluster\x18\v \x01(\v2\x15.berth.v1.ClusterInfoR\acluster\x12\x1a\n" +
-	"\brevision\x18\f \x01(\tR\brevision\x12\x1d\n" +
-	"\n" +
-	"four_calls\x18\r \x01(\bR\tfourCalls\x1a9\n" +
+	"\brevision\x18\f \x01(\tR\brevision\x1a9\n" +
 	"\vCountsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"R\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01J\x04\b\r\x10\x0eR\n" +
+	"four_calls\"R\n" +
 	"\vClusterInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +

@@ -403,9 +403,7 @@ type FilterResponse struct {
 	// The item with its UID, as Reserve needs it. Unset for a manifest.
 	Item *Item `protobuf:"bytes,8,opt,name=item,proto3" json:"item,omitempty"`
 	// In a brief answer, a line for each row: the name, and "fits" or the reasons.
-	Brief []string `protobuf:"bytes,9,rep,name=brief,proto3" json:"brief,omitempty"`
-	// The request's `attempt_id`. Only the SDK of 0.10.0 reads it, and a later release removes it.
-	AttemptId     string `protobuf:"bytes,10,opt,name=attempt_id,json=attemptId,proto3" json:"attempt_id,omitempty"`
+	Brief         []string `protobuf:"bytes,9,rep,name=brief,proto3" json:"brief,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -501,13 +499,6 @@ func (x *FilterResponse) GetBrief() []string {
 		return x.Brief
 	}
 	return nil
-}
-
-func (x *FilterResponse) GetAttemptId() string {
-	if x != nil {
-		return x.AttemptId
-	}
-	return ""
 }
 
 // Names the item to rank the candidates for.
@@ -2891,7 +2882,7 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\bfeasible\x18\x02 \x01(\bR\bfeasible\x123\n" +
 	"\n" +
 	"rejections\x18\x03 \x03(\v2\x13.berth.v1.RejectionR\n" +
-	"rejections\"\x93\x03\n" +
+	"rejections\"\x86\x03\n" +
 	"\x0eFilterResponse\x12.\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x12.berth.v1.SnapshotR\bsnapshot\x12\"\n" +
 	"\x04pool\x18\x02 \x01(\v2\x0e.berth.v1.PoolR\x04pool\x121\n" +
@@ -2901,10 +2892,9 @@ const file_berth_v1_placement_service_proto_rawDesc = "" +
 	"\averdict\x18\x06 \x01(\v2\x11.berth.v1.VerdictR\averdict\x12#\n" +
 	"\rmissing_right\x18\a \x01(\tR\fmissingRight\x12\"\n" +
 	"\x04item\x18\b \x01(\v2\x0e.berth.v1.ItemR\x04item\x12\x14\n" +
-	"\x05brief\x18\t \x03(\tR\x05brief\x12\x1d\n" +
-	"\n" +
-	"attempt_id\x18\n" +
-	" \x01(\tR\tattemptId\"\xe4\x01\n" +
+	"\x05brief\x18\t \x03(\tR\x05briefJ\x04\b\n" +
+	"\x10\vR\n" +
+	"attempt_id\"\xe4\x01\n" +
 	"\fScoreRequest\x12\"\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemR\x04item\x12)\n" +
 	"\x04read\x18\x02 \x01(\v2\x15.berth.v1.ReadOptionsR\x04read\x12\x14\n" +

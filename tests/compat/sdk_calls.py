@@ -114,7 +114,6 @@ async def stream(target):
         assert isinstance(berth.outcome(await client.plan(popped.item, attempt_id=popped.attempt_id)), berth.Reserved)
         await client.done(popped.attempt_id)
     async with berth.Client(target) as client:
-        assert (await client.server_info()).four_calls  # or else a driver of 0.10.0 exits
         (popped,) = await client.pop()
         await client.filter(popped.item, attempt_id=popped.attempt_id, counts_only=True)
         await client.done(popped.attempt_id)

@@ -47,6 +47,7 @@ FORMAT_2 = [
     "dump-2-5b387a36-standing",
     "dump-2-1d1710de-full-cluster",
     "dump-2-1d1710de-records",  # the record types that no earlier dump has
+    "dump-2-89ee6e25-sessions",
 ]
 NOT_IN_THE_QUEUE = {"PENDING_STATE_OTHER_SCHEDULER", "PENDING_STATE_NOT_QUEUED"}
 
@@ -145,6 +146,7 @@ async def test_format_2_is_read_whole(name):
         pytest.param("dump-2-24c0d3a7-pack", {"identical": 62, "feasible": 1}, id="packing"),
         pytest.param("dump-2-5b387a36-standing", {"identical": 2}, id="a standing reservation"),
         pytest.param("dump-2-1d1710de-records", {"identical": 34}, id="volumes, devices, gangs and pauses"),
+        pytest.param("dump-2-89ee6e25-sessions", {"identical": 1}, id="sessions"),
     ],
 )
 def test_format_2_replays_as_it_did_when_written(name, want_comparisons):

@@ -14,7 +14,9 @@ _FOUND_VIOLATIONS: Final = 100
 
 def breaking_changes() -> list[str]:
     """Return the changes that break clients of the image."""
-    return _buf("breaking", ".", "--against", _IMAGE)
+    lines = _buf("breaking", ".", "--against", _IMAGE)
+    # Drop the file, line and column, so that an entry of accepted.toml still matches after an edit further up.
+    return [line.split(":", 3)[-1] for line in lines]
 
 
 def save() -> None:

@@ -2366,7 +2366,6 @@ class GetServerInfoResponse(_message.Message):
     AS_OF_FIELD_NUMBER: _builtins.int
     CLUSTER_FIELD_NUMBER: _builtins.int
     REVISION_FIELD_NUMBER: _builtins.int
-    FOUR_CALLS_FIELD_NUMBER: _builtins.int
     version: _builtins.str
     """The server's version of Berth."""
     instance: _builtins.str
@@ -2381,8 +2380,6 @@ class GetServerInfoResponse(_message.Message):
     """Why the driver has stopped taking items, if it has."""
     revision: _builtins.str
     """The commit of the server's build, followed by `-dirty` if its tree had changes. Empty if it is not known."""
-    four_calls: _builtins.bool
-    """Always true. Only a driver of 0.10.0 reads it, and a later release removes it."""
     @_builtins.property
     def views(self) -> _containers.RepeatedCompositeFieldContainer[Global___ViewInfo]:
         """The state of the view of each kind."""
@@ -2418,11 +2415,10 @@ class GetServerInfoResponse(_message.Message):
         as_of: _timestamp_pb2.Timestamp | None = ...,
         cluster: Global___ClusterInfo | None = ...,
         revision: _builtins.str = ...,
-        four_calls: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["as_of", b"as_of", "cluster", b"cluster"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of", b"as_of", "brake", b"brake", "cluster", b"cluster", "counts", b"counts", "four_calls", b"four_calls", "generation", b"generation", "instance", b"instance", "leader", b"leader", "profiles", b"profiles", "revision", b"revision", "synced", b"synced", "version", b"version", "views", b"views"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_of", b"as_of", "brake", b"brake", "cluster", b"cluster", "counts", b"counts", "generation", b"generation", "instance", b"instance", "leader", b"leader", "profiles", b"profiles", "revision", b"revision", "synced", b"synced", "version", b"version", "views", b"views"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

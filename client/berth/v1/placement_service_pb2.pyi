@@ -224,13 +224,10 @@ class FilterResponse(_message.Message):
     MISSING_RIGHT_FIELD_NUMBER: _builtins.int
     ITEM_FIELD_NUMBER: _builtins.int
     BRIEF_FIELD_NUMBER: _builtins.int
-    ATTEMPT_ID_FIELD_NUMBER: _builtins.int
     next_page_token: _builtins.str
     """Empty on the last page."""
     missing_right: _builtins.str
     """Set if `rows` is withheld, because the caller lacks this right. `diagnosis` still has the counts."""
-    attempt_id: _builtins.str
-    """The request's `attempt_id`. Only the SDK of 0.10.0 reads it, and a later release removes it."""
     @_builtins.property
     def snapshot(self) -> _resources_pb2.Snapshot:
         """The state that the answer was computed on."""
@@ -271,11 +268,10 @@ class FilterResponse(_message.Message):
         missing_right: _builtins.str = ...,
         item: _resources_pb2.Item | None = ...,
         brief: _abc.Iterable[_builtins.str] | None = ...,
-        attempt_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["diagnosis", b"diagnosis", "item", b"item", "pool", b"pool", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt_id", b"attempt_id", "brief", b"brief", "diagnosis", b"diagnosis", "item", b"item", "missing_right", b"missing_right", "next_page_token", b"next_page_token", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["brief", b"brief", "diagnosis", b"diagnosis", "item", b"item", "missing_right", b"missing_right", "next_page_token", b"next_page_token", "pool", b"pool", "rows", b"rows", "snapshot", b"snapshot", "verdict", b"verdict"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -92,7 +92,6 @@ class FilterResult(Frozen):
     """The right that the caller lacks, if `rows` is withheld for that reason."""
     item: ExistingItem | None = None
     """The item with its UID, or None for a manifest."""
-    attempt_id: str = ""
 
     @property
     def feasible(self) -> int:

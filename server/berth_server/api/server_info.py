@@ -65,5 +65,3 @@ class ServerInfo(Frozen):
     cluster: ClusterInfo | None = None
     revision: str = ""
     """The commit of the server's build, or empty if it is not known."""
-    four_calls: bool = True
-    """A driver of 0.10.0 exits without this. Remove it when 0.10.0 is no longer the last release."""

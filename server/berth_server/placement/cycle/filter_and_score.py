@@ -35,18 +35,14 @@ def filter_result(evaluation: Evaluation, request: FilterRequest) -> results.Fil
 
     if request.counts_only:
         summary = evaluation.summary()
-        return results.FilterResult(
-            snapshot, item.pool, summary, (), verdict=verdict, item=stored, attempt_id=request.attempt_id
-        )
+        return results.FilterResult(snapshot, item.pool, summary, (), verdict=verdict, item=stored)
 
     codes = evaluation.codes
     columns = cycle.view.columns
     # The epoch changes with the pool's set of candidates. The page token records it.
     page, token = paging.page(columns.names, request.page_size, request.page_token, str(columns.epoch))
     rows = [filter_row(cycle, codes, row, all_plugins=request.all_plugins) for row in page]
-    return results.FilterResult(
-        snapshot, item.pool, evaluation.diagnosis(), rows, token, verdict, item=stored, attempt_id=request.attempt_id
-    )
+    return results.FilterResult(snapshot, item.pool, evaluation.diagnosis(), rows, token, verdict, item=stored)
 
 
 def may_use_plan_cache(request: ScoreRequest) -> bool:

@@ -36,9 +36,7 @@ def int32(value: int) -> int:
 
 def filter_response(result: results.FilterResult, *, brief: bool = False) -> placement_pb.FilterResponse:
     """Encode one page of filter results."""
-    response = placement_pb.FilterResponse(
-        next_page_token=result.next_page_token, missing_right=result.missing_right, attempt_id=result.attempt_id
-    )
+    response = placement_pb.FilterResponse(next_page_token=result.next_page_token, missing_right=result.missing_right)
     _put_item(response.item, result.item)
     if brief:
         _put_brief(response, result, map(_line_of_filtered, result.rows))
