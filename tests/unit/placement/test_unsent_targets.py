@@ -113,3 +113,55 @@ async def test_a_driver_does_not_keep_the_places_of_a_refused_gang(is_callers):
     (row,) = [row for row in await _list_queue(harness.service) if row.entry.is_group]
     waits = (WaitReason.AWAITS_TARGET, "it requires a Run that is reserved, but not bound yet")
     assert (row.wait_reason, row.message) == (waits if is_callers else (None, ""))
+
+
+async def worker_awaits_cache(is_gang, *later):
+    """The worker has been refused the only slot beside the cache. Return the harness and the cache's reservation."""
+    harness = await stage(runtime_pod(capacity={"runs": 2}), CACHE)
+    cache = await harness.reserve("cache", owner="me", hold=300)
+    workers = [pod_group("g", 1), member_run("worker", **NEEDS_CACHE)] if is_gang else [run("worker", **NEEDS_CACHE)]
+    for each in [*workers, *later]:
+        harness.put(each)
+        harness.pump()
+        await harness.drive()
+    return harness, cache
+
+
+@pytest.mark.parametrize("is_gang", [False, True], ids=["a Run", "a gang"])
+@pytest.mark.parametrize("seconds", [0, 45], ids=["at once", "after several retries"])
+@pytest.mark.parametrize(
+    ("is_bound", "want"), [(True, {"cache", "worker"}), (False, {"a", "b"})], ids=["bound", "released"]
+)
+async def test_a_worker_keeps_its_slot_exactly_until_its_targets_reservation_ends(is_bound, want, seconds, is_gang):
+    harness, cache = await worker_awaits_cache(is_gang, run("a"), run("b"))
+    for _ in range(seconds):
+        await harness.advance(1)
+        await harness.drive()
+    assert harness.placements() == {}
+    if is_bound:
+        await harness.bind(cache.id, owner="me")
+    else:
+        await harness.delete("Run", "cache")
+    harness.pump()
+    await harness.drive()
+    assert set(harness.placements()) == {f"ns/{name}" for name in want}
+
+
+async def test_a_deleted_worker_frees_its_slot():
+    harness, _ = await worker_awaits_cache(False, run("later"))
+    await harness.delete("Run", "worker")
+    harness.pump()
+    await harness.drive()
+    assert set(harness.placements()) == {"ns/later"}
+
+
+async def test_no_slot_is_kept_for_an_outside_caller_whose_bind_is_refused():
+    by_you = {"berth.dev/placed-by": "you"}
+    harness = await stage(runtime_pod(capacity={"runs": 2}), CACHE, run("worker", labels=by_you, **NEEDS_CACHE))
+    await harness.reserve("cache", owner="me")
+    with pytest.raises(PlacementError, match="reserved, but not bound yet"):
+        await harness.bind_target("worker")
+    harness.put(run("later"))
+    harness.pump()
+    await harness.drive()
+    assert set(harness.placements()) == {"ns/later"}

@@ -5,6 +5,7 @@ The bind:
 - `binder`: binds one item. Start here.
 - `group_binder`: binds the members of a tree of groups.
 - `assign`: the write itself, and how to learn whether it was applied.
+- `awaited_targets`: keeps the place of a Run that must not be bound before the Run that it requires.
 - `wait_times`: measures how long the item has waited.
 - `parts`: builds the objects of this package.
 

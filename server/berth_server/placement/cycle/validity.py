@@ -103,7 +103,7 @@ def find_unsent_target(
     dependent = [member for member in hold if not is_independent(member.item)]
     if not dependent:
         return None
-    unsent = _unsent_of_others(reservations, dependent)
+    unsent = unsent_of_others(reservations, dependent)
     if only_lasting:
         recently = reader.clock.wall() - DRIVER_RESPONSE_SECONDS * SECOND
         unsent = [other for other in unsent if not other.attempt_id or other.created_at <= recently]
@@ -118,7 +118,7 @@ def find_unsent_target(
     return None
 
 
-def _unsent_of_others(reservations: Reservations, hold: Sequence[Reservation]) -> list[Reservation]:
+def unsent_of_others(reservations: Reservations, hold: Sequence[Reservation]) -> list[Reservation]:
     """Return the unsent reservations of others on the hold's Runtime Pods, where alone its targets can be."""
     first = hold[0]
     candidate_uids = {member.candidate.uid for member in hold}
