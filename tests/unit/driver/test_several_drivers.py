@@ -147,3 +147,51 @@ async def test_a_run_keeps_its_turn_when_its_driver_dies(has_reserved):
     harness.service.abandon([popped.attempt_id])
     await harness.drive()
     assert harness.placements() == {"ns/urgent": "ns/p1"}
+
+
+async def work_until_crash(harness, batch, odd_names):
+    """Place Runs as a driver that has a bug for some of them."""
+    while keys := await harness.service.pop(max_items=batch, wait=0):
+        for position, key in enumerate(keys):
+            if key.item.name in odd_names:
+                harness.service.abandon([each.attempt_id for each in keys[position:]])
+                return
+            planned = await plan(harness, key)
+            await harness.bind(planned.reservation_id, attempt_id=key.attempt_id)
+            await harness.service.done(key.attempt_id)
+
+
+@pytest.mark.parametrize("batch", [1, 32], ids="batches of {}".format)
+@pytest.mark.parametrize("restart_seconds", [0.5, 60], ids="restarts after {} s".format)
+@pytest.mark.parametrize("odd_names", ["a", "c", "ab", "ace"], ids="crashes at {}".format)
+async def test_runs_that_break_a_driver_hold_up_no_others(odd_names, restart_seconds, batch):
+    harness = await Harness(runtime_pod(capacity={"runs": 8}), *map(run, "abcdef")).start()
+    for _ in range(7 * len(odd_names)):
+        await work_until_crash(harness, batch, odd_names)
+        harness.pump()
+        await harness.advance(restart_seconds)
+    assert set(harness.placements()) == {f"ns/{name}" for name in "abcdef" if name not in odd_names}
+    await harness.drive()  # a repaired driver
+    await harness.advance(10)
+    await harness.drive()
+    assert len(harness.placements()) == 6
+
+
+@pytest.mark.parametrize(
+    ("ends", "want"),
+    [
+        pytest.param("KK", "a", id="two deaths"),
+        pytest.param("KKDKK", "a", id="a driver has finished with it in between"),
+        pytest.param("KKK", "b", id="three, for which only the oldest entry is blamed"),
+    ],
+)
+async def test_only_the_third_death_in_a_row_costs_a_run_its_turn(ends, want):
+    harness = await Harness(runtime_pod(capacity={"runs": 1}), *map(run, "abc")).start()
+    for end in ends:
+        keys = await harness.service.pop(max_items=2, wait=0)
+        if end == "D":
+            await give_up(harness, keys[0])
+        harness.service.abandon([key.attempt_id for key in keys])
+        await harness.advance(10)
+    await harness.drive()
+    assert set(harness.placements()) == {f"ns/{want}"}
