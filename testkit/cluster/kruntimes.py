@@ -4,6 +4,7 @@ The statuses are those of `testkit.kruntimes`, which plays the whole of it.
 """
 
 import asyncio
+import re
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
@@ -32,10 +33,9 @@ def crds_of(generation: str) -> list[JSON]:
         del spec["termination"], spec["mode"]["properties"]["session"], status["mode"]
         del workspace["status"]["properties"]["boundPodUID"]
         status["phase"]["enum"].remove("Finalizing")
-    else:
-        del spec["cancelRequested"]
+        spec["cancelRequested"] = {"type": "boolean"}
         rules = run["spec"]["x-kubernetes-validations"]
-        rules[:] = [rule for rule in rules if "cancelRequested" not in rule["rule"]]
+        rules[:] = [rule for rule in rules if not re.search("session|termination", rule["rule"])]
     return crds
 
 

@@ -258,7 +258,7 @@ class StoreContract:
         patched = await subject.store.patch_status(ref_of(run), {"phase": "Pending"}, version=version(run))
         new = {**run, "metadata": {**run["metadata"], "labels": {"app": "web"}}, "status": {"phase": "Failed"}}
         relabelled = await subject.store.update(at(new, version_of(patched)))
-        changed = await subject.store.update({**relabelled, "spec": {**run["spec"], "cancelRequested": True}})
+        changed = await subject.store.update({**relabelled, "spec": {**run["spec"], "ttlSecondsAfterFinished": 60}})
         after = await stored(subject, "Run", "a")
         assert isinstance(after, Run)
         assert after.status is not None

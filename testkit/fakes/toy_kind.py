@@ -100,13 +100,13 @@ class _Writes(KindWrites):
     def assignment(self, item: Item, candidate: Candidate) -> StatusPatch:
         return StatusPatch({"worker": candidate.name, "workerUID": candidate.uid})
 
-    def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
+    def waiting(self, item: Item, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
         return StatusPatch({"why": message})
 
-    def end(self, reason: str, message: str) -> StatusPatch:
+    def end(self, item: Item, reason: str, message: str) -> StatusPatch:
         return StatusPatch({"why": f"{reason}: {message}"})
 
-    def invalidate(self, sent: int, message: str = "", cause: str = "") -> StatusPatch:
+    def invalidate(self, item: Item, sent: int, message: str = "", cause: str = "") -> StatusPatch:
         return StatusPatch({"why": f"unknown at {sent}"})
 
 

@@ -47,12 +47,14 @@ class EmbeddedApi:
         return metadata.get("namespace") == self.namespace and not is_other_pod
 
     async def create(self, thing: JSON) -> JSON:
+        _check_mode(thing)
         return await self._store.create(thing)
 
     async def update(self, thing: JSON) -> JSON:
         ref = self._ref(thing["kind"], name_of(thing))
         if thing["kind"] == "Run" and _immutable_part(thing) != _immutable_part(self._store.get(ref)):
             raise RefusedError("the spec of a Run is immutable", code=422, reason="Invalid")
+        _check_mode(thing)
         updated = await self._store.update(thing)
         if is_deleted(updated) and not updated["metadata"].get("finalizers"):
             await self._store.delete(ref)
@@ -80,6 +82,17 @@ class EmbeddedApi:
 
     def _ref(self, kind: str, name: str) -> ObjectRef:
         return ObjectRef(_STORE_NAMES.get(kind, kind), self.namespace, name)
+
+
+def _check_mode(thing: JSON) -> None:
+    if thing["kind"] != "Run":
+        return
+    spec = thing["spec"]
+    is_session = "session" in spec.get("mode", {})
+    if is_session and "workspace" in spec:
+        raise RefusedError("a session has no workspace", code=422, reason="Invalid")
+    if not is_session and spec.get("termination") == {"mode": "Drain"}:
+        raise RefusedError("only a session can drain", code=422, reason="Invalid")
 
 
 def _immutable_part(run: JSON) -> JSON:

@@ -214,6 +214,8 @@ def as_go_writes(spec: JSON) -> JSON:
     if "retryPolicy" in spec:
         backoff = _go_duration(spec["retryPolicy"].get("backoff", "0s"))
         written["retryPolicy"] = spec["retryPolicy"] | {"backoff": backoff}
+    if timeout := spec.get("mode", {}).get("session", {}).get("operationTimeout"):
+        written["mode"] = {"session": spec["mode"]["session"] | {"operationTimeout": _go_duration(timeout)}}
     return written
 
 

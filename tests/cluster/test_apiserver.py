@@ -52,7 +52,7 @@ def test_there_is_a_server_of_every_release_that_has_rules() -> None:
         pytest.param({"runtime": "p" * 64}, 422, id="runtime no label value"),
         pytest.param({"runtime": "python", "affinity": terms(32)}, 201, id="32 terms"),
         pytest.param({"runtime": "python", "affinity": terms(33)}, 422, id="33 terms"),
-        pytest.param({"runtime": "python", "cancelRequested": "yes"}, 422, id="wrong type"),
+        pytest.param({"runtime": "python", "termination": "yes"}, 422, id="wrong type"),
     ],
 )
 def test_runs_are_validated(shared_cluster: Cluster, spec: dict[str, Any], want_code: int) -> None:

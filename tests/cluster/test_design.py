@@ -327,7 +327,9 @@ async def test_the_message_of_a_waiting_run_counts_reasons_and_names_nothing(wor
     ("spec", "want_phase", "want_reason", "want_result"),
     [
         pytest.param(requests(gpu="500m"), "Failed", "InvalidResources", "invalid", id="an invalid request"),
-        pytest.param({"cancelRequested": True}, "Cancelled", "Cancelled", "cancelled", id="a cancellation"),
+        pytest.param(
+            {"termination": {"mode": "Immediate"}}, "Cancelled", "Cancelled", "cancelled", id="a cancellation"
+        ),
     ],
 )
 async def test_a_run_that_cannot_start_gets_a_complete_final_status(world, spec, want_phase, want_reason, want_result):

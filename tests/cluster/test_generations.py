@@ -75,7 +75,7 @@ async def test_runs_wait_retry_and_end_in_each_generation(bare_cluster, generati
             await api.create(run_manifest("default", "large", **whole_pod))
             large = await claim(api, await in_phase(api, "large", "Scheduled"))
             for name in ("cancelled", "retried"):
-                assert await answer_to(api, name) == ("Pending", None)
+                assert await answer_to(api, name) == ("Pending", None if generation == GENERATIONS[0] else "task")
 
             await api.patch("Run", "default", "cancelled", {"spec": cancel}, status=False)
             await in_phase(api, "cancelled", "Cancelled")
@@ -99,7 +99,7 @@ async def test_a_server_follows_an_upgrade_of_kruntimes_and_the_way_back(bare_cl
             assert await answer_to(api, "b", cancelRequested=True) == ("Cancelled", None)
 
             await change_generation(api, berth, later)
-            assert await answer_to(api, "c", workspace={"name": "w"}) == ("Pending", None)
+            assert await answer_to(api, "c", workspace={"name": "w"}) == ("Pending", "task")
             # The open watch prunes the new field until the API server ends that watch. The next update shows it.
             await answer_to(api, "d", runtime="none", termination={"mode": "Immediate"})
             async with asyncio.timeout(PATIENCE):

@@ -91,7 +91,7 @@ async def test_foreign_conditions_stay_as_they_are(shared_cluster: Cluster) -> N
             name = manifest["metadata"]["name"]
             await api.create(manifest)
             await api.patch("Run", namespace, name, {"status": {"conditions": [FOREIGN]}})
-        await api.patch("Run", namespace, "cancelled", {"spec": {"cancelRequested": True}}, status=False)
+        await api.patch("Run", namespace, "cancelled", {"spec": {"termination": {"mode": "Immediate"}}}, status=False)
         async with serving(shared_cluster.kubeconfig()):
             want_message = "0/0 runtime pods: NoRuntimePods; waiting for available runtime pods"
             waiting = await until_status(api, namespace, "waits", message=want_message)

@@ -60,22 +60,22 @@ status: {allocatable: {cpu: "4", memory: 16Gi, pods: "20"}}
 apiVersion: kruntimes.io/v1alpha1
 kind: Runtime
 metadata: {name: python, namespace: data}
-spec: {replicas: 8}
+spec: {replicas: 8, template: {spec: {containers: [{name: runtime, image: "python-runtime:1"}]}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Runtime
 metadata: {name: gpu, namespace: data}
-spec: {replicas: 4}
+spec: {replicas: 4, template: {spec: {containers: [{name: runtime, image: "gpu-runtime:1"}]}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Runtime
 metadata: {name: nodejs, namespace: web}
-spec: {replicas: 6}
+spec: {replicas: 6, template: {spec: {containers: [{name: runtime, image: "nodejs-runtime:1"}]}}}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: Runtime
 metadata: {name: python, namespace: web}
-spec: {replicas: 2}
+spec: {replicas: 2, template: {spec: {containers: [{name: runtime, image: "python-runtime:1"}]}}}
 ---
 
 # --- Runtime Pods of data/python: 8 Runs and 16Gi each, if not said otherwise -----------------------------------------
@@ -815,7 +815,7 @@ status:
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
 metadata: {name: changed-my-mind, namespace: data, creationTimestamp: "2025-12-31T23:53:25Z"}
-spec: {runtime: python, mode: {task: {}}, cancelRequested: true}
+spec: {runtime: python, mode: {task: {}}, termination: {mode: Immediate}}
 ---
 # Wrong by every rule, so it fails at once with a message that says what to mend: a fraction ...
 apiVersion: kruntimes.io/v1alpha1

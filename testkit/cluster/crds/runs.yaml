@@ -1,6 +1,6 @@
 # Runs of kruntimes, as far as placement is concerned: the fields that Berth reads or writes, with the rules that
 # kruntimes has for them. tests/cluster/test_kruntimes_crds.py compares the verdicts with those of the real CRD.
-# It has the fields of both generations. `crds_of` in ../kruntimes.py gives each generation by itself.
+# It has today's fields. `crds_of` in ../kruntimes.py also gives those of an earlier generation.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -37,8 +37,19 @@ spec:
                   message: workspace is immutable
                 - rule: 'has(self.affinity) ? has(oldSelf.affinity) && self.affinity == oldSelf.affinity : !has(oldSelf.affinity)'
                   message: affinity is immutable
-                - rule: self.?cancelRequested.orValue(false) || !oldSelf.?cancelRequested.orValue(false)
-                  message: a cancellation is final
+                - rule: 'has(self.source) ? has(oldSelf.source) && self.source == oldSelf.source : !has(oldSelf.source)'
+                  message: source is immutable
+                - rule: 'has(self.env) ? has(oldSelf.env) && self.env == oldSelf.env : !has(oldSelf.env)'
+                  message: env is immutable
+                - rule: self.?source.inlinePath.hasValue() == (has(self.mode.function) && self.?source.inline.hasValue())
+                  message: the inline source of a function needs an inlinePath, and nothing else has one
+                - rule: '!(has(self.mode.session) && has(self.workspace))'
+                  message: a session has no workspace
+                - rule: has(self.mode.session) || self.?termination.mode.orValue('') != 'Drain'
+                  message: only a session can drain
+                - rule: >-
+                    !has(oldSelf.termination) || self.?termination.mode.orValue('') in ['Immediate', oldSelf.termination.mode]
+                  message: a termination is final
               properties:
                 runtime: {type: string, minLength: 1, maxLength: 63, pattern: '^[[:alnum:]]([-.\w]*[[:alnum:]])?$'}
                 mode:
@@ -46,11 +57,40 @@ spec:
                   minProperties: 1
                   maxProperties: 1
                   properties:
-                    task: &unread {type: object, x-kubernetes-preserve-unknown-fields: true}
-                    function: *unread
-                    session: *unread
-                source: *unread
-                cancelRequested: {type: boolean}
+                    task:
+                      type: object
+                      properties:
+                        entrypoint: {type: string}
+                        args: {type: array, items: {type: string}}
+                    function:
+                      type: object
+                      properties:
+                        handler: {type: string}
+                        idleTimeoutSeconds: {type: integer, minimum: 1}
+                    session:
+                      type: object
+                      properties:
+                        leaseTimeoutSeconds: {type: integer, minimum: 1}
+                        operationTimeout: {type: string}
+                        queueSize: {type: integer, minimum: 1, maximum: 32}
+                source:
+                  type: object
+                  properties:
+                    inline: {type: string}
+                    inlinePath: {type: string}
+                    repoURL: {type: string}
+                    commitSHA: {type: string}
+                env:
+                  type: array
+                  maxItems: 256
+                  items:
+                    type: object
+                    required: [name]
+                    properties:
+                      name: {type: string}
+                      value: {type: string}
+                      valueFrom: {type: object, x-kubernetes-preserve-unknown-fields: true}
+                ttlSecondsAfterFinished: {type: integer, minimum: 0}
                 termination:
                   type: object
                   required: [mode]

@@ -113,7 +113,7 @@ class Churn:
         """Add a gang in its own pool, a Run without a pool, and a cancelled Run."""
         gang, self.lost = next(self._names), next(self._names)
         members = [member_run(next(self._names), gang, runtime=gang) for _ in range(3)]
-        others = [run(self.lost, runtime=self.lost), run(next(self._names), cancelRequested=True)]
+        others = [run(self.lost, runtime=self.lost), run(next(self._names), termination={"mode": "Immediate"})]
         for thing in (*members, pod_group(gang, 3), self._runtime_pod(gang), *others):
             await self._add(thing, _MINUTE)
 

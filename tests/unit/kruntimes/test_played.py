@@ -260,3 +260,15 @@ async def test_a_runtime_becomes_a_deployment(cluster, replicas, want):
     await cluster.settle()
     spec = cluster.kruntimes.cache.get("Deployment", "runtime-py")["spec"]
     assert (spec["replicas"], spec["template"]["spec"]["containers"][0]["image"]) == (want, "python:2")
+
+
+@pytest.mark.parametrize(
+    "manifest",
+    [session("a", workspace={"name": "w"}), task("a", "true", termination={"mode": "Drain"})],
+    ids=["a session with a workspace", "a draining task"],
+)
+async def test_the_virtual_api_server_refuses_what_the_crd_refuses(manifest):
+    async with virtual_cluster() as cluster:
+        await cluster.kruntimes.create(workspace("w"))
+        with pytest.raises(RefusedError, match="session"):
+            await cluster.kruntimes.create(manifest)

@@ -21,7 +21,8 @@ FOREIGN = {"type": "Foreign", "status": "True", "theirs": [1, {"deep": None}]}
 REF = ObjectRef("Run", "ns", "a", "ns/a")
 FOREVER = 2**63
 MAX_MESSAGE_BYTES = 1024
-ASSIGNMENT = RunWrites().assignment(item(), candidate("p1", uid="uid-p1"))
+RUN = item()
+ASSIGNMENT = RunWrites().assignment(RUN, candidate("p1", uid="uid-p1"))
 
 
 class Desk:
@@ -72,7 +73,7 @@ async def test_assign() -> None:
 @pytest.mark.parametrize("is_answered", [pytest.param(False, id="in flight"), pytest.param(True, id="answered")])
 @pytest.mark.parametrize(
     "decision",
-    [ASSIGNMENT, RunWrites().end("Cancelled", ""), RunWrites().end("InvalidResources", "")],
+    [ASSIGNMENT, RunWrites().end(RUN, "Cancelled", ""), RunWrites().end(RUN, "InvalidResources", "")],
     ids=lambda write: write.status["phase"],
 )
 async def test_a_message_never_undoes_a_decision(decision: StatusPatch, *, is_answered: bool) -> None:
@@ -80,7 +81,7 @@ async def test_a_message_never_undoes_a_decision(decision: StatusPatch, *, is_an
     desk = Desk(held=not is_answered)
     await desk.begin(desk.writer.write(desk.item, decision))
     desk.store.held = False
-    message = await desk.begin(desk.writer.write_status_message(desk.item, RunWrites().waiting("no room")))
+    message = await desk.begin(desk.writer.write_status_message(desk.item, RunWrites().waiting(RUN, "no room")))
     if not is_answered:
         await desk.answer()
     assert await message is None
@@ -90,7 +91,7 @@ async def test_a_message_never_undoes_a_decision(decision: StatusPatch, *, is_an
 async def test_finish() -> None:
     """Sets the phase, the message and completionTime, and Running=False and Completed=False with the reason."""
     desk = Desk()
-    await desk.writer.write(desk.item, RunWrites().end("InvalidResources", "gpu: -1 is negative"))
+    await desk.writer.write(desk.item, RunWrites().end(RUN, "InvalidResources", "gpu: -1 is negative"))
     status = desk.status
     assert (status["phase"], status["message"], status["completionTime"]) == ("Failed", "gpu: -1 is negative", STAMP)
     ours = {each["type"]: (each["status"], each["reason"]) for each in status["conditions"][1:]}
@@ -101,7 +102,7 @@ async def test_finish() -> None:
 async def test_note() -> None:
     """The message is truncated at a character boundary, and the conditions are unchanged."""
     desk = Desk()
-    await desk.writer.write_status_message(desk.item, RunWrites().waiting("é" * MAX_MESSAGE_BYTES))
+    await desk.writer.write_status_message(desk.item, RunWrites().waiting(RUN, "é" * MAX_MESSAGE_BYTES))
     assert desk.status["message"] == "é" * (MAX_MESSAGE_BYTES // 2)
     assert desk.status["conditions"] == [FOREIGN]
 
@@ -109,16 +110,16 @@ async def test_note() -> None:
 async def test_next_write_stands_on_the_last() -> None:
     """While the view lags, a write uses the resource version and conditions that the previous write returned."""
     desk = Desk()
-    await desk.writer.write_status_message(desk.item, RunWrites().waiting("waits"))
+    await desk.writer.write_status_message(desk.item, RunWrites().waiting(RUN, "waits"))
     await desk.writer.write(desk.item, ASSIGNMENT)
-    assert await desk.writer.write(desk.item, RunWrites().end("Lost", "")) == 4
+    assert await desk.writer.write(desk.item, RunWrites().end(RUN, "Lost", "")) == 4
     assert [each["type"] for each in desk.status["conditions"]] == ["Foreign", "Scheduled", "Running", "Completed"]
 
 
 async def test_view_ahead_of_the_last_write() -> None:
     """If the view is newer than the result of the last write, the next write is based on the view."""
     desk = Desk()
-    await desk.writer.write_status_message(desk.item, RunWrites().waiting("waits"))
+    await desk.writer.write_status_message(desk.item, RunWrites().waiting(RUN, "waits"))
     await desk.api.patch_status(REF, {"conditions": []}, version=2)
     desk.writer.record_watched_version("ns/a", 3)
     assert await desk.writer.write(Outgoing(REF, 3, b"[]"), ASSIGNMENT) == 4
@@ -128,7 +129,7 @@ async def test_view_ahead_of_the_last_write() -> None:
 async def test_a_store_that_was_restored() -> None:
     """After a restore the last write's version no longer exists, so the next write is based on the view."""
     desk = Desk(held=True)
-    writing = await desk.begin(desk.writer.write_status_message(desk.item, RunWrites().waiting("waits")))
+    writing = await desk.begin(desk.writer.write_status_message(desk.item, RunWrites().waiting(RUN, "waits")))
     await desk.answer()
     assert await writing == 2
     desk.writer.forget_versions()
@@ -156,8 +157,8 @@ async def test_recreated() -> None:
 async def test_one_at_a_time() -> None:
     """Writes of one Run are serialized. A later write supersedes a queued message, but not one in flight."""
     desk = Desk(held=True)
-    first = await desk.begin(desk.writer.write_status_message(desk.item, RunWrites().waiting("first")))
-    waiting = await desk.begin(desk.writer.write_status_message(desk.item, RunWrites().waiting("second")))
+    first = await desk.begin(desk.writer.write_status_message(desk.item, RunWrites().waiting(RUN, "first")))
+    waiting = await desk.begin(desk.writer.write_status_message(desk.item, RunWrites().waiting(RUN, "second")))
     bind = await desk.begin(desk.writer.write(desk.item, ASSIGNMENT))
     await desk.answer()
     await desk.answer()
@@ -171,7 +172,7 @@ async def test_items_do_not_wait_for_each_other() -> None:
     desk.api.load([run("b")])
     other = Outgoing(ObjectRef("Run", "ns", "b", "ns/b"), 2, b"")
     tasks = [
-        await desk.begin(desk.writer.write_status_message(item, RunWrites().waiting("waits")))
+        await desk.begin(desk.writer.write_status_message(item, RunWrites().waiting(RUN, "waits")))
         for item in (desk.item, other)
     ]
     assert len(desk.store.writes) == 2
@@ -184,7 +185,7 @@ async def test_items_do_not_wait_for_each_other() -> None:
 async def test_unknown_says_what_it_carried(failure: Exception) -> None:
     """A timeout or bug after sending raises OutcomeUnknownError with the resource version that the write used."""
     desk = Desk()
-    await desk.writer.write_status_message(desk.item, RunWrites().waiting("waits"))
+    await desk.writer.write_status_message(desk.item, RunWrites().waiting(RUN, "waits"))
     desk.store.failures = [failure]
     with pytest.raises(OutcomeUnknownError) as caught:
         await desk.writer.write(desk.item, ASSIGNMENT)
@@ -229,12 +230,12 @@ class TestNothingIsKept:
     async def test_between_writes(self) -> None:
         """The view catches up with the first write while the second is queued. A third still queues behind both."""
         desk = Desk(held=True)
-        first = await desk.begin(desk.writer.write_status_message(desk.item, RunWrites().waiting("waits")))
+        first = await desk.begin(desk.writer.write_status_message(desk.item, RunWrites().waiting(RUN, "waits")))
         second = await desk.begin(desk.writer.write(desk.item, ASSIGNMENT))
         (write,) = desk.store.writes
         await desk.store.land(write)
         desk.writer.record_watched_version("ns/a", 2)
-        third = await desk.begin(desk.writer.write(desk.item, RunWrites().end("Lost", "")))
+        third = await desk.begin(desk.writer.write(desk.item, RunWrites().end(RUN, "Lost", "")))
         for want_version in (1, 2, 3):
             (write,) = desk.store.writes
             assert write.version == want_version

@@ -43,7 +43,7 @@ class PodWrites(KindWrites):
         return Binding(candidate.ref)
 
     @override
-    def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
+    def waiting(self, item: Item, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
         """Return the patch that says why a Pod waits. `nominated` is a Node, "" to clear the field, or None to keep it.
 
         Here and below, `observes` gives a condition the Pod's generation as its observedGeneration.
@@ -54,12 +54,12 @@ class PodWrites(KindWrites):
         return StatusPatch({"nominatedNodeName": nominated or None}, [condition])  # null removes the field
 
     @override
-    def end(self, reason: str, message: str) -> StatusPatch:
+    def end(self, item: Item, reason: str, message: str) -> StatusPatch:
         """Only report the reason, and clear the nomination. A Pod is never failed, so it stays Pending."""
-        return self.waiting(f"{reason}: {message}", reason, nominated="")
+        return self.waiting(item, f"{reason}: {message}", reason, nominated="")
 
     @override
-    def invalidate(self, sent: int, message: str = "", cause: str = "") -> StatusPatch:
+    def invalidate(self, item: Item, sent: int, message: str = "", cause: str = "") -> StatusPatch:
         """Return a patch that bumps the Pod's resourceVersion, so that a binding sent at version `sent` fails.
 
         Only a real change bumps the version. The message includes `sent`, so it differs from that of any earlier call.
@@ -71,8 +71,8 @@ class PodWrites(KindWrites):
 
         record = reservation_in(message)
         if record:  # the message stores a caller's reservation, which must not be lost
-            return self.waiting(f"{unknown}; {reservation_message(record)}", RESERVED_BY_CALLER)
-        return self.waiting(f"{unknown}: scheduling again", SCHEDULER_ERROR)
+            return self.waiting(item, f"{unknown}; {reservation_message(record)}", RESERVED_BY_CALLER)
+        return self.waiting(item, f"{unknown}: scheduling again", SCHEDULER_ERROR)
 
     @override
     def eviction(self, member: Item | None, preemptor: str, mark: str) -> EvictionWrites:

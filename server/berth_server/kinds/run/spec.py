@@ -62,7 +62,7 @@ class ParsedSpec:
     """The number of required anti-affinity terms that do not compile and therefore repel no Run."""
     workspace_name: str | None
     cancel_requested: bool
-    """By `cancelRequested`, or since kruntimes 0.0.5 by `termination.mode: Immediate`. `Drain` does not cancel."""
+    """By `cancelRequested`, or since kruntimes 0.0.4 by `termination.mode: Immediate`. `Drain` does not cancel."""
     timeout_seconds: float | None
     """None if the Run has no timeout."""
     retry_backoff_seconds: float

@@ -4,6 +4,7 @@ A patch lists only Berth's own conditions. The writer merges them into `status.c
 """
 
 import re
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from typing_extensions import override
@@ -34,16 +35,14 @@ class RunWrites(KindWrites):
     @override
     def assignment(self, item: Item, candidate: Candidate) -> StatusPatch:
         status = {"phase": "Scheduled", "assignedPod": candidate.name, "assignedPodUID": candidate.uid, "message": ""}
-        if mode := parsed(item).mode:
-            status["mode"] = mode  # the API server drops it if the CRD has no such field
         conditions = [OwnCondition("Scheduled", "True", "Assigned", f"assigned to {candidate.name}")]
         pods = former_pods(item)
         if candidate.name in pods:
             conditions.append(_taken_back_from([pod for pod in pods if pod != candidate.name]))
-        return StatusPatch(status, conditions)
+        return _patch(item, status, conditions)
 
     @override
-    def waiting(self, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
+    def waiting(self, item: Item, message: str, reason: str = "", nominated: str | None = None) -> StatusPatch:
         """Writes only the message. `reason` and `nominated` are for Pods: a Run's status has no place for them."""
         # Other code looks for the endings of the message, so a long message is shortened before them.
         ending = ""
@@ -52,15 +51,15 @@ class RunWrites(KindWrites):
         text = message.removesuffix(ending)
         if _DIAGNOSIS.match(text):
             ending += WAITING_SUFFIX  # kruntimes' own tests wait for these words
-        return StatusPatch({"phase": "Pending", "message": _shorten(text, ending)})
+        return _patch(item, {"phase": "Pending", "message": _shorten(text, ending)})
 
     @override
-    def end(self, reason: str, message: str) -> StatusPatch:
+    def end(self, item: Item, reason: str, message: str) -> StatusPatch:
         """A cancelled Run ends as Cancelled, and any other Run as Failed."""
         text = _shorten(message)
         phase = "Cancelled" if reason == "Cancelled" else "Failed"
         conditions = [OwnCondition("Running", "False", reason, text), OwnCondition("Completed", "False", reason, text)]
-        return StatusPatch({"phase": phase, "message": text, "completionTime": NOW}, conditions)
+        return _patch(item, {"phase": phase, "message": text, "completionTime": NOW}, conditions)
 
     @override
     def unassigned(self, item: Item, reason: str, message: str) -> StatusPatch:
@@ -69,10 +68,10 @@ class RunWrites(KindWrites):
         status = {"phase": "Pending", "assignedPod": None, "assignedPodUID": None, "message": text}
         # Even a Pod that is gone from the API may still run, on a Node that is cut off.
         pods = [*(pod for pod in former_pods(item) if pod != item.assigned_name), item.assigned_name]
-        return StatusPatch(status, [OwnCondition("Scheduled", "False", reason, text), _taken_back_from(pods)])
+        return _patch(item, status, [OwnCondition("Scheduled", "False", reason, text), _taken_back_from(pods)])
 
     @override
-    def invalidate(self, sent: int, message: str = "", cause: str = "") -> StatusPatch:
+    def invalidate(self, item: Item, sent: int, message: str = "", cause: str = "") -> StatusPatch:
         """Changes the Run, so that an assignment that was sent for the resource version `sent` can no longer apply.
 
         `cause` says why that assignment's outcome is unknown. `message` is not used for a Run.
@@ -81,7 +80,13 @@ class RunWrites(KindWrites):
         text = f"the outcome of an assignment at version {sent} was unknown"
         if cause:
             text += f" ({cause})"
-        return StatusPatch({"message": f"{text}: scheduling again"})
+        return _patch(item, {"message": f"{text}: scheduling again"})
+
+
+def _patch(item: Item, status: Mapping[str, object], conditions: Sequence[OwnCondition] = ()) -> StatusPatch:
+    """Add the Run's mode, which kubectl shows as a column. The API server drops it if the CRD has no such field."""
+    mode = parsed(item).mode
+    return StatusPatch({**status, "mode": mode} if mode else status, conditions)
 
 
 def _taken_back_from(pods: list[str]) -> OwnCondition:

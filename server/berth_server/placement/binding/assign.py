@@ -204,7 +204,7 @@ class UnconfirmedBindResolver:
         # The invalidation replaces the item's status message, so the new message must name the cause of the failure.
         # But the message of a caller's item stores its reservation for the next leader, and is kept.
         kept_message = item.message if reservation.outlasts_bind else ""
-        write = kind.writes.invalidate(sent_version, kept_message, self._last_status_of(item.uid))
+        write = kind.writes.invalidate(item, sent_version, kept_message, self._last_status_of(item.uid))
         try:
             await self._dispatcher.send(invalidate_bind(reservation.item, sent_version, write), Lane.BIND)
         except (ConflictError, NotFoundError):

@@ -112,7 +112,7 @@ class ItemStatusWrites:
         nomination = self._reader.state.kept_places.nomination(item)
         nominated_candidate = nomination.candidate if nomination else None
         message = self._comparer.full_message(item, wanted)
-        patch = self._reader.kind(item).writes.waiting(message, reason_to_show(item, wanted), nominated_candidate)
+        patch = self._reader.kind(item).writes.waiting(item, message, reason_to_show(item, wanted), nominated_candidate)
         return note_item(item, patch).then(partial(self._write_ended, uid, wanted))
 
     def is_still_true(self, item: Item, wanted: WantedStatus) -> bool:

@@ -22,7 +22,28 @@ spec:
               properties:
                 replicas: {type: integer, minimum: 1, default: 1}
                 daemonImage: {type: string}
-                template: {type: object, x-kubernetes-preserve-unknown-fields: true}
+                port: {type: integer, minimum: 1, default: 9091}
+                template:
+                  type: object
+                  required: [spec]
+                  x-kubernetes-preserve-unknown-fields: true
+                  properties:
+                    spec:
+                      type: object
+                      required: [containers]
+                      x-kubernetes-preserve-unknown-fields: true
+                      x-kubernetes-validations:
+                        - rule: self.containers[0].name == 'runtime' && has(self.containers[0].image)
+                          message: the first container is named runtime, and has an image
+                      properties:
+                        containers:
+                          type: array
+                          items:
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                            properties:
+                              name: {type: string}
+                              image: {type: string}
                 capacity:
                   type: object
                   properties:

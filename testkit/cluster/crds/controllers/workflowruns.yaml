@@ -19,16 +19,22 @@ spec:
             spec:
               type: object
               required: [jobs]
+              x-kubernetes-validations:
+                - rule: self.jobs == oldSelf.jobs
+                  message: jobs is immutable
+                - rule: self.jobs.all(job, !has(self.jobs[job].needs) || self.jobs[job].needs.all(other, other in self.jobs))
+                  message: a job can need only jobs that exist
               properties:
                 jobs:
                   type: object
                   minProperties: 1
+                  maxProperties: 64
                   additionalProperties:
                     type: object
                     required: [steps]
                     properties:
                       runs-on: {type: string, minLength: 1}
-                      needs: {type: array, items: {type: string}}
+                      needs: {type: array, maxItems: 64, items: {type: string, maxLength: 63}}
                       steps:
                         type: array
                         minItems: 1

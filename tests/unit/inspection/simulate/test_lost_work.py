@@ -7,6 +7,7 @@ from testkit.cli import Cluster
 from testkit.pods import node_json
 
 RETRY = {"retryPolicy": {"maxAttempts": 2}}
+SESSION = {"mode": {"session": {}}}
 
 
 def replica(name, node, **more):
@@ -28,7 +29,10 @@ P1, P2 = replica("p1", "n1"), replica("p2", "n2")
         pytest.param([run(on=P1, status={"attempt": 2}, **RETRY)], "no attempt left", True, id="the last attempt"),
         pytest.param([run(on=P1, **RETRY)], "retried as attempt 2 of 2", False, id="an attempt left"),
         pytest.param([run(on=P1, phase="Ready", mode={"function": {}})], "no attempt left", True, id="a function"),
-        pytest.param([run(on=P1, phase="Ready", mode={"session": {}}, **RETRY)], "never retried", True, id="a session"),
+        pytest.param([run(on=P1, phase="Ready", **SESSION)], "no attempt left", True, id="a session"),
+        pytest.param([run(on=P1, phase="Ready", **SESSION, **RETRY)], "again, empty", True, id="a retried session"),
+        pytest.param([run(on=P1, phase="Finalizing", **SESSION, **RETRY)], "again, empty", True, id="a draining one"),
+        pytest.param([run(on=P1, **SESSION, **RETRY)], "retried as attempt 2 of 2", False, id="a starting session"),
         pytest.param(
             [run(on=P1, retryPolicy={"maxAttempts": 2, "retryableReasons": ["Timeout"]})],
             "retryableReasons",

@@ -10,7 +10,7 @@ from berth_server.kinds.run.writes import RunWrites
 from berth_server.objects.item import PLACED_BY
 from berth_server.objects.stored_texts import NO_CALLER
 from berth_server.placement.callers.restore import RETURN_SECONDS
-from testkit.builders import run, runtime_pod
+from testkit.builders import item, run, runtime_pod
 from testkit.calls.holders import ME, MINE, Gang, assert_served, full, running, successor, waiting
 from testkit.groups.group_objects import composite, member_pod, pod_group
 from testkit.harness import Harness
@@ -143,7 +143,7 @@ async def test_a_run_is_expected_only_once(details):
 
 
 def test_a_long_message_of_a_run_is_cut_before_its_ending():
-    patch = RunWrites().waiting("0/1 runtime pods: " + "\u00e9" * 2000 + NO_CALLER)
+    patch = RunWrites().waiting(item(), "0/1 runtime pods: " + "\u00e9" * 2000 + NO_CALLER)
     message = patch.status["message"]
     assert message.endswith(NO_CALLER + WAITING_SUFFIX)
     assert len(message.encode()) <= 1024
