@@ -100,7 +100,7 @@ def workspace_placement(question: Question, pod: RuntimePod | None) -> str | Non
     """Pin a Run to its workspace's Pod. A missing or unbound workspace rejects Pods only if the Run `waits`."""
     if question.ask.workspace is None:
         return None
-    waits = question.view.binds_workspaces if question.unbound == "auto" else question.unbound == "wait"
+    waits = question.unbound != "ignore"
     workspace = question.view.workspaces.get(question.ask.workspace)
     if workspace is None:
         return "WorkspaceNotFound" if waits else None

@@ -43,7 +43,7 @@ def judge(
     key: Key,
     *,
     reserved: Sequence[Reserved] = (),
-    unbound: str = "auto",
+    unbound: str = "wait",
     hypothetical: Json | None = None,
 ) -> Verdict:
     """Evaluate the Run with the (namespace, name) `key` at `as_of`, as if it were Pending and unassigned.
@@ -79,7 +79,7 @@ def judge(
 
 
 def judge_by_all(
-    objects: Sequence[Json], as_of: datetime, key: Key, *, reserved: Sequence[Reserved] = (), unbound: str = "auto"
+    objects: Sequence[Json], as_of: datetime, key: Key, *, reserved: Sequence[Reserved] = (), unbound: str = "wait"
 ) -> dict[str, dict[str, str]]:
     """Run every filter on every Pod of the Run's pool, and return Pod -> plugin -> reason. The Run must be valid."""
     run = _find_run(objects, key)

@@ -63,7 +63,6 @@ class View:
     use: dict[str, dict[str, int]]
     targets: list[Target]
     workspaces: dict[str, Json]
-    binds_workspaces: bool
 
     def pool(self, runtime: str) -> list[RuntimePod]:
         """Return the candidates of a runtime, sorted by name."""
@@ -92,7 +91,6 @@ def build_view(objects: Iterable[Json], reserved: Sequence[Reserved], namespace:
         use=_sum_use(placements, runs),
         targets=_targets(placements, runs, here, namespace),
         workspaces={meta(ws, "name"): ws for ws in kinds["PersistentWorkspace"] if meta(ws, "namespace") == namespace},
-        binds_workspaces=any(phase_of(ws) in {"Bound", "Lost"} for ws in kinds["PersistentWorkspace"]),
     )
 
 

@@ -12,8 +12,7 @@ from berth_server.app.wiring import build_parts
 from berth_server.config.file import Config
 from berth_server.config.loading import parse_config
 from berth_server.config.settings import Settings
-from berth_server.kinds.run.workspace import BINDS_WORKSPACES
-from testkit.cluster.api import admin
+from testkit.cluster.api import admin, path_of
 from testkit.cluster.berth import PATIENCE, serving, until
 from testkit.cluster.kruntimes import (
     GENERATIONS,
@@ -41,14 +40,15 @@ async def answer_to(api, name, **spec):
     return status["phase"], status.get("mode")
 
 
-async def change_generation(api, berth, generation):
+async def change_generation(api, generation):
     for crd in crds_of(generation):
         path = f"{DEFINITIONS}/{crd['metadata']['name']}"
         await api.send("PUT", path, await api.send("GET", path) | {"spec": crd["spec"]})
-    async with asyncio.timeout(PATIENCE):
-        while (BINDS_WORKSPACES.key in berth.service.state.related) != (generation == GENERATIONS[1]):
-            await asyncio.sleep(0.1)
-            await berth.parts.workspace_watch.check()
+    is_later = generation == GENERATIONS[1]
+    probe = run_manifest("default", "probe", termination={"mode": "Immediate"})
+    dry_run = f"{path_of('Run', 'default')}?dryRun=All"
+    while ("termination" in (await api.send("POST", dry_run, probe))["spec"]) != is_later:
+        await asyncio.sleep(0.1)
 
 
 async def in_phase(api, name, phase):
@@ -94,12 +94,10 @@ async def test_a_server_follows_an_upgrade_of_kruntimes_and_the_way_back(bare_cl
         pod = await add_pod(api, "default", "p", {"runs": 9})
         await until(lambda: any(not each.unavailable for each in berth.service.state.candidates.values()), "p is up")
         async with beating(api, [pod]):
-            await berth.parts.workspace_watch.check()
-            assert await answer_to(api, "a", workspace={"name": "w"}) == ("Scheduled", None)
+            assert await answer_to(api, "a") == ("Scheduled", None)
             assert await answer_to(api, "b", cancelRequested=True) == ("Cancelled", None)
 
-            await change_generation(api, berth, later)
-            assert await answer_to(api, "c", workspace={"name": "w"}) == ("Pending", "task")
+            await change_generation(api, later)
             # The open watch prunes the new field until the API server ends that watch. The next update shows it.
             await answer_to(api, "d", runtime="none", termination={"mode": "Immediate"})
             async with asyncio.timeout(PATIENCE):
@@ -108,8 +106,8 @@ async def test_a_server_follows_an_upgrade_of_kruntimes_and_the_way_back(bare_cl
                     await asyncio.sleep(0.5)
             assert await answer_to(api, "e") == ("Scheduled", "task")
 
-            await change_generation(api, berth, earlier)
-            await until(lambda: berth.scheduled == 3, "c no longer waits")
+            await change_generation(api, earlier)
+            assert await answer_to(api, "f") == ("Scheduled", None)
 
 
 @pytest.mark.parametrize(("writer", "want_named"), [("scheduler", True), ("berth-server", False)])

@@ -23,7 +23,6 @@ Background tasks:
 - `other_schedulers`: reads the Leases of kube-scheduler and of the scheduler of kruntimes.
 - `other_berths`: decides which of several Berths places Runs.
 - `rescue_policy`: finds out whether the admission policy for rescued Runs is installed.
-- `workspace_binding`: finds out whether kruntimes binds workspaces.
 - `decision_log`: logs each decision.
 
 The other commands of `berth-server`:

@@ -35,7 +35,7 @@ def test_every_plugin_as_it_comes() -> None:
         ("LeastLoaded", 1),
     ]
     assert [score.NAME if score else None for score in profile.argmax_scores] == [None, "LeastLoaded"]
-    assert profile.arguments["WorkspacePlacement"] == {"unbound": "auto"}
+    assert profile.arguments["WorkspacePlacement"] == {"unbound": "wait"}
 
 
 def test_reasons_stand_in_filter_chain_order() -> None:
@@ -114,22 +114,22 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
         ),
         pytest.param(
             choice("WorkspacePlacement", arguments={"unbound": "sometimes"}),
-            f"{PATH}.arguments.unbound: must be one of auto, ignore, wait, not 'sometimes'",
+            f"{PATH}.arguments.unbound: must be one of wait, ignore, auto, not 'sometimes'",
             id="a word that is not accepted",
         ),
         pytest.param(
             choice("WorkspacePlacement", arguments={"unbound": None}),
-            f"{PATH}.arguments.unbound: must be one of auto, ignore, wait, not None",
+            f"{PATH}.arguments.unbound: must be one of wait, ignore, auto, not None",
             id="null",
         ),
         pytest.param(
             choice("WorkspacePlacement", arguments={"unbound": ["wait"]}),
-            f"{PATH}.arguments.unbound: must be one of auto, ignore, wait, not ['wait']",
+            f"{PATH}.arguments.unbound: must be one of wait, ignore, auto, not ['wait']",
             id="a list",
         ),
         pytest.param(
             choice("WorkspacePlacement", enabled=False, arguments={"unbound": "sometimes"}),
-            f"{PATH}.arguments.unbound: must be one of auto, ignore, wait, not 'sometimes'",
+            f"{PATH}.arguments.unbound: must be one of wait, ignore, auto, not 'sometimes'",
             id="also where it is switched off",
         ),
         pytest.param(

@@ -73,7 +73,7 @@ def restored_parts(
         dump = read(file.data, RECORDS)
         header = dump.header
         if user_config is not None and not config:  # the user has passed only kube-scheduler's file
-            user_config = _with_dumped_profiles(user_config, header.config)
+            user_config = _with_dumped_profiles(user_config, dump.config)
         parts = _build_empty_parts(dump, user_config, StoppedClock(header.wall, header.monotonic), log)
         prepared_dump = _prepare_for_new_plugins(dump, parts.service.kinds) if user_config else dump
         load_dump(parts.service, prepared_dump)
@@ -214,7 +214,7 @@ def _build_empty_parts(dump: Dump, user_config: Config | None, clock: StoppedClo
     """Build a service into which a dump can be loaded. It never evicts."""
     header = dump.header
     settings = Settings(cluster="-")  # the defaults for a cluster from files; standard input is not read
-    config = _with_user_settings(header.config, user_config)
+    config = _with_user_settings(dump.config, user_config)
     had_extender = extender_marker(POD) in dump.related
     kinds = Kinds(build_kinds(settings, config, had_extender=had_extender), groups_of(settings, config))
     engines = engines_of(config, kinds)

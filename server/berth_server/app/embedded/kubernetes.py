@@ -30,7 +30,6 @@ from berth_server.app.embedded.listing import start_on_all_namespaces, try_start
 from berth_server.app.embedded.question import Question
 from berth_server.app.errors import StartError
 from berth_server.app.wiring import Parts, build_parts
-from berth_server.app.workspace_binding import WorkspaceBindingWatch
 from berth_server.config.faults import ConfigError
 from berth_server.config.file import OFF, VERSIONS, Config, GroupsConfig, PreemptionConfig
 from berth_server.config.loading import parse_config
@@ -38,7 +37,6 @@ from berth_server.config.settings import Settings
 from berth_server.framework.kinds import Kinds
 from berth_server.groups.model.objects import API_GROUP
 from berth_server.inspection.explain.reason import QueueSource
-from berth_server.kinds.run.objects import RUN
 from berth_server.kube.client.connection import Connection, RetryingConnection
 from berth_server.kube.client.credentials import CredentialsError, Source
 from berth_server.kube.client.discovery import serves, version_and_clock
@@ -180,8 +178,6 @@ async def _start_service(
     # The whole cluster needs a new service, because a service takes over existing nominations only when it starts.
     parts = new_parts(only_explains=False)
     await start_on_all_namespaces(question, store, parts.service)
-    if any(pool.kind == RUN for pool in parts.service.state.pools):
-        await WorkspaceBindingWatch(parts.service, connection).check()
     return store, parts
 
 

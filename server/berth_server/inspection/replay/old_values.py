@@ -3,6 +3,7 @@
 `migrate` works on the parsed JSON, with the record names of format 2. The kinds and names below are stored data.
 """
 
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
@@ -11,6 +12,7 @@ import msgspec
 from berth_server.api.decisions import Result
 from berth_server.config.file import Config, PluginConfig, ProfileConfig
 from berth_server.inspection.replay.encoding import TYPE_KEY
+from berth_server.objects.related import FROM_FILES, Related
 
 
 def migrate(raw: dict[str, Any]) -> None:
@@ -46,11 +48,20 @@ def _current(kind: str, value: Any) -> Any:
     return value
 
 
-# --- the versions up to 0.4.0, which did not detect whether kruntimes binds workspaces --------------------------------
+# --- the versions up to 0.11.0, in which a Run did not always wait for its workspace ----------------------------------
+
+
+def shows_workspace_binding(related: Iterable[Related]) -> bool:
+    """Whether the versions from 0.5.0 on would have concluded that kruntimes binds workspaces."""
+    return any(
+        each.kind in ("WorkspaceBinding", FROM_FILES)
+        or (each.kind == "PersistentWorkspace" and each.value.phase in ("Bound", "Lost"))
+        for each in related
+    )
 
 
 def ignoring_unbound_workspaces(config: Config) -> Config:
-    """Return the configuration with the default that these versions had."""
+    """Return the configuration that these versions followed if they had not concluded that."""
     if config.run_mode == "off":
         return config
     return replace(config, profiles=tuple(map(_with_unbound_ignored, config.profiles)))
@@ -59,12 +70,13 @@ def ignoring_unbound_workspaces(config: Config) -> Config:
 def _with_unbound_ignored(profile: ProfileConfig) -> ProfileConfig:
     plugins = {plugin.name: plugin for plugin in profile.plugins}
     given = plugins.get("WorkspacePlacement", PluginConfig("WorkspacePlacement"))
-    plugins[given.name] = replace(given, arguments={"unbound": "ignore", **given.arguments})
+    if given.arguments.get("unbound") != "wait":
+        plugins[given.name] = replace(given, arguments={**given.arguments, "unbound": "ignore"})
     return replace(profile, plugins=tuple(plugins.values()))
 
 
 def without_lost_workspace(result: Result) -> Result:
-    """Drop a clause of the message that these versions did not write, so that a replay compares the rest."""
+    """Drop a clause of the message that the versions up to 0.4.0 did not write, so that a replay compares the rest."""
     if result.diagnosis is None:
         return result
     message = result.diagnosis.message.replace("; its workspace was lost", "")
