@@ -11,9 +11,11 @@ shell commands. docs/contributing/testing.md lists the behaviours.
 - `manifests`: builds the objects that a user creates.
 - `runtimed`: claims and executes the Runs of one Runtime Pod. `scripts` interprets their commands.
 - `reaper`, `runtimes`, `workspaces`, `workflows`: the controllers of kruntimes.
+- `scheduler`: its own scheduler, which only the tests of a switch start.
 - `statuses`: the statuses that runtimed and the reaper write.
 - `controller`: the cache and the work queue on which all of them run.
 - `embedded_api`, `real_api`: the two API servers.
 - `kubelets`: starts and stops Runtime Pods on a real API server that has no Nodes.
 - `virtual`: runs Berth and kruntimes side by side on the virtual clock.
+- `stories`: plays Workflows under random faults.
 """

@@ -87,6 +87,7 @@ class Controller:
     def __init__(self, cache: Cache) -> None:
         self.cache = cache
         self.now = cache.api.now
+        self.is_frozen = False
         self._due: dict[str, float] = {}
 
     def observe(self, change: Change) -> None:
@@ -102,6 +103,8 @@ class Controller:
 
     async def work(self) -> bool:
         """Reconcile the names that are due, and return whether there were any."""
+        if self.is_frozen:
+            return False
         now = self.now()
         names = [name for name, due in self._due.items() if due <= now]
         for name in names:

@@ -70,11 +70,10 @@ class Runtimed(Controller):
         self.is_healthy = True
         """Without a healthy runtime, nothing is claimed. The heartbeats go on."""
         self.fails_runs = False
-        self.is_frozen = False
         self.executions: dict[str, _Execution] = {}
         # runtimed gets its slots as an argument, so a later change of the annotation means nothing to it.
-        self._slots = int(pod["metadata"].get("annotations", {}).get("kruntimes.io/capacity.runs", 2))
-        self._files: dict[str, set[str]] = defaultdict(set)
+        self._slots = slots_of(pod)
+        self.files: dict[str, set[str]] = defaultdict(set)
         self._journal = journal
         self.wake(_OWN_POD)
 
@@ -85,10 +84,7 @@ class Runtimed(Controller):
             if status_of(change.thing).get("assignedPod") == self.pod_name or name in self.executions:
                 self.wake(name)
         elif change.kind == "PersistentWorkspace" and change.is_gone:
-            self._files.pop(name, None)
-
-    async def work(self) -> bool:
-        return not self.is_frozen and await super().work()
+            self.files.pop(name, None)
 
     async def reconcile(self, name: str) -> None:
         if name == _OWN_POD:
@@ -153,7 +149,7 @@ class Runtimed(Controller):
             return scripts.Result(run["spec"]["mode"][mode].get(_IDLE_TIMEOUTS[mode], inf))
         # runtimed makes the directory when a Run starts, wherever the workspace is bound.
         workspace = statuses.workspace_name_of(run)
-        files = self._files[workspace] if workspace else set()
+        files = self.files[workspace] if workspace else set()
         return scripts.execute(run["spec"].get("source", {}).get("inline", ""), files)
 
     async def _follow(self, run: JSON) -> None:
@@ -204,6 +200,10 @@ class Runtimed(Controller):
         """The finalizer stays."""
         await self.cache.set_status(run, statuses.ended(run, self.now(), phase, reason))
         self.executions.pop(name_of(run), None)
+
+
+def slots_of(pod: JSON) -> int:
+    return int(pod["metadata"].get("annotations", {}).get("kruntimes.io/capacity.runs", 2))
 
 
 def as_go_writes(spec: JSON) -> JSON:

@@ -36,4 +36,5 @@ The other commands of `berth-server`:
 `demo` has `--play`, `--show` and `--welcome`. `embedded` runs a server inside another program.
 
 The *fence* is the check before each write that this replica will still lead when the write ends.
+- `workspace_moves`: finds out whether the scheduler may move workspaces.
 """

@@ -48,7 +48,8 @@ def build_kinds(settings: Settings, config: Config, *, had_extender: bool = Fals
     kinds: list[Kind] = []
     if config.run_mode != "off":
         # With `required`, a cluster must have kruntimes. Otherwise Runs count as empty until it is installed.
-        kinds.append(run_kind(required=config.run_mode == "schedule", share_by=config.share_by))
+        required = config.run_mode == "schedule"
+        kinds.append(run_kind(required=required, share_by=config.share_by, moves_workspaces=_moves_workspaces(config)))
     pod_mode = _pod_mode(settings, config)
     if pod_mode != "off":
         ownership = _pod_ownership(settings, config, pod_mode, had_extender=had_extender)
@@ -61,6 +62,12 @@ def build_kinds(settings: Settings, config: Config, *, had_extender: bool = Fals
     except ProfileError as error:
         raise StartError(str(error)) from None
     return tuple(kinds)
+
+
+def _moves_workspaces(config: Config) -> bool:
+    """All profiles share the workspaces, so one that turns the moves off does so for all."""
+    plugins = (plugin for profile in config.profiles for plugin in profile.plugins)
+    return all(plugin.arguments.get("moves", True) for plugin in plugins if plugin.name == "WorkspacePlacement")
 
 
 def _pod_mode(settings: Settings, config: Config) -> str:

@@ -21,6 +21,8 @@ async def start_service(parts: Parts, *, builds_indexes: bool) -> None:
         await parts.kruntimes_watch.check()
     if parts.policy_watch is not None:
         await parts.policy_watch.check()
+    if parts.workspace_watch is not None:
+        await parts.workspace_watch.check()
 
     # With leader election, the replica derives the standing reservations later, when it becomes the leader.
     if parts.candidacy is None and not parts.is_dump:

@@ -21,6 +21,9 @@ TOKEN_REVIEWS: Final = Api("TokenReview", "authentication.k8s.io", plural="token
 ACCESS_REVIEWS: Final = Api(
     "SubjectAccessReview", "authorization.k8s.io", plural="subjectaccessreviews", namespaced=False
 )
+_OWN_ACCESS_REVIEWS: Final = Api(
+    "SelfSubjectAccessReview", "authorization.k8s.io", plural="selfsubjectaccessreviews", namespaced=False
+)
 
 Review = TypeVar("Review")
 Verdict = TypeVar("Verdict")
@@ -52,7 +55,7 @@ class _AccessReview(msgspec.Struct):
 
 
 class Reviews:
-    """Implements `auth.access.Reviewer`. Both methods raise a KubeError if the review fails."""
+    """Implements `auth.access.Reviewer`. The methods raise a KubeError if the review fails."""
 
     def __init__(self, connection: Connection, *, accepts_ordinary_tokens: bool = False) -> None:
         """An ordinary token is the one that the kubelet puts into every Pod. Its audience is the API server."""
@@ -66,6 +69,12 @@ class Reviews:
     async def allows(self, user: User, right: Right) -> bool:
         """Whether the user has the right."""
         return await self._review_and_confirm_denial(lambda: self._has_right(user, right))
+
+    async def allows_self(self, verb: str, api: Api, subresource: str) -> bool:
+        """Whether Berth itself has the right in all namespaces. Every user may ask that."""
+        attributes = {"group": api.group, "verb": verb, "resource": api.plural, "subresource": subresource}
+        answer = await self._create_review(_OWN_ACCESS_REVIEWS, {"resourceAttributes": attributes}, _AccessReview)
+        return answer.status.allowed
 
     async def _review_and_confirm_denial(self, review: Callable[[], Awaitable[Verdict]]) -> Verdict:
         """Run `review`. Return a grant at once, and a denial only from an API server that has finished starting.

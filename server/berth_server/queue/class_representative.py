@@ -214,9 +214,11 @@ class ClassRepresentatives:
 
     def invalidate_requirements(self, dependency: Hashable, now: float) -> None:
         """Give the classes whose requirements are outdated an attempt, as soon as they are woken."""
-        for entry_class in self._fit_search.invalidate_requirements(dependency):
+        for entry_class, pin in self._fit_search.invalidate_requirements(dependency):
             if entry_class.is_woken:
                 self._continue_with_class(entry_class, now)
+            elif pin and pin.because:  # its object may be lost, which no hint of a full pool's rejections covers
+                self.wake_class(entry_class, now)
 
     def replace_overtaken_representatives(self, now: float) -> None:
         """Replace each representative that another member of its class has overtaken in queue order.

@@ -86,11 +86,16 @@ def _with_nearest_misses(
     cycle: Cycle, rows: Rows, codes: Codes, summary: Diagnosis, kind: Kind, now: int | None
 ) -> tuple[ReasonCount, ...]:
     """Return the reasons of the summary, each with its nearest miss. `codes` has one entry for each of the `rows`."""
+    pin = cycle.profile.pin_of(cycle.item, cycle.view) if summary.reasons else None
     reasons = []
     for counted in summary.reasons:
         code = code_of_reason(cycle, counted.plugin, counted.reason)
         rejected_rows = rows[codes == code]
-        reasons.append(with_nearest_miss(kind, cycle, rejected_rows, code, now))
+        if pin and pin.because and all(counted.plugin != plugin.NAME for plugin in cycle.profile.reservers):
+            # It is beside the point what another candidate lacks.
+            rejected_rows = rejected_rows[rejected_rows == cycle.view.columns.row_of_name.get(pin.candidate, NO_ROW)]
+        described = with_nearest_miss(kind, cycle, rejected_rows, code, now) if len(rejected_rows) else counted
+        reasons.append(replace(described, count=counted.count))
     return tuple(reasons)
 
 
