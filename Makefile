@@ -423,6 +423,7 @@ soak.gangs = first=$$((RANDOM * 100)); $(BIN)/python -m testkit.busy $$first-$$(
 soak.setups = first=$$((RANDOM * 100)); for setup in all-pods training; do \
   $(BIN)/python -m testkit.busy $$first-$$((first + 24)) $$setup; done
 soak.random = $(NEW_SEED) $(BIN)/pytest -q -n auto -m "not (cluster or programs)" tests/unit tests/property
+soak.workspaces = $(BIN)/python -m testkit.kruntimes.stories $$((RANDOM * 2000)) 2000
 soak.fuzz = $(BIN)/python -m testkit.soaks.fuzz $(INPUTS)
 soak.drivers = $(NEW_SEED) BERTH_KILLS=100 $(BIN)/pytest -q -n 0 tests/e2e/test_driving.py
 soak.leader = $(WITH_APISERVER) $(BIN)/python -m testkit.soaks.leader $(ROUNDS)
@@ -433,7 +434,7 @@ soak.harm = $(WITH_APISERVER) $(BIN)/python -m testkit.soaks.lives 150 --rounds 
   --earlier "$${EARLIER:?set it to the berth-server of a release}"
 
 .PHONY: soak
-soak: venv ## Run a long test with a new seed: NAME=machine (the default), busy, gangs, setups, random, fuzz, drivers, leader, day, churn, lives or harm
+soak: venv ## Run a long test with a new seed: NAME=machine (the default), busy, gangs, setups, random, workspaces, fuzz, drivers, leader, day, churn, lives or harm
 	@$(call named,soak,machine)
 
 bench.parts = $(BIN)/python -m benchmarks $(ONLY:%=--only %)
@@ -447,6 +448,7 @@ bench.gangs = $(WITH_APISERVER) $(BIN)/python -m benchmarks.peers.gang_backlog $
 bench.waits = $(BIN)/python -m benchmarks.waits $(ONLY:%=--only %) $(SEEDS:%=--seeds %) $(NODES:%=--nodes %) \
   $(if $(TRACE),--trace "$(TRACE)") $(if $(CONFIG),--config "$(CONFIG)")
 bench.operations = $(BIN)/python -m benchmarks.operations $(ONLY:%=--only %) $(SEEDS:%=--seeds %)
+bench.workflows = $(BIN)/python -m benchmarks.workflows $(ONLY:%=--only %) $(SEEDS:%=--seeds %)
 bench.growth = $(BIN)/python -m benchmarks.growth $(if $(ONLY),--only "$(ONLY)") $(GROW:%=--grow %)
 # conda-forge builds Python with PGO and LTO, as Docker does for the image's base.
 bench.published = python=$$($(BIN)/python -m testkit.programs.conda python=$(IMAGE_PYTHON))/python && $(WITH_APISERVER) \
@@ -455,7 +457,7 @@ bench.published = python=$$($(BIN)/python -m testkit.programs.conda python=$(IMA
 bench.sizing = $(WITH_APISERVER) $(BIN)/python -m benchmarks.real_cluster.sizing
 
 .PHONY: bench
-bench: venv ## Measure: NAME=parts (the default), runs, gangs, waits, operations, growth, headline, full-size, lived-in, peers, sizing or published
+bench: venv ## Measure: NAME=parts (the default), runs, gangs, waits, operations, workflows, growth, headline, full-size, lived-in, peers, sizing or published
 	@$(call named,bench,parts)
 
 agree.groups = $(WITH_APISERVER) $(NEW_SEED) BERTH_GROUP_WORLDS=$(WORLDS) $(BIN)/pytest -q -n 0 tests/cluster/test_group_agreement.py

@@ -36,14 +36,15 @@ def _play_seeds(name: str, load: int, arguments: argparse.Namespace, *, has_guar
 def _parse_arguments(argv: Sequence[str] | None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.operations", description=__doc__)
     parser.add_argument("--only", action="append", choices=SCENARIOS, help="play this scenario; can be repeated")
-    parser.add_argument("--loads", type=_positive, nargs="+", default=[40, 85], help="in percent of the slots")
-    parser.add_argument("--seeds", type=_positive, default=3, help="how many streams of Runs to play")
-    parser.add_argument("--pods", type=_positive, default=12, help="the Runtime Pods; two share a Node")
-    parser.add_argument("--slots", type=_positive, default=2, help="the slots of each Pod")
+    parser.add_argument("--loads", type=positive, nargs="+", default=[40, 85], help="in percent of the slots")
+    parser.add_argument("--seeds", type=positive, default=3, help="how many streams of Runs to play")
+    parser.add_argument("--pods", type=positive, default=12, help="the Runtime Pods; two share a Node")
+    parser.add_argument("--slots", type=positive, default=2, help="the slots of each Pod")
     return parser.parse_args(argv)
 
 
-def _positive(text: str) -> int:
+def positive(text: str) -> int:
+    """Parse an argument."""
     if not text.isdecimal() or int(text) == 0:
         raise argparse.ArgumentTypeError(f"{text!r} is not a positive number")
     return int(text)

@@ -63,7 +63,11 @@ class Pool:
         for pod in [pod for pod in self.pods.values() if pod.node == node]:
             await self._remove(pod)
 
-    def roll_out(self, *, is_broken: bool, pods_that_can_start: float) -> None:
+    def scale_to(self, replicas: int) -> None:
+        """Grow the pool."""
+        self._replicas = replicas
+
+    def roll_out(self, *, is_broken: bool = False, pods_that_can_start: float = math.inf) -> None:
         """Begin to replace every Pod."""
         self._version += 1
         self._is_version_broken = is_broken

@@ -2,13 +2,175 @@
 
 import pytest
 
-from testkit.kruntimes.manifests import job, workflow_run
-from testkit.kruntimes.virtual import virtual_cluster
+from berth_server.api.ports import RefusedError
+from berth_server.driver.four_calls import FourCallDriver
+from berth_server.driver.loop import Driver
+from berth_server.framework.kinds import Kinds
+from berth_server.kinds.run.first_use import no_moves
+from berth_server.kinds.run.kind import run_kind
+from testkit.builders import runtime_pod
+from testkit.kruntimes.controller import WORKSPACE
+from testkit.kruntimes.manifests import job, session, task, workflow_run, workspace
+from testkit.kruntimes.virtual import start_berth, virtual_cluster
+
+EIGHT_JOBS = {f"j{number}": job(10, 10) for number in range(8)}
+TWO_STAGES = {"build": job(30), "test": job(2, 2, needs=["build"])}
 
 
-@pytest.mark.xfail(strict=True, raises=AssertionError, reason="each job is pinned to the Pod that the hash has picked")
-async def test_no_job_waits_for_a_busy_pod_beside_an_idle_one():
+async def restart(cluster):
+    cluster.berth.kill()
+    cluster.berth = await start_berth(cluster.berth.clock, cluster.berth.store)
+
+
+def pod_of(cluster, name):
+    return cluster.kruntimes.status(name, WORKSPACE)["boundPod"]
+
+
+def outcome(cluster):
+    assert not cluster.kruntimes.journal.missed_files
+    return cluster.kruntimes.phases("WorkflowRun")["ci"]
+
+
+@pytest.mark.parametrize("driver", [Driver, FourCallDriver])
+async def test_no_job_waits_for_a_busy_pod_beside_an_idle_one(driver):
+    async with virtual_cluster(pods=8, slots=1, driver=driver) as cluster:
+        await cluster.kruntimes.create(workflow_run("ci", **EIGHT_JOBS))
+        await cluster.run_for(20)
+        assert outcome(cluster) == "Succeeded"
+
+
+async def test_a_job_costs_one_further_write():
     async with virtual_cluster(pods=8, slots=1) as cluster:
-        await cluster.kruntimes.create(workflow_run("ci", **{f"j{number}": job(10, 10) for number in range(8)}))
-        await cluster.run_for(1)
-        assert len(cluster.kruntimes.executing()) == 8
+        store = cluster.berth.store
+        writes = []
+        apply = store.apply
+        store.apply = lambda write: writes.append(write.name) or apply(write)
+        await cluster.kruntimes.create(workflow_run("ci", **EIGHT_JOBS))
+        await cluster.run_for(20)
+        assert (sorted(writes), store.written) == ([f"ci-{name}" for name in EIGHT_JOBS], 16)
+
+
+@pytest.mark.parametrize("restarts_at", [None, 0, 5, 20], ids="restart at {}".format)
+async def test_waiting_jobs_use_new_pods(restarts_at):
+    async with virtual_cluster(pods=1, slots=1) as cluster:
+        await cluster.kruntimes.create(task("endless", "sleep infinity"))
+        await cluster.settle()
+        await cluster.kruntimes.create(workflow_run("ci", **EIGHT_JOBS))
+        for second in range(25):
+            await cluster.run_for(1)
+            if second == restarts_at:
+                await restart(cluster)
+        cluster.berth.put(runtime_pod("new", capacity={"runs": 8}))
+        await cluster.run_for(22)
+        assert outcome(cluster) == "Succeeded"
+
+
+@pytest.mark.parametrize("restarts", [False, True], ids=["watched", "after a restart"])
+async def test_a_later_job_survives_the_end_of_its_pod(restarts):
+    async with virtual_cluster(pods=1) as cluster:
+        await cluster.kruntimes.create(task("first", "sleep 5", resources={"requests": {"runs": 2}}))
+        await cluster.settle()
+        await cluster.kruntimes.create(workflow_run("ci", **TWO_STAGES))
+        await cluster.settle()
+        cluster.berth.put(runtime_pod("p2"))
+        await cluster.run_for(10)
+        assert (pod_of(cluster, "ci-build"), pod_of(cluster, "ci-test")) == ("p2", "p1")
+        if restarts:
+            await restart(cluster)
+        await cluster.berth.delete("Pod", "p1")
+        await cluster.run_for(30)
+        assert outcome(cluster) == "Succeeded"
+
+
+async def test_a_first_step_that_is_never_claimed_takes_its_workspace_along_again():
+    async with virtual_cluster(pods=2) as cluster:
+        cluster.kruntimes.runtimeds["p1"].is_healthy = False
+        await cluster.kruntimes.create(workflow_run("ci", build=job(2, 2)))
+        await cluster.settle()
+        assert pod_of(cluster, "ci-build") == "p1"
+        await cluster.run_for(90)
+        assert (outcome(cluster), pod_of(cluster, "ci-build")) == ("Succeeded", "p2")
+
+
+@pytest.mark.parametrize("restarts", [False, True], ids=["watched", "after a restart"])
+@pytest.mark.parametrize("others", ["idle", "full", "none"])
+async def test_a_workflow_fails_at_once_when_its_files_are_lost(others, restarts):
+    async with virtual_cluster(pods=1, slots=1) as cluster:
+        kruntimes = cluster.kruntimes
+        await kruntimes.create(workflow_run("ci", build=job(2, 2)))
+        await cluster.settle()
+        await kruntimes.create(session("between"))
+        await cluster.run_for(3)
+        assert kruntimes.executing() == {"between": "p1"}
+        if others != "none":
+            cluster.berth.put(runtime_pod("p2", capacity={"runs": 1}))
+        if others == "full":
+            await kruntimes.create(task("endless", "sleep infinity"))
+        await kruntimes.delete("Run", "ci-build-s0")
+        if restarts:
+            await restart(cluster)
+        await cluster.run_for(15)
+
+        await cluster.berth.delete("Pod", "p1")
+        await cluster.run_for(11)
+        assert outcome(cluster) == "Failed"
+        assert "workspace ci-build was lost with Runtime Pod p1" in kruntimes.status("ci-build-s1")["message"]
+
+
+async def test_a_persons_workspace_stays_and_its_run_waits_when_it_is_lost():
+    async with virtual_cluster(pods=2, slots=1) as cluster:
+        await cluster.kruntimes.create(workspace("mine"))
+        await cluster.settle()
+        await cluster.berth.delete("Pod", pod_of(cluster, "mine"))
+        await cluster.kruntimes.create(task("a", "", workspace="mine"))
+        await cluster.run_for(30)
+        assert cluster.kruntimes.phases() == {"a": "Pending"}
+        assert "was lost" in cluster.kruntimes.status("a")["message"]
+
+
+async def start_on_lost_workspace(cluster):
+    await cluster.kruntimes.create(workflow_run("ci", build=job(1, 1)))
+    while await cluster.kruntimes.step():
+        pass
+    await cluster.berth.delete("Pod", pod_of(cluster, "ci-build"))
+
+
+async def test_a_step_outlasts_a_pause_of_the_moves():
+    async with virtual_cluster(pods=2) as cluster:
+        await start_on_lost_workspace(cluster)
+        cluster.berth.store.failures.append(RefusedError("denied", code=403, reason="Forbidden"))
+        await cluster.run_for(55)
+        assert outcome(cluster) == "Running"
+        await cluster.run_for(10)
+        assert outcome(cluster) == "Succeeded"
+
+
+async def test_without_the_right_nothing_is_written_and_an_unused_workspace_is_awaited():
+    async with virtual_cluster(pods=2) as cluster:
+        cluster.berth.service.state.put_related(no_moves("", "it lacks the right"))
+        await start_on_lost_workspace(cluster)
+        await cluster.run_for(70)
+        assert (outcome(cluster), cluster.kruntimes.phases(WORKSPACE)) == ("Running", {"ci-build": "Lost"})
+
+
+async def test_with_the_moves_off_a_job_stays_with_the_hash_and_fails_with_its_pod():
+    async with virtual_cluster(pods=2, kinds=Kinds([run_kind(moves_workspaces=False)])) as cluster:
+        await start_on_lost_workspace(cluster)
+        await cluster.run_for(2)
+        assert outcome(cluster) == "Failed"
+
+
+@pytest.mark.parametrize("kinds", [("Run", WORKSPACE), (WORKSPACE, "Run")], ids=" before ".join)
+@pytest.mark.parametrize("restarts", [False, True], ids=["watched", "a restart in between"])
+async def test_what_is_remembered_goes_with_the_workspace(kinds, restarts):
+    async with virtual_cluster(pods=2) as cluster:
+        await cluster.kruntimes.create(workflow_run("ci", **TWO_STAGES))
+        await cluster.run_for(35)
+        assert cluster.berth.service.state.related
+        for kind in kinds:
+            for name in cluster.kruntimes.phases(kind):
+                await cluster.kruntimes.delete(kind, name)
+            await cluster.settle()
+            if restarts:
+                await restart(cluster)
+        assert not cluster.berth.service.state.related
