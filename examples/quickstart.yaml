@@ -1,7 +1,7 @@
 # A small cluster to try Berth on. Nothing of it is real; `make run` serves it.
 #
 #   namespace  runtime  Runtime Pods            work
-#   data       python   python-1 ... python-8   reports, ETL, notebooks
+#   data       python   python-1 ... python-8   reports, ETL, notebooks, a CI Workflow
 #   data       gpu      gpu-1 ... gpu-4         training, inference
 #   data       shell    shell-1, shell-2        yours, in the README and the first tutorial
 #   web        nodejs   nodejs-1 ... nodejs-6   rendering
@@ -408,12 +408,13 @@ metadata: {name: bob, namespace: data}
 spec: {runtime: python}
 status: {phase: Bound, boundPod: python-9, boundPodUID: data-python-9}
 ---
-# Not bound yet: a Run that named it would wait.
+# The workspace of a Workflow's job. kruntimes has bound it by a hash, to a Pod that has since died.
 apiVersion: kruntimes.io/v1alpha1
 kind: PersistentWorkspace
-metadata: {name: carol, namespace: data}
+metadata: {name: ci-build, namespace: data,
+  ownerReferences: [{apiVersion: kruntimes.io/v1alpha1, kind: WorkflowRun, name: ci, uid: data-ci, controller: true}]}
 spec: {runtime: python}
-status: {phase: Pending}
+status: {phase: Bound, boundPod: python-8, boundPodUID: data-python-8}
 ---
 apiVersion: kruntimes.io/v1alpha1
 kind: PersistentWorkspace
@@ -788,11 +789,12 @@ kind: Run
 metadata: {name: notebook-bob, namespace: data, creationTimestamp: "2025-12-31T23:53:05Z"}
 spec: {runtime: python, mode: {task: {}}, workspace: {name: bob}}
 ---
-# It names no workspace, so any Pod will do.
+# The first step of a Workflow's job. Any Pod will do, and the job's empty workspace moves there.
 apiVersion: kruntimes.io/v1alpha1
 kind: Run
-metadata: {name: notebook-carol, namespace: data, creationTimestamp: "2025-12-31T23:53:10Z"}
-spec: {runtime: python, mode: {task: {}}}
+metadata: {name: ci-build-compile, namespace: data, creationTimestamp: "2025-12-31T23:53:10Z",
+  ownerReferences: [{apiVersion: kruntimes.io/v1alpha1, kind: WorkflowRun, name: ci, uid: data-ci, controller: true}]}
+spec: {runtime: python, mode: {task: {}}, workspace: {name: ci-build}}
 ---
 # Its workspace belongs to the runtime gpu (WorkspaceMismatch).
 apiVersion: kruntimes.io/v1alpha1

@@ -108,6 +108,8 @@ def workspace_placement(question: Question, pod: RuntimePod | None) -> str | Non
     bound_pod = part(workspace, "status").get("boundPod")
     if part(workspace, "spec").get("runtime") != question.ask.runtime:
         return "WorkspaceMismatch"
+    if _can_move(question.view, workspace):
+        return None
     if phase in {"Lost", "Released"}:
         return "WorkspaceLost"
     if phase != "Bound" or not bound_pod:
@@ -115,6 +117,14 @@ def workspace_placement(question: Question, pod: RuntimePod | None) -> str | Non
     if not _still_there(question.view, workspace):
         return "WorkspaceLost"
     return None if pod and pod.name == bound_pod else "WorkspacePinned"
+
+
+def _can_move(view: View, workspace: Json) -> bool:
+    """The rule for a file without kruntimes' timestamps. `testkit.kruntimes.stories` checks the histories."""
+    has_controller = any(owner.get("controller") for owner in part(workspace, "metadata").get("ownerReferences", ()))
+    is_released = part(workspace, "status").get("phase") == "Released"
+    used = [each.get("name") for each in view.used_workspaces if isinstance(each, dict)]
+    return has_controller and not is_released and workspace["metadata"]["name"] not in used
 
 
 def _still_there(view: View, workspace: Json) -> bool:

@@ -63,6 +63,8 @@ class View:
     use: dict[str, dict[str, int]]
     targets: list[Target]
     workspaces: dict[str, Json]
+    used_workspaces: list[object]
+    """The field `spec.workspace` of each Run that has a Pod."""
 
     def pool(self, runtime: str) -> list[RuntimePod]:
         """Return the candidates of a runtime, sorted by name."""
@@ -85,12 +87,16 @@ def build_view(objects: Iterable[Json], reserved: Sequence[Reserved], namespace:
     placements = [at for at in _placements(kinds["Run"], kinds["Pod"], reserved) if at[0] != judged_uid]
     runtime_pods = [_runtime_pod(pod) for pod in kinds["Pod"] if labels_of(pod).get("runtime")]
     here = [pod for pod in runtime_pods if pod.namespace == namespace]
+    assigned = [
+        run for run in kinds["Run"] if meta(run, "namespace") == namespace and part(run, "status").get("assignedPod")
+    ]
     return View(
         namespace=namespace,
         runtime_pods=here,
         use=_sum_use(placements, runs),
         targets=_targets(placements, runs, here, namespace),
         workspaces={meta(ws, "name"): ws for ws in kinds["PersistentWorkspace"] if meta(ws, "namespace") == namespace},
+        used_workspaces=[part(run, "spec").get("workspace") for run in assigned],
     )
 
 
