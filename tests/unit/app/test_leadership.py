@@ -115,7 +115,7 @@ async def test_nothing_is_decided_on_a_view_that_is_behind() -> None:
         await _until_led(harness, led)
         assert led == [True]
         assert harness.item("a").uses_capacity
-        assert sorted(store.lists) == ["Pod", "Run"]
+        assert sorted(store.lists) == ["PersistentWorkspace", "Pod", "Run"]
 
 
 async def test_a_large_resource_is_listed_again_only_if_it_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -125,7 +125,7 @@ async def test_a_large_resource_is_listed_again_only_if_it_has_changed(monkeypat
     async with candidate(harness, FakeLease(), store) as (_, led):
         await _until_led(harness, led)
         assert harness.item("a").uses_capacity
-        assert store.lists == ["Run"]
+        assert sorted(store.lists) == ["PersistentWorkspace", "Run"]  # there is no workspace, so that list is short
 
 
 @pytest.mark.parametrize(

@@ -221,4 +221,4 @@ def test_plugins_are_asked_in_the_order_of_the_registry() -> None:
     """A Pod that fails several filters is rejected by the first of them."""
     state = state_of(candidate("full"), candidate("free"), *(item(f"r{number}", on="full") for number in range(2)))
     judged = item(affinity=joins(term(app="web")), workspace="w")
-    assert reasons_in(cycle_of(state, judged)) == {"free": "UnsatisfiedRunAffinity", "full": "InsufficientCapacity"}
+    assert reasons_in(cycle_of(state, judged)) == {"free": "WorkspaceNotFound", "full": "InsufficientCapacity"}

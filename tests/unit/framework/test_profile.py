@@ -35,7 +35,7 @@ def test_every_plugin_as_it_comes() -> None:
         ("LeastLoaded", 1),
     ]
     assert [score.NAME if score else None for score in profile.argmax_scores] == [None, "LeastLoaded"]
-    assert profile.arguments["WorkspacePlacement"] == {"unbound": "wait"}
+    assert profile.arguments["WorkspacePlacement"] == {"unbound": "wait", "moves": True}
 
 
 def test_reasons_stand_in_filter_chain_order() -> None:
@@ -72,7 +72,7 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
         "mine",
         [
             choice("LeastLoaded", weight=7),
-            choice("WorkspacePlacement", arguments={"unbound": "wait"}),
+            choice("WorkspacePlacement", arguments={"unbound": "ignore"}),
             choice("ExistingRunAntiAffinity", enabled=False),
             choice("PreferredRunAffinity", enabled=False),
         ],
@@ -88,7 +88,7 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
     ]
     assert [(plugin.NAME, weight) for plugin, weight in profile.scores] == [("LeastLoaded", 7)]
     assert len(profile.argmax_scores) == 1
-    assert profile.arguments["WorkspacePlacement"] == {"unbound": "wait"}
+    assert profile.arguments["WorkspacePlacement"] == {"unbound": "ignore", "moves": True}
     assert "ExistingRunAntiAffinity" not in profile.arguments
 
 
@@ -104,7 +104,7 @@ def test_a_choice_switches_off_weighs_and_sets() -> None:
         ),
         pytest.param(
             choice("WorkspacePlacement", arguments={"unbond": "wait"}),
-            f"{PATH}.arguments.unbond: unknown argument of WorkspacePlacement; known arguments: unbound",
+            f"{PATH}.arguments.unbond: unknown argument of WorkspacePlacement; known arguments: unbound, moves",
             id="unknown argument",
         ),
         pytest.param(
