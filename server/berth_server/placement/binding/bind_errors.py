@@ -20,7 +20,7 @@ from berth_server.state.reservation_records import Reservation, State
 
 def waiting_for_claims(title: str) -> PlacementError:
     """Return the answer to a driver whose bind continues in the background."""
-    message = f"{title} waits for its claims, and is bound when they are ready: call Done."
+    message = f"{title} waits for its claims or its workspace, and is then bound: call Done."
     return PlacementError(Reason.BIND_IN_PROGRESS, message, metadata={"state": State.PRE_BINDING.value})
 
 
