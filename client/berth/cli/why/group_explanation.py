@@ -48,7 +48,7 @@ from berth.v1.group_service_pb2 import (
 )
 from berth.v1.inspection_service_pb2 import GROUP_STATE_FINISHED, ExplainResponse
 from berth.v1.preemption_pb2 import PreviewPreemptionResponse
-from berth.v1.resources_pb2 import VERDICT_CODE_INELIGIBLE, Item, Verdict
+from berth.v1.resources_pb2 import VERDICT_CODE_INELIGIBLE, VERDICT_CODE_UNSCHEDULABLE, Item, Verdict
 
 # The JSON fields that the answer for a group takes from the answer for one of its members.
 _REPORT_FIELDS: Final = ("reports", "notes")
@@ -64,15 +64,16 @@ class _PlanAdvice:
     footer: Sequence[str] = ()
     json_fields: dict[str, Any] = field(default_factory=dict)
     verdict: Verdict | None = None
-    """Set if the group's own scheduler does not try it. The plan, which follows Berth's rules, is then not shown."""
-    replaces_plan: bool = False
-    """Whether the plan would mislead, because this process does not know the capacity that the leader keeps."""
+    """Set if the plan would mislead, and is not shown.
+
+    Either the group's own scheduler does not try it, or this process does not know the capacity that the leader keeps.
+    """
 
 
 def _assemble_lines(
     plan_lines: Iterable[str], advice: _PlanAdvice, preview: PreviewPreemptionResponse | None
 ) -> list[str]:
-    if advice.verdict is not None or advice.replaces_plan:
+    if advice.verdict is not None:
         return [*advice.before, *advice.after, *advice.footer]
     return [*advice.before, *plan_lines, *advice.after, *preview_lines(preview), *advice.footer]
 
@@ -203,7 +204,8 @@ def _advice_in_answer(answer: ExplainResponse, member: Item) -> _PlanAdvice:
     footer = [*map(as_line, answer.notes), *status_text.status_lines(answer)]
     after += item_text.caveats_of_scheduler(answer)
     if answer.reason == "ReservedForWaiting" and answer.plan.HasField("fits"):
-        return _PlanAdvice(before or [answer.message], after, footer, replaces_plan=True)
+        kept = Verdict(code=VERDICT_CODE_UNSCHEDULABLE, reason=answer.reason, message=answer.message)
+        return _PlanAdvice(before or [answer.message], after, footer, verdict=kept)
     verdict = None
     if answer.cause.reason == "HeldByKubeScheduler":
         verdict = Verdict(code=VERDICT_CODE_INELIGIBLE, reason=answer.cause.reason, message=answer.cause.message)
