@@ -78,6 +78,7 @@ class InspectionCalls(Transport):
         preempt: bool = False,
         remedies: bool = False,
         update: bool = False,
+        only_existing: bool = False,
         profile: str = "",
         max_view_age: DurationLike | None = None,
         any_replica: bool = False,
@@ -94,6 +95,7 @@ class InspectionCalls(Transport):
             preempt: Let a copy that does not fit evict items of lower priority.
             remedies: Report why Pods do not fit, and changes with which all of them would.
             update: Let a workload that already exists replace its Pods by its update strategy.
+            only_existing: With `update`, place new workloads as without it, and let no rollout evict unless `preempt`.
         """
         expanded = _ExpandedSteps()
         for entry in steps:
@@ -107,6 +109,7 @@ class InspectionCalls(Transport):
             preempt=preempt,
             remedies=remedies,
             update=update,
+            only_existing=only_existing,
             objects=[to_item(item).manifest for item in (*objects, *expanded.objects)],
             read=read_options(profile, max_view_age, any_replica=any_replica),
         )

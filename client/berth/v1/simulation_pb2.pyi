@@ -60,6 +60,7 @@ class SimulateRequest(_message.Message):
     PREEMPT_FIELD_NUMBER: _builtins.int
     REMEDIES_FIELD_NUMBER: _builtins.int
     UPDATE_FIELD_NUMBER: _builtins.int
+    ONLY_EXISTING_FIELD_NUMBER: _builtins.int
     copies: _builtins.int
     """Place all steps this many times, as copies of one application. DaemonSets are placed once."""
     fill_copies: _builtins.bool
@@ -75,6 +76,10 @@ class SimulateRequest(_message.Message):
     update: _builtins.bool
     """Treat the manifests as a new release: a workload that exists replaces its Pods by its strategy. Otherwise its Pods
     are placed in addition. Cannot be combined with any kind of copies.
+    """
+    only_existing: _builtins.bool
+    """With `update`, change only how existing Pods are replaced. A workload without Pods is placed as without `update`,
+    unless it is paused, and only `preempt` or a drain evicts.
     """
     @_builtins.property
     def steps(self) -> _containers.RepeatedCompositeFieldContainer[Global___SimulationStep]:
@@ -108,10 +113,11 @@ class SimulateRequest(_message.Message):
         preempt: _builtins.bool = ...,
         remedies: _builtins.bool = ...,
         update: _builtins.bool = ...,
+        only_existing: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["read", b"read"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "copies", b"copies", "fill_copies", b"fill_copies", "objects", b"objects", "preempt", b"preempt", "read", b"read", "remedies", b"remedies", "steps", b"steps", "update", b"update"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "copies", b"copies", "fill_copies", b"fill_copies", "objects", b"objects", "only_existing", b"only_existing", "preempt", b"preempt", "read", b"read", "remedies", b"remedies", "steps", b"steps", "update", b"update"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -138,6 +138,8 @@ class SimulateRequest(Frozen):
     """Whether to search for changes with which every step fits."""
     update: bool = False
     """Whether a workload that exists replaces its Pods."""
+    only_existing: bool = False
+    """Whether an update leaves all else as without it: new workloads are just placed, and no rollout evicts unasked."""
 
     @property
     def repeats(self) -> bool:

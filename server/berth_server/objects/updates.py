@@ -14,7 +14,7 @@ import msgspec
 from berth_server.objects.admitted_pods import admitted_spec
 from berth_server.objects.faults import Faults
 from berth_server.objects.frozen import Frozen
-from berth_server.objects.json_values import JSON, Complain, at, no_complaint
+from berth_server.objects.json_values import JSON, Complain, at
 from berth_server.objects.selectors import compile_selector
 
 
@@ -49,6 +49,11 @@ class IntOrPercent(Frozen):
         if isinstance(value, str) and re.fullmatch(r"[0-9]{1,9}%", value):
             return cls(int(value[:-1]), is_percent=True)
         return None
+
+    @property
+    def is_above_all(self) -> bool:
+        """Whether the value is a percentage above 100."""
+        return self.is_percent and self.amount > 100
 
     def of(self, pods: int, *, round_up: bool) -> int:
         """Return the number of Pods that this value means for a workload of `pods` Pods."""
@@ -106,6 +111,14 @@ class UpdatePolicy(Frozen):
     refusal: RefusedUpdate | None = None
     """A mistake for which the API server refuses the manifest, whether or not the workload exists."""
 
+    def with_new_revision(self) -> "UpdatePolicy":
+        """Return the policy with a template that equals no stored one, as `kubectl rollout restart` makes it."""
+        template = msgspec.json.decode(self.template)
+        metadata = at(template, "metadata")
+        annotations = at(metadata, "annotations") | {"kubectl.kubernetes.io/restartedAt": "now"}
+        restarted = at(template) | {"metadata": metadata | {"annotations": annotations}}
+        return replace(self, template=msgspec.json.encode(restarted))
+
 
 class _StrategyRules(Frozen):
     """What the API server allows, and what it sets by default, in the update strategy of one kind."""
@@ -161,7 +174,12 @@ def refusal_of_manifest(owner: JSON) -> RefusedUpdate | None:
     if kind not in APPS_KINDS:
         return None
     spec = at(owner, "spec")
-    strategy = _read_strategy(kind, spec, "spec", no_complaint).strategy
+    mistakes: dict[str, str] = {}
+    strategy = _read_strategy(kind, spec, "spec", mistakes.__setitem__).strategy
+    for path, problem in mistakes.items():
+        # Without the feature gate MaxUnavailableStatefulSet, the API server drops that field before it validates.
+        if kind != "StatefulSet" or not path.endswith(".maxUnavailable"):
+            return RefusedUpdate(f"{path} {problem}", "correct the strategy")
     if forbids_rolling_update(kind, strategy):
         field = _STRATEGY_RULES[kind].field
         if at(spec, field).get("rollingUpdate") is not None:
@@ -261,6 +279,10 @@ def _read_rolling_update(kind: str, stated: JSON, path: str, complain: Complain)
         complain(f"{path}.maxUnavailable", "must be above 0 if maxSurge is 0")
     if kind == "DaemonSet" and surge.amount and unavailable.amount:
         complain(f"{path}.maxUnavailable", "must be set to 0 if maxSurge is above 0")
+    if unavailable.is_above_all:
+        complain(f"{path}.maxUnavailable", "must not be above 100%")
+    if kind == "DaemonSet" and surge.is_above_all:
+        complain(f"{path}.maxSurge", "must not be above 100%")
     return UpdatePolicy(Strategy.ROLLING, surge, unavailable, partition)
 
 

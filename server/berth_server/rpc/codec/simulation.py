@@ -31,10 +31,10 @@ from berth_server.api.simulation import (
 )
 from berth_server.objects.frozen import Frozen
 from berth_server.objects.group import COMPOSITE_POD_GROUP, POD_GROUP
-from berth_server.objects.json_values import JSON, at
+from berth_server.objects.json_values import JSON, at, no_complaint
 from berth_server.objects.steps import ShortSteps
 from berth_server.objects.template import TEMPLATES
-from berth_server.objects.updates import read_update_policy
+from berth_server.objects.updates import read_update_policy, refusal_of_manifest
 from berth_server.rpc.codec import fields, parts
 from berth_server.rpc.codec.fields import Violations
 from berth_server.rpc.codec.inline_group import expand_controller, inline_group, validate_tree
@@ -79,6 +79,7 @@ async def simulate_request(
         preempt=request.preempt,
         remedies=request.remedies,
         update=request.update,
+        only_existing=request.only_existing,
     )
     return check.result_or_raise(decoded)
 
@@ -136,7 +137,7 @@ async def _decode_steps(request: pb.SimulateRequest, check: Violations, pause: S
             check.add(f"{field}.count", f"must be 0 to {MAX_PLACED}, and 0 with fill")
 
         if step.item.HasField("manifest"):
-            steps.append(_decode_manifest_step(step, field, check, is_update=request.update))
+            steps.append(_decode_manifest_step(step, field, check, request))
         else:
             what = await _decode_item_or_group(step, field, check, pause)
             count = step.count or None  # None places the object itself, and no copies
@@ -159,13 +160,15 @@ async def _decode_item_or_group(
             return parts.item_ref(step.item, f"{field}.item", check)
 
 
-def _decode_manifest_step(step: pb.SimulationStep, field: str, check: Violations, *, is_update: bool) -> Step:
-    """Decode a step that has a manifest. With `is_update`, the manifest also says how to replace the existing Pods."""
+def _decode_manifest_step(step: pb.SimulationStep, field: str, check: Violations, request: pb.SimulateRequest) -> Step:
+    """Decode a step that has a manifest. In an update, the manifest also says how to replace the existing Pods."""
     manifest_field = f"{field}.item.manifest"
     manifest = decode_manifest(step.item.manifest, manifest_field, check)
     manifest.pop("status", None)  # the API server drops it on create
     applied = _apply_manifest(manifest, manifest_field, check)
-    update = read_update_policy(manifest, manifest_field, check.add) if is_update else None
+    # Without `update`, a strategy that the API server refuses is a verdict and no error. `only_existing` keeps that.
+    complain = no_complaint if request.only_existing and refusal_of_manifest(manifest) else check.add
+    update = read_update_policy(manifest, manifest_field, complain) if request.update else None
 
     # A DaemonSet has no number of replicas: it places one Pod on each candidate.
     if manifest.get("kind") == "DaemonSet":

@@ -120,7 +120,7 @@ class Forecaster:
         await self._survey.collect_facts()
         endings = await self._rehearse_several_times()
         failures = first_failures(endings)
-        fixes = await self._find_better_strategies(failures)
+        fixes = {} if self._survey.stops_at_first_failure else await self._find_better_strategies(failures)
         reported = await self._replay_for_report(_ending_to_report(endings))
 
         # Only a success is in doubt after too few rehearsals.
@@ -135,6 +135,8 @@ class Forecaster:
         """Play the steps in different orders of events, until there are enough endings or the time is up."""
         endings = [await self._rehearse(PLAIN_REHEARSAL, self._steps, forces_stuck_rollouts=True)]
         while len(endings) < wanted_rehearsals(endings) and self._has_time():
+            if self._survey.stops_at_first_failure and endings[-1].failed_keys:
+                break
             ending = await self._rehearse(len(endings), self._steps)
             if ending.is_broken_off:
                 break
@@ -204,6 +206,7 @@ class Forecaster:
         why_broken_off = await _run_play(drain.play())
         results = await drain.results(why_broken_off)
 
+        rehearsal.scheduler.may_preempt &= self._survey.upgrade_preempts
         upgrade = UpgradeRehearsal(rehearsal)
         await upgrade.prepare(steps)
         if why_broken_off is None:

@@ -51,6 +51,8 @@ class RehearsedScheduler:
     def __init__(self, survey: Survey, chance: Chance) -> None:
         self._survey = survey
         self._chance = chance
+        self.may_preempt = not survey.never_preempts
+        """False while only the request's `preempt` lets a Pod evict."""
 
     def place(self, item: Item, daemon_row: int | None) -> Placed | None:
         """Return where the item goes, or None if it does not fit."""
@@ -93,7 +95,7 @@ class RehearsedScheduler:
         survey = self._survey
         if survey.always_preempts:  # the request asks for preemption
             return True
-        if survey.never_preempts:  # a remedy is being proven
+        if not self.may_preempt:
             return False
         if item.kind != POD or not survey.fork.view(item).has_lower_priority(item.priority):
             return False

@@ -49,6 +49,10 @@ class Survey:
     """The workloads whose Pods a step replaces all at once. Their controllers must not create the old Pods again."""
     never_preempts: bool = False
     """Set for the proof of a remedy, which must work without victims."""
+    stops_at_first_failure: bool = False
+    """Set for the proof of a remedy, which one failed rehearsal refutes, and which needs no advice on strategies."""
+    upgrade_preempts: bool = True
+    """False if only the drain may evict without being asked to, and not the rollouts that follow."""
     objects_before_request: dict[RelatedKey, Related | None] = field(default_factory=dict)
     """Each claim, class or quota of the request as it was before the request. None if the cluster lacks the object."""
 
