@@ -3,7 +3,7 @@
     python -m testkit.kruntimes.stories FIRST_SEED COUNT
 
 Two things do not happen, because docs/reference/runs.md names them as limits. No two schedulers place at once. And
-while another scheduler leads, no Run is deleted before Berth's watches, if Berth runs, have shown its workspace.
+no Run is deleted before the watch of a running replica has shown its workspace.
 """
 
 import asyncio
@@ -15,9 +15,11 @@ from itertools import count
 from random import Random
 from typing import Final
 
-from berth_server.api.ports import KubeError, RefusedError
+from berth_server.api.errors import PlacementError
+from berth_server.api.ports import EventType, KubeError, RefusedError
 from berth_server.framework.kinds import Kinds
 from berth_server.kinds.run.kind import run_kind
+from berth_server.objects.item import Stage
 from testkit.builders import KINDS, runtime_pod
 from testkit.fakes.clock import FakeClock, rest
 from testkit.harness import Harness, new_metrics
@@ -29,7 +31,7 @@ from testkit.kruntimes.scheduler import Scheduler
 from testkit.kruntimes.virtual import seeded_store, start_berth
 from testkit.kruntimes.workspaces import Workspaces
 
-_TICKS: Final = 50
+_TICKS: Final = 45
 _WATCHED: Final = ("Pod", "Run", WORKSPACE)
 _METRICS: Final = new_metrics()
 _LAST_RELEASE: Final = Kinds([run_kind(moves_workspaces=False)])
@@ -43,10 +45,12 @@ class _Replica:
     is_old: bool
     stalled_until: dict[str, int] = field(default_factory=lambda: defaultdict(int))
     """The tick until which the watch of each kind delivers nothing."""
+    has_lost_runs: bool = False
+    """Whether the stalled watch of Runs has expired, so that a list takes the place of its events."""
 
 
 class Story:
-    """Each story has only some of the faults, so that each of those is frequent in it."""
+    """Each story has only a few kinds of faults, so that these are frequent and meet each other."""
 
     def __init__(self, seed: int) -> None:
         self.rng = Random(seed)
@@ -64,7 +68,11 @@ class Story:
         self.shared: list[str] = []
         """The workspaces that are not a job's, and can have several Runs at a time."""
         self.released: list[str] = []
-        self.write_faults = self.rng.choice([0.0, 0.1, 0.4])
+        self.write_faults = self.rng.choice([0.0, 0.2, 0.5])
+        self.has_caller = self.rng.random() < 0.75
+        """A caller takes any Pod that Berth allows. The driver would mostly choose a workspace's own Pod anyway."""
+        self.leaderless_until = 0
+        self.is_their_turn = False
 
     async def play(self) -> None:
         """Raises AssertionError if a Run has started where its files are not."""
@@ -72,19 +80,24 @@ class Story:
         for _ in range(3):
             self._add_pod()
         first = rng.choice(["kruntimes", "0.11.0", "Berth", "Berth"])
-        self.their_scheduler.is_frozen = first != "kruntimes"
+        self.is_their_turn = first == "kruntimes"
         self.replicas = [await self._new_replica(is_old=first == "0.11.0") for _ in range(2)]
-        await self._take_over(may_skip_workspaces=False)
         self.store.held = True
 
-        work = [self.start_workflow] * 2 + rng.choice([[], [self.share_workspace] + [self.add_shared_run] * 4])
-        faults = [self.fail_over, self.restart_all, self.switch_scheduler, self.stall_watch, self.break_watch]
-        faults += [self.replace_pod, self.sicken_pod, self.delete_waiting_run, self.release, self.stop_controllers]
-        faults = [self.restart_all, *rng.sample(faults, 4)]
-        clean_ups = rng.choice([0.1, 1.0, 1.0])
+        work = rng.choice([[self.start_workflow], [self.share_workspace, self.share_workspace, self.add_shared_run]])
+        faults = rng.choice(
+            [
+                [self.switch_scheduler, self.switch_and_restart, self.stop_controllers],
+                [self.switch_scheduler, self.break_watch, self.stall_watch],
+                [self.fail_over, self.stall_watch, self.delete_waiting_run],
+                [self.fail_over, self.restart_all, self.replace_pod],
+                [self.restart_all, self.replace_pod, self.sicken_pod, self.release],
+            ]
+        )
+        clean_ups = rng.choice([0.1, 1.0, 1.0, 1.0])
         try:
             for self.tick in range(_TICKS):
-                for chance, choices in ((0.2, work), (0.3, faults), (clean_ups, [self.delete_finished_runs])):
+                for chance, choices in ((0.25, work), (clean_ups, [self.delete_finished_runs]), (0.3, faults)):
                     if rng.random() < chance:
                         with suppress(KubeError):
                             await rng.choice(choices)()
@@ -116,6 +129,7 @@ class Story:
     async def _let_all_work(self) -> None:
         workspaces = next(each for each in self.kruntimes.controllers if isinstance(each, Workspaces))
         misses_gaps = self.rng.random() < 0.5
+        await self._elect()
         for turn in range(4):
             version = self.store.api.version
             # In its first turns, the controller of workspaces may be slower than that of Workflows.
@@ -123,21 +137,48 @@ class Story:
             while await self.kruntimes.step():
                 pass
             for replica in self.replicas:
-                for kind in _WATCHED:
-                    if replica.stalled_until[kind] <= self.tick:
-                        replica.berth.pump(kind)
-            if self.their_scheduler.is_frozen:
-                await self.replicas[0].berth.driver.step(wait=0)
+                await self._deliver(replica, [kind for kind in _WATCHED if replica.stalled_until[kind] <= self.tick])
+            if self.replicas[0].berth.service.reader.replica.leader:
+                await self._place(self.replicas[0].berth)
             await rest()
             if self.store.writes or self.store.late:
                 await self._answer_writes()
             if turn and self.store.api.version == version:
                 return
 
+    async def _elect(self) -> None:
+        """A new leader waits for its watches, but for that of workspaces only while it makes progress."""
+        has_leader = self.tick >= self.leaderless_until
+        self.their_scheduler.is_frozen = not (has_leader and self.is_their_turn)
+        first = self.replicas[0]
+        role = first.berth.service.reader.replica
+        if has_leader and not self.is_their_turn and not role.leader:
+            await self._deliver(first, ["Pod", "Run"])
+            role.leader = True
+
+    async def _deliver(self, replica: _Replica, kinds: list[str]) -> None:
+        if "Run" in kinds and replica.has_lost_runs:
+            replica.has_lost_runs = False
+            await replica.berth.relist("Run")
+        for kind in kinds:
+            replica.berth.pump(kind)
+
+    async def _place(self, berth: Harness) -> None:
+        if not self.has_caller:
+            await berth.driver.step(wait=0)
+            return
+        state = berth.service.state
+        runs = [
+            run.name for run in state.items.values() if run.stage is Stage.PENDING and run.uid not in state.reserved
+        ]
+        for run in self.rng.sample(runs, len(runs)):
+            pods = sorted(pod.name for pod in state.candidates.values())
+            berth.run_in_background(_bind_to_any(berth, run, self.rng.sample(pods, len(pods))))
+
     async def _answer_writes(self) -> None:
         store = self.store
         for write in list(store.late):
-            if self.rng.random() < 0.05:
+            if self.rng.random() < 0.15:
                 await store.land(write)
         for write in list(store.writes):
             if write.answer.done():  # its sender has died or given up
@@ -155,7 +196,7 @@ class Story:
 
     async def start_workflow(self) -> None:
         def seconds() -> list[int]:
-            return [self.rng.choice([2, 3, 6, 14]) for _ in range(self.rng.randint(2, 3))]
+            return [self.rng.choice([2, 3, 4, 12]) for _ in range(self.rng.randint(2, 3))]
 
         jobs = {"build": manifests.job(*seconds()), "test": manifests.job(*seconds(), needs=["build"])}
         await self.kruntimes.create(manifests.workflow_run(f"ci{next(self.numbers)}", **jobs))
@@ -174,13 +215,14 @@ class Story:
             runtimed.files[name].add("input")
             await self.kruntimes.create(manifests.task(f"{name}-read", "cat input", workspace=name))
         self.shared.append(name)
+        await self.add_shared_run()
 
     async def add_shared_run(self) -> None:
-        for workspace in self.shared[-1:] * self.rng.randint(1, 2):
+        for workspace in self.shared[-1:] * self.rng.randint(1, 3):
             name = f"r{next(self.numbers)}"
             self.workspace_of_run[name] = workspace
             retry = {"maxAttempts": 2, "backoff": "1s"}
-            script = f"sleep {self.rng.choice([2, 9])}"
+            script = f"sleep {self.rng.choice([2, 2, 6])}"
             await self.kruntimes.create(manifests.task(name, script, workspace=workspace, retryPolicy=retry))
 
     async def release(self) -> None:
@@ -193,7 +235,8 @@ class Story:
         if self.kruntimes.are_controllers_down:
             return  # the Workflow would repeat the step
         for replica in self.replicas:
-            if replica.berth.waiting(WORKSPACE) and not self._is_marking():
+            has_missed_workspace = any(event.type is EventType.ADDED for event in replica.berth.waiting(WORKSPACE))
+            if has_missed_workspace:
                 return
         for name, phase in self.kruntimes.phases().items():
             if phase in statuses.ENDED:
@@ -228,46 +271,46 @@ class Story:
         self.rng.choice(self.replicas).stalled_until[self.rng.choice(_WATCHED)] = self.tick + self.rng.randint(2, 15)
 
     async def break_watch(self) -> None:
-        """The events of a stalled watch are lost, and a list takes their place."""
-        replica = self.rng.choice(self.replicas)
-        await replica.berth.relist("Run")
-        replica.stalled_until["Run"] = self.tick + self.rng.randint(5, 20)
+        for replica in self.replicas:
+            replica.has_lost_runs = True
+            replica.stalled_until["Run"] = self.tick + self.rng.randint(5, 20)
 
     async def fail_over(self) -> None:
         """The dead leader's successor is of this release, as in a rolling upgrade."""
         await self._kill(self.replicas.pop(0))
         self.replicas.append(await self._new_replica())
-        await self._take_over(may_skip_workspaces=not self.replicas[0].is_old)
+        if self.replicas[0].is_old:
+            self.replicas[0].berth.pump(WORKSPACE)
+        self.leaderless_until = self.tick + self.rng.choice([0, 0, 3])
 
     async def restart_all(self) -> None:
         for replica in self.replicas:
             await self._kill(replica)
         self.replicas = [await self._new_replica() for _ in range(2)]
-        if self.rng.random() < 0.5:
-            self.their_scheduler.is_frozen = True
-        await self._take_over(may_skip_workspaces=False)
+        self.leaderless_until = self.tick + self.rng.choice([0, 3])
 
     async def switch_scheduler(self) -> None:
         """The Lease is handed over only when no write is in flight."""
-        if self.their_scheduler.is_frozen:
+        if not self.is_their_turn:
             await self.fail_over()
             self.store.writes.clear()
             self.store.late.clear()
-        self.their_scheduler.is_frozen = not self.their_scheduler.is_frozen
-        await self._take_over(may_skip_workspaces=False)
+        self.is_their_turn = not self.is_their_turn
+        self.leaderless_until = self.tick + self.rng.choice([0, 3])
 
-    async def _take_over(self, *, may_skip_workspaces: bool) -> None:
-        """A new leader waits for its watches, but for that of workspaces only while it makes progress."""
-        berth = self.replicas[0].berth
-        if self.replicas[0].stalled_until["Run"] > self.tick and self.rng.random() < 0.5:
-            await berth.relist("Run")
-        berth.pump("Pod", "Run")
-        if not may_skip_workspaces:
-            berth.pump(WORKSPACE)
-        berth.service.reader.replica.leader = self.their_scheduler.is_frozen
-
-    def _is_marking(self) -> bool:
-        return self.their_scheduler.is_frozen and not self.replicas[0].is_old
+    async def switch_and_restart(self) -> None:
+        """Berth is installed while no scheduler runs."""
+        if not self.is_their_turn:
+            await self.switch_scheduler()
+            return
+        self.their_scheduler.is_frozen = True
+        self.leaderless_until = self.tick + 1
+        for _ in range(3):
+            await self.clock.run_for(1)
+            await self._let_all_work()
+            await self.delete_finished_runs()
+        self.is_their_turn = False
+        await self.restart_all()
 
     async def _new_replica(self, *, is_old: bool = False) -> _Replica:
         kinds = _LAST_RELEASE if is_old else KINDS
@@ -281,6 +324,13 @@ class Story:
     def _pick(self, names) -> list[str]:
         choices = sorted(names)
         return [self.rng.choice(choices)] if choices else []
+
+
+async def _bind_to_any(berth: Harness, run: str, pods: list[str]) -> None:
+    for pod in pods:
+        with suppress(PlacementError, KeyError):  # the Pod does not fit, or it or the Run has gone
+            await berth.bind_target(run, pod)
+            return
 
 
 async def play_stories(seeds: range) -> Counter[str]:

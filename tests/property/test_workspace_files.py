@@ -11,7 +11,7 @@ from testkit.kruntimes.stories import play_stories
 from testkit.sampling import sampled
 
 STORIES_IN_A_PART = 5
-MOST_STORIES = 100
+MOST_STORIES = 150
 
 
 @pytest.mark.parametrize("part", sampled(range(40), fast=2))
