@@ -55,7 +55,7 @@ class _Ends(Frozen):
     times: NDArray[np.float64]
     """When each item ends: in seconds from now or, in a forecast from `by_use`, as a fraction of capacity."""
     ends_by_itself: NDArray[np.bool_]
-    """False for the Pod of a service, which goes only if somebody changes that service."""
+    """False for a function or the Pod of a service, which go only if somebody ends them."""
 
     def only(self, ends: NDArray[np.bool_]) -> "_Ends":
         """Return only the items for which `ends` is true."""
@@ -122,7 +122,7 @@ class UsageForecast:
                 self._departed = ended_users_of_devices(self._state) or None
 
     def with_lasting_services(self) -> "UsageForecast":
-        """Return a forecast in which the Pods of services, such as those of a Deployment, never end."""
+        """Return a forecast in which functions and the Pods of services, such as those of a Deployment, never end."""
         return self._changed(lambda ends: ends.only(ends.ends_by_itself))
 
     def with_lasting(self, uids: Container[str]) -> "UsageForecast":
