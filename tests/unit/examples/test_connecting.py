@@ -31,7 +31,9 @@ NAME = "api.example"
 """Only the test's proxy resolves this name."""
 UNUSED = {"server": f"127.0.0.1:{free_port()}", "namespace": "data", "ca": "", "token_file": ""}
 EXAMPLES = {
-    "runtime_scaler": lambda: runtime_scaler.main(Namespace(runtime="py", min=1, max=1, window=9, period=9, **UNUSED)),
+    "runtime_scaler": lambda: runtime_scaler.main(
+        Namespace(runtime="py", min=1, max=1, spare=0, window=9, period=9, **UNUSED)
+    ),
     "placing_controller": lambda: placing_controller.main(**UNUSED),
     "gang_controller": lambda: gang_controller.main("job"),
     "job_controller": lambda: job_controller._run(Namespace(**UNUSED | {"server": None, "ca": None}, verb="run")),
