@@ -5,7 +5,7 @@ import pytest
 from berth_server.config.file import QueueConfig
 from berth_server.objects.advice import RemedyKind
 from berth_server.objects.timestamps import instant
-from testkit.builders import NOW, ago, run, runtime_pod, workspace
+from testkit.builders import NOW, ago, node_for_runs, run, runtime_pod, workspace
 from testkit.explaining.asking import explain
 from testkit.groups.group_objects import stage
 
@@ -89,3 +89,13 @@ async def test_a_run_on_a_leaving_pod_learns_the_deadline(mode, phase, want_word
     notes = (await explain(await stage(pod, run(on=pod, mode=mode, phase=phase)), "a")).notes
     leaving = [note for note in notes if "is leaving" in note]
     assert [want_words in note for note in leaving] == ([True] if want_words else [])
+
+
+@pytest.mark.parametrize(("workspaces", "want_pod"), [([], "home"), ([workspace(bound="home")], "cordoned")])
+async def test_a_session_takes_a_cordoned_pod_only_to_spare_a_workspace(workspaces, want_pod):
+    node = node_for_runs("old") | {"spec": {"unschedulable": True}}
+    harness = await stage(
+        node, runtime_pod("cordoned", node="old"), runtime_pod("home"), *workspaces, run(mode=SESSION)
+    )
+    await harness.drive()
+    assert harness.status("a")["assignedPod"] == want_pod
