@@ -47,6 +47,7 @@ _IGNORED_IN_RUN: Final = {
     ("spec", "affinity", "podAntiAffinity"): "write runAntiAffinity",
 }
 """What users of Pods write into a Run by habit, and the fix."""
+_RUN_MODES: Final = ("task", "function", "session")
 
 
 class Misspelling(str):
@@ -194,11 +195,39 @@ def _known_fields_by_object(dotted_paths: Iterable[str]) -> dict[Path, set[str]]
     return known_fields
 
 
-def ignored_in_run(run: Any) -> Findings:
+def mistakes_in_run(run: Any) -> Findings:
     """Yield the fields of a Run that look as if they decided its placement, and do not."""
+    yield from _mistakes_in_mode(run)
+    for key in mapping(run, "spec"):
+        # A Run has no other field of a similar name, so `workspaceName` is a mistake too.
+        is_similar = "workspace" in str(key).lower() or _most_similar_name(key, ["workspace"], _LOOSELY_SIMILAR)
+        if is_similar and key != "workspace":
+            yield _certain_typo(("spec",), key, 'did you mean "workspace"?')
     for path, fix in _IGNORED_IN_RUN.items():
         if get(run, *path):
             yield path, f"has no effect on a Run; {fix}"
+
+
+def _mistakes_in_mode(run: Any) -> Findings:
+    """The server takes a Run without a known mode for a task, although a session would need a whole Pod."""
+    path = ("spec", "mode")
+    modes = mapping(run, *path)
+    unknown_keys = [key for key in modes if key not in _RUN_MODES]
+    for key in unknown_keys:
+        similar_mode = _most_similar_name(key, _RUN_MODES, _LOOSELY_SIMILAR)
+        hint = f'did you mean "{similar_mode}"?' if similar_mode else "a mode is task, function or session"
+        yield _certain_typo(path, key, hint)
+
+    # Without an apiVersion the manifest is not meant for kubectl, and may leave out what Berth does not need.
+    is_abridged = not text(run, "apiVersion") and get(run, *path) is None
+    given_modes = [mode for mode in _RUN_MODES if isinstance(modes.get(mode), dict)]
+    if len(given_modes) != 1 and not unknown_keys and not is_abridged:
+        yield path, Misspelling("must have exactly one of task, function and session, as in `mode: {task: {}}`")
+
+
+def _certain_typo(path: Path, key: str, hint: str) -> tuple[Path, str]:
+    field_path, message = _unknown_field_finding(path, key, hint)
+    return field_path, Misspelling(message)
 
 
 def beside_template(value: Any, template: Path) -> Findings:

@@ -69,7 +69,8 @@ def _has_yet_to_form(step: SimulationResult) -> bool:
 
 
 def _refusal_of(field: str) -> Verdict:
-    message = f"kubectl would refuse it, because {field} is misspelled"
+    mistake = "does not name one mode" if field == "spec.mode" else "is misspelled"
+    message = f"kubectl would refuse it, because {field} {mistake}"
     return Verdict(code=VERDICT_CODE_REFUSED, reason="UnknownField", message=message)
 
 
