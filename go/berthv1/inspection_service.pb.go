@@ -390,7 +390,9 @@ type RunSummary struct {
 	// The Run's value of the label that `kinds.run.shareBy` names. Empty without that label or that setting.
 	Share string `protobuf:"bytes,11,opt,name=share,proto3" json:"share,omitempty"`
 	// For a Run that has ended, the name of the Runtime Pod to which it was last assigned, if any.
-	EndedOn       string `protobuf:"bytes,12,opt,name=ended_on,json=endedOn,proto3" json:"ended_on,omitempty"`
+	EndedOn string `protobuf:"bytes,12,opt,name=ended_on,json=endedOn,proto3" json:"ended_on,omitempty"`
+	// task, function or session. Empty if the Run has no mode that Berth knows.
+	Mode          string `protobuf:"bytes,13,opt,name=mode,proto3" json:"mode,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -505,6 +507,13 @@ func (x *RunSummary) GetShare() string {
 func (x *RunSummary) GetEndedOn() string {
 	if x != nil {
 		return x.EndedOn
+	}
+	return ""
+}
+
+func (x *RunSummary) GetMode() string {
+	if x != nil {
+		return x.Mode
 	}
 	return ""
 }
@@ -1331,7 +1340,13 @@ type CandidateSummary struct {
 	// Set if an available Runtime Pod needs attention, such as Draining, Drained or Unclaimed.
 	State string `protobuf:"bytes,13,opt,name=state,proto3" json:"state,omitempty"`
 	// What to do about a Runtime Pod's `reason` or `state`, in whole sentences.
-	NextStep      string `protobuf:"bytes,14,opt,name=next_step,json=nextStep,proto3" json:"next_step,omitempty"`
+	NextStep string `protobuf:"bytes,14,opt,name=next_step,json=nextStep,proto3" json:"next_step,omitempty"`
+	// True if a Runtime Pod has nothing free whatever its use, because it is unavailable, draining, leaving or paused.
+	Closed bool `protobuf:"varint,15,opt,name=closed,proto3" json:"closed,omitempty"`
+	// True if a session has a Runtime Pod to itself. It then uses all of `resources`.
+	HasSession bool `protobuf:"varint,16,opt,name=has_session,json=hasSession,proto3" json:"has_session,omitempty"`
+	// The part of a Runtime Pod's use that is kept for Runs which still wait, by resource.
+	Kept          map[string]int64 `protobuf:"bytes,17,rep,name=kept,proto3" json:"kept,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1462,6 +1477,27 @@ func (x *CandidateSummary) GetNextStep() string {
 		return x.NextStep
 	}
 	return ""
+}
+
+func (x *CandidateSummary) GetClosed() bool {
+	if x != nil {
+		return x.Closed
+	}
+	return false
+}
+
+func (x *CandidateSummary) GetHasSession() bool {
+	if x != nil {
+		return x.HasSession
+	}
+	return false
+}
+
+func (x *CandidateSummary) GetKept() map[string]int64 {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
 }
 
 // A page of Runtime Pods or Nodes.
@@ -1612,7 +1648,7 @@ type RuntimeSummary struct {
 	Pods int32 `protobuf:"varint,3,opt,name=pods,proto3" json:"pods,omitempty"`
 	// How many Pods have each `reason` or `state` of CandidateSummary. The others are in order.
 	PodStates map[string]int32 `protobuf:"bytes,4,rep,name=pod_states,json=podStates,proto3" json:"pod_states,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// The sums over the available Pods. A draining Pod adds its use but no capacity, and a session uses all of its Pod.
+	// The sums over the available Pods. Each adds its use and what is free on it to the capacity, so the difference is free.
 	Resources map[string]*ResourceUse `protobuf:"bytes,5,rep,name=resources,proto3" json:"resources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Unset for a caller who may list neither items nor the queue.
 	Backlog *RuntimeBacklog `protobuf:"bytes,6,opt,name=backlog,proto3" json:"backlog,omitempty"`
@@ -4282,7 +4318,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x05names\x18\x05 \x03(\tR\x05names\x12%\n" +
 	"\x0elabel_selector\x18\x06 \x01(\tR\rlabelSelector\x12\x1c\n" +
 	"\tcandidate\x18\a \x01(\tR\tcandidate\x12\x18\n" +
-	"\aruntime\x18\b \x01(\tR\aruntime\"\xe6\x03\n" +
+	"\aruntime\x18\b \x01(\tR\aruntime\"\xfa\x03\n" +
 	"\n" +
 	"RunSummary\x12%\n" +
 	"\x03key\x18\x01 \x01(\v2\x13.berth.v1.ObjectKeyR\x03key\x12\x18\n" +
@@ -4298,7 +4334,8 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\bpriority\x18\n" +
 	" \x01(\x05R\bpriority\x12\x14\n" +
 	"\x05share\x18\v \x01(\tR\x05share\x12\x19\n" +
-	"\bended_on\x18\f \x01(\tR\aendedOn\x1a;\n" +
+	"\bended_on\x18\f \x01(\tR\aendedOn\x12\x12\n" +
+	"\x04mode\x18\r \x01(\tR\x04mode\x1a;\n" +
 	"\rRequestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"d\n" +
@@ -4371,7 +4408,7 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x0einclude_labels\x18\b \x01(\bR\rincludeLabels\"=\n" +
 	"\vResourceUse\x12\x1a\n" +
 	"\bcapacity\x18\x01 \x01(\x03R\bcapacity\x12\x12\n" +
-	"\x04used\x18\x02 \x01(\x03R\x04used\"\x8a\x05\n" +
+	"\x04used\x18\x02 \x01(\x03R\x04used\"\xb6\x06\n" +
 	"\x10CandidateSummary\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x124\n" +
 	"\tcandidate\x18\x02 \x01(\v2\x16.berth.v1.CandidateRefR\tcandidate\x12\x18\n" +
@@ -4387,13 +4424,20 @@ const file_berth_v1_inspection_service_proto_rawDesc = "" +
 	"\x06labels\x18\v \x03(\v2&.berth.v1.CandidateSummary.LabelsEntryR\x06labels\x12\x16\n" +
 	"\x06taints\x18\f \x03(\tR\x06taints\x12\x14\n" +
 	"\x05state\x18\r \x01(\tR\x05state\x12\x1b\n" +
-	"\tnext_step\x18\x0e \x01(\tR\bnextStep\x1aS\n" +
+	"\tnext_step\x18\x0e \x01(\tR\bnextStep\x12\x16\n" +
+	"\x06closed\x18\x0f \x01(\bR\x06closed\x12\x1f\n" +
+	"\vhas_session\x18\x10 \x01(\bR\n" +
+	"hasSession\x128\n" +
+	"\x04kept\x18\x11 \x03(\v2$.berth.v1.CandidateSummary.KeptEntryR\x04kept\x1aS\n" +
 	"\x0eResourcesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
 	"\x05value\x18\x02 \x01(\v2\x15.berth.v1.ResourceUseR\x05value:\x028\x01\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"|\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a7\n" +
+	"\tKeptEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"|\n" +
 	"\x16ListCandidatesResponse\x12:\n" +
 	"\n" +
 	"candidates\x18\x01 \x03(\v2\x1a.berth.v1.CandidateSummaryR\n" +
@@ -4720,7 +4764,7 @@ func file_berth_v1_inspection_service_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_inspection_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
+var file_berth_v1_inspection_service_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
 var file_berth_v1_inspection_service_proto_goTypes = []any{
 	(GroupState)(0),                   // 0: berth.v1.GroupState
 	(PendingState)(0),                 // 1: berth.v1.PendingState
@@ -4773,153 +4817,155 @@ var file_berth_v1_inspection_service_proto_goTypes = []any{
 	nil,                               // 48: berth.v1.PodSummary.RequestsEntry
 	nil,                               // 49: berth.v1.CandidateSummary.ResourcesEntry
 	nil,                               // 50: berth.v1.CandidateSummary.LabelsEntry
-	nil,                               // 51: berth.v1.RuntimeSummary.PodStatesEntry
-	nil,                               // 52: berth.v1.RuntimeSummary.ResourcesEntry
-	nil,                               // 53: berth.v1.RuntimeBacklog.PodCapacityEntry
-	nil,                               // 54: berth.v1.RuntimeBacklog.BlockedEntry
-	nil,                               // 55: berth.v1.RuntimeShare.UsedEntry
-	nil,                               // 56: berth.v1.PluginInfo.ArgumentsEntry
-	nil,                               // 57: berth.v1.GetServerInfoResponse.CountsEntry
-	(*ObjectKey)(nil),                 // 58: berth.v1.ObjectKey
-	(*CandidateRef)(nil),              // 59: berth.v1.CandidateRef
-	(*timestamppb.Timestamp)(nil),     // 60: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 61: google.protobuf.Duration
-	(*Reservation)(nil),               // 62: berth.v1.Reservation
-	(*Item)(nil),                      // 63: berth.v1.Item
-	(*ReadOptions)(nil),               // 64: berth.v1.ReadOptions
-	(*Rejection)(nil),                 // 65: berth.v1.Rejection
-	(*PluginScore)(nil),               // 66: berth.v1.PluginScore
-	(*PlanResponse)(nil),              // 67: berth.v1.PlanResponse
-	(*Verdict)(nil),                   // 68: berth.v1.Verdict
-	(*Cause)(nil),                     // 69: berth.v1.Cause
-	(*Remedy)(nil),                    // 70: berth.v1.Remedy
-	(*ReasonCount)(nil),               // 71: berth.v1.ReasonCount
-	(*SimulateRequest)(nil),           // 72: berth.v1.SimulateRequest
-	(*PreviewPreemptionRequest)(nil),  // 73: berth.v1.PreviewPreemptionRequest
-	(*WatchDecisionsRequest)(nil),     // 74: berth.v1.WatchDecisionsRequest
-	(*DumpRequest)(nil),               // 75: berth.v1.DumpRequest
-	(*SimulateResponse)(nil),          // 76: berth.v1.SimulateResponse
-	(*PreviewPreemptionResponse)(nil), // 77: berth.v1.PreviewPreemptionResponse
-	(*WatchDecisionsResponse)(nil),    // 78: berth.v1.WatchDecisionsResponse
-	(*DumpResponse)(nil),              // 79: berth.v1.DumpResponse
+	nil,                               // 51: berth.v1.CandidateSummary.KeptEntry
+	nil,                               // 52: berth.v1.RuntimeSummary.PodStatesEntry
+	nil,                               // 53: berth.v1.RuntimeSummary.ResourcesEntry
+	nil,                               // 54: berth.v1.RuntimeBacklog.PodCapacityEntry
+	nil,                               // 55: berth.v1.RuntimeBacklog.BlockedEntry
+	nil,                               // 56: berth.v1.RuntimeShare.UsedEntry
+	nil,                               // 57: berth.v1.PluginInfo.ArgumentsEntry
+	nil,                               // 58: berth.v1.GetServerInfoResponse.CountsEntry
+	(*ObjectKey)(nil),                 // 59: berth.v1.ObjectKey
+	(*CandidateRef)(nil),              // 60: berth.v1.CandidateRef
+	(*timestamppb.Timestamp)(nil),     // 61: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 62: google.protobuf.Duration
+	(*Reservation)(nil),               // 63: berth.v1.Reservation
+	(*Item)(nil),                      // 64: berth.v1.Item
+	(*ReadOptions)(nil),               // 65: berth.v1.ReadOptions
+	(*Rejection)(nil),                 // 66: berth.v1.Rejection
+	(*PluginScore)(nil),               // 67: berth.v1.PluginScore
+	(*PlanResponse)(nil),              // 68: berth.v1.PlanResponse
+	(*Verdict)(nil),                   // 69: berth.v1.Verdict
+	(*Cause)(nil),                     // 70: berth.v1.Cause
+	(*Remedy)(nil),                    // 71: berth.v1.Remedy
+	(*ReasonCount)(nil),               // 72: berth.v1.ReasonCount
+	(*SimulateRequest)(nil),           // 73: berth.v1.SimulateRequest
+	(*PreviewPreemptionRequest)(nil),  // 74: berth.v1.PreviewPreemptionRequest
+	(*WatchDecisionsRequest)(nil),     // 75: berth.v1.WatchDecisionsRequest
+	(*DumpRequest)(nil),               // 76: berth.v1.DumpRequest
+	(*SimulateResponse)(nil),          // 77: berth.v1.SimulateResponse
+	(*PreviewPreemptionResponse)(nil), // 78: berth.v1.PreviewPreemptionResponse
+	(*WatchDecisionsResponse)(nil),    // 79: berth.v1.WatchDecisionsResponse
+	(*DumpResponse)(nil),              // 80: berth.v1.DumpResponse
 }
 var file_berth_v1_inspection_service_proto_depIdxs = []int32{
-	58, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
-	59, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
+	59, // 0: berth.v1.RunSummary.key:type_name -> berth.v1.ObjectKey
+	60, // 1: berth.v1.RunSummary.assigned:type_name -> berth.v1.CandidateRef
 	47, // 2: berth.v1.RunSummary.requests:type_name -> berth.v1.RunSummary.RequestsEntry
-	60, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
+	61, // 3: berth.v1.RunSummary.created_at:type_name -> google.protobuf.Timestamp
 	4,  // 4: berth.v1.ListRunsResponse.runs:type_name -> berth.v1.RunSummary
-	58, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
-	59, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
+	59, // 5: berth.v1.PodSummary.key:type_name -> berth.v1.ObjectKey
+	60, // 6: berth.v1.PodSummary.assigned:type_name -> berth.v1.CandidateRef
 	48, // 7: berth.v1.PodSummary.requests:type_name -> berth.v1.PodSummary.RequestsEntry
-	60, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
+	61, // 8: berth.v1.PodSummary.created_at:type_name -> google.protobuf.Timestamp
 	7,  // 9: berth.v1.ListPodsResponse.pods:type_name -> berth.v1.PodSummary
-	58, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
+	59, // 10: berth.v1.GroupSummary.key:type_name -> berth.v1.ObjectKey
 	0,  // 11: berth.v1.GroupSummary.state:type_name -> berth.v1.GroupState
-	61, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
-	60, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
+	62, // 12: berth.v1.GroupSummary.state_age:type_name -> google.protobuf.Duration
+	61, // 13: berth.v1.GroupSummary.created_at:type_name -> google.protobuf.Timestamp
 	10, // 14: berth.v1.ListGroupsResponse.groups:type_name -> berth.v1.GroupSummary
-	59, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
+	60, // 15: berth.v1.CandidateSummary.candidate:type_name -> berth.v1.CandidateRef
 	49, // 16: berth.v1.CandidateSummary.resources:type_name -> berth.v1.CandidateSummary.ResourcesEntry
 	50, // 17: berth.v1.CandidateSummary.labels:type_name -> berth.v1.CandidateSummary.LabelsEntry
-	14, // 18: berth.v1.ListCandidatesResponse.candidates:type_name -> berth.v1.CandidateSummary
-	51, // 19: berth.v1.RuntimeSummary.pod_states:type_name -> berth.v1.RuntimeSummary.PodStatesEntry
-	52, // 20: berth.v1.RuntimeSummary.resources:type_name -> berth.v1.RuntimeSummary.ResourcesEntry
-	19, // 21: berth.v1.RuntimeSummary.backlog:type_name -> berth.v1.RuntimeBacklog
-	20, // 22: berth.v1.RuntimeSummary.shares:type_name -> berth.v1.RuntimeShare
-	18, // 23: berth.v1.RuntimeSummary.pod_uses:type_name -> berth.v1.RuntimePodUse
-	61, // 24: berth.v1.RuntimeBacklog.oldest_wait:type_name -> google.protobuf.Duration
-	53, // 25: berth.v1.RuntimeBacklog.pod_capacity:type_name -> berth.v1.RuntimeBacklog.PodCapacityEntry
-	54, // 26: berth.v1.RuntimeBacklog.blocked:type_name -> berth.v1.RuntimeBacklog.BlockedEntry
-	55, // 27: berth.v1.RuntimeShare.used:type_name -> berth.v1.RuntimeShare.UsedEntry
-	61, // 28: berth.v1.RuntimeShare.oldest_wait:type_name -> google.protobuf.Duration
-	17, // 29: berth.v1.ListRuntimesResponse.runtimes:type_name -> berth.v1.RuntimeSummary
-	62, // 30: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
-	58, // 31: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
-	1,  // 32: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
-	60, // 33: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
-	61, // 34: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
-	60, // 35: berth.v1.PendingItem.wait_until:type_name -> google.protobuf.Timestamp
-	25, // 36: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
-	63, // 37: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
-	64, // 38: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
-	25, // 39: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
-	59, // 40: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
-	65, // 41: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
-	66, // 42: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
-	29, // 43: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
-	67, // 44: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
-	60, // 45: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
-	60, // 46: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
-	28, // 47: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
-	30, // 48: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
-	40, // 49: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
-	33, // 50: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
-	68, // 51: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
-	69, // 52: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
-	70, // 53: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
-	32, // 54: berth.v1.ExplainResponse.reports:type_name -> berth.v1.Report
-	2,  // 55: berth.v1.Report.meaning:type_name -> berth.v1.ReportMeaning
-	61, // 56: berth.v1.Report.age:type_name -> google.protobuf.Duration
-	59, // 57: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
-	71, // 58: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
-	64, // 59: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
-	58, // 60: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
-	35, // 61: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
-	31, // 62: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
-	69, // 63: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
-	32, // 64: berth.v1.Stalled.reports:type_name -> berth.v1.Report
-	36, // 65: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
-	68, // 66: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
-	37, // 67: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
-	36, // 68: berth.v1.ExplainPendingResponse.unready_causes:type_name -> berth.v1.PendingCause
-	39, // 69: berth.v1.ExplainPendingResponse.workload:type_name -> berth.v1.WorkloadState
-	36, // 70: berth.v1.ExplainPendingResponse.restarted_causes:type_name -> berth.v1.PendingCause
-	60, // 71: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
-	60, // 72: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
-	56, // 73: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
-	42, // 74: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
-	61, // 75: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
-	44, // 76: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
-	43, // 77: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
-	57, // 78: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
-	60, // 79: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
-	46, // 80: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
-	13, // 81: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	13, // 82: berth.v1.RuntimeSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
-	3,  // 83: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
-	6,  // 84: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
-	9,  // 85: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
-	12, // 86: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
-	16, // 87: berth.v1.InspectionService.ListRuntimes:input_type -> berth.v1.ListRuntimesRequest
-	22, // 88: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
-	24, // 89: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
-	27, // 90: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
-	34, // 91: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
-	72, // 92: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
-	73, // 93: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
-	41, // 94: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
-	74, // 95: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
-	75, // 96: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
-	5,  // 97: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
-	8,  // 98: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
-	11, // 99: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
-	15, // 100: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
-	21, // 101: berth.v1.InspectionService.ListRuntimes:output_type -> berth.v1.ListRuntimesResponse
-	23, // 102: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
-	26, // 103: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
-	31, // 104: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
-	38, // 105: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
-	76, // 106: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
-	77, // 107: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
-	45, // 108: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
-	78, // 109: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
-	79, // 110: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
-	97, // [97:111] is the sub-list for method output_type
-	83, // [83:97] is the sub-list for method input_type
-	83, // [83:83] is the sub-list for extension type_name
-	83, // [83:83] is the sub-list for extension extendee
-	0,  // [0:83] is the sub-list for field type_name
+	51, // 18: berth.v1.CandidateSummary.kept:type_name -> berth.v1.CandidateSummary.KeptEntry
+	14, // 19: berth.v1.ListCandidatesResponse.candidates:type_name -> berth.v1.CandidateSummary
+	52, // 20: berth.v1.RuntimeSummary.pod_states:type_name -> berth.v1.RuntimeSummary.PodStatesEntry
+	53, // 21: berth.v1.RuntimeSummary.resources:type_name -> berth.v1.RuntimeSummary.ResourcesEntry
+	19, // 22: berth.v1.RuntimeSummary.backlog:type_name -> berth.v1.RuntimeBacklog
+	20, // 23: berth.v1.RuntimeSummary.shares:type_name -> berth.v1.RuntimeShare
+	18, // 24: berth.v1.RuntimeSummary.pod_uses:type_name -> berth.v1.RuntimePodUse
+	62, // 25: berth.v1.RuntimeBacklog.oldest_wait:type_name -> google.protobuf.Duration
+	54, // 26: berth.v1.RuntimeBacklog.pod_capacity:type_name -> berth.v1.RuntimeBacklog.PodCapacityEntry
+	55, // 27: berth.v1.RuntimeBacklog.blocked:type_name -> berth.v1.RuntimeBacklog.BlockedEntry
+	56, // 28: berth.v1.RuntimeShare.used:type_name -> berth.v1.RuntimeShare.UsedEntry
+	62, // 29: berth.v1.RuntimeShare.oldest_wait:type_name -> google.protobuf.Duration
+	17, // 30: berth.v1.ListRuntimesResponse.runtimes:type_name -> berth.v1.RuntimeSummary
+	63, // 31: berth.v1.ListReservationsResponse.reservations:type_name -> berth.v1.Reservation
+	59, // 32: berth.v1.PendingItem.item:type_name -> berth.v1.ObjectKey
+	1,  // 33: berth.v1.PendingItem.state:type_name -> berth.v1.PendingState
+	61, // 34: berth.v1.PendingItem.not_before:type_name -> google.protobuf.Timestamp
+	62, // 35: berth.v1.PendingItem.backoff_left:type_name -> google.protobuf.Duration
+	61, // 36: berth.v1.PendingItem.wait_until:type_name -> google.protobuf.Timestamp
+	25, // 37: berth.v1.ListPendingResponse.items:type_name -> berth.v1.PendingItem
+	64, // 38: berth.v1.ExplainRequest.item:type_name -> berth.v1.Item
+	65, // 39: berth.v1.ExplainRequest.read:type_name -> berth.v1.ReadOptions
+	25, // 40: berth.v1.QueuePlace.item:type_name -> berth.v1.PendingItem
+	60, // 41: berth.v1.MatrixRow.candidate:type_name -> berth.v1.CandidateRef
+	66, // 42: berth.v1.MatrixRow.rejections:type_name -> berth.v1.Rejection
+	67, // 43: berth.v1.MatrixRow.scores:type_name -> berth.v1.PluginScore
+	29, // 44: berth.v1.Matrix.rows:type_name -> berth.v1.MatrixRow
+	68, // 45: berth.v1.ExplainResponse.plan:type_name -> berth.v1.PlanResponse
+	61, // 46: berth.v1.ExplainResponse.created_at:type_name -> google.protobuf.Timestamp
+	61, // 47: berth.v1.ExplainResponse.now:type_name -> google.protobuf.Timestamp
+	28, // 48: berth.v1.ExplainResponse.queue:type_name -> berth.v1.QueuePlace
+	30, // 49: berth.v1.ExplainResponse.matrix:type_name -> berth.v1.Matrix
+	40, // 50: berth.v1.ExplainResponse.expected_start:type_name -> berth.v1.ExpectedStart
+	33, // 51: berth.v1.ExplainResponse.nearest:type_name -> berth.v1.NearestCandidate
+	69, // 52: berth.v1.ExplainResponse.verdict:type_name -> berth.v1.Verdict
+	70, // 53: berth.v1.ExplainResponse.cause:type_name -> berth.v1.Cause
+	71, // 54: berth.v1.ExplainResponse.remedies:type_name -> berth.v1.Remedy
+	32, // 55: berth.v1.ExplainResponse.reports:type_name -> berth.v1.Report
+	2,  // 56: berth.v1.Report.meaning:type_name -> berth.v1.ReportMeaning
+	62, // 57: berth.v1.Report.age:type_name -> google.protobuf.Duration
+	60, // 58: berth.v1.NearestCandidate.candidate:type_name -> berth.v1.CandidateRef
+	72, // 59: berth.v1.NearestCandidate.reasons:type_name -> berth.v1.ReasonCount
+	65, // 60: berth.v1.ExplainPendingRequest.read:type_name -> berth.v1.ReadOptions
+	59, // 61: berth.v1.PendingCause.items:type_name -> berth.v1.ObjectKey
+	35, // 62: berth.v1.PendingCause.workloads:type_name -> berth.v1.PendingWorkload
+	31, // 63: berth.v1.PendingCause.example:type_name -> berth.v1.ExplainResponse
+	70, // 64: berth.v1.Stalled.cause:type_name -> berth.v1.Cause
+	32, // 65: berth.v1.Stalled.reports:type_name -> berth.v1.Report
+	36, // 66: berth.v1.ExplainPendingResponse.causes:type_name -> berth.v1.PendingCause
+	69, // 67: berth.v1.ExplainPendingResponse.verdict:type_name -> berth.v1.Verdict
+	37, // 68: berth.v1.ExplainPendingResponse.stalled:type_name -> berth.v1.Stalled
+	36, // 69: berth.v1.ExplainPendingResponse.unready_causes:type_name -> berth.v1.PendingCause
+	39, // 70: berth.v1.ExplainPendingResponse.workload:type_name -> berth.v1.WorkloadState
+	36, // 71: berth.v1.ExplainPendingResponse.restarted_causes:type_name -> berth.v1.PendingCause
+	61, // 72: berth.v1.ExpectedStart.earliest:type_name -> google.protobuf.Timestamp
+	61, // 73: berth.v1.ExpectedStart.latest:type_name -> google.protobuf.Timestamp
+	57, // 74: berth.v1.PluginInfo.arguments:type_name -> berth.v1.PluginInfo.ArgumentsEntry
+	42, // 75: berth.v1.ProfileInfo.plugins:type_name -> berth.v1.PluginInfo
+	62, // 76: berth.v1.ViewInfo.age:type_name -> google.protobuf.Duration
+	44, // 77: berth.v1.GetServerInfoResponse.views:type_name -> berth.v1.ViewInfo
+	43, // 78: berth.v1.GetServerInfoResponse.profiles:type_name -> berth.v1.ProfileInfo
+	58, // 79: berth.v1.GetServerInfoResponse.counts:type_name -> berth.v1.GetServerInfoResponse.CountsEntry
+	61, // 80: berth.v1.GetServerInfoResponse.as_of:type_name -> google.protobuf.Timestamp
+	46, // 81: berth.v1.GetServerInfoResponse.cluster:type_name -> berth.v1.ClusterInfo
+	13, // 82: berth.v1.CandidateSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	13, // 83: berth.v1.RuntimeSummary.ResourcesEntry.value:type_name -> berth.v1.ResourceUse
+	3,  // 84: berth.v1.InspectionService.ListRuns:input_type -> berth.v1.ListRunsRequest
+	6,  // 85: berth.v1.InspectionService.ListPods:input_type -> berth.v1.ListPodsRequest
+	9,  // 86: berth.v1.InspectionService.ListGroups:input_type -> berth.v1.ListGroupsRequest
+	12, // 87: berth.v1.InspectionService.ListCandidates:input_type -> berth.v1.ListCandidatesRequest
+	16, // 88: berth.v1.InspectionService.ListRuntimes:input_type -> berth.v1.ListRuntimesRequest
+	22, // 89: berth.v1.InspectionService.ListReservations:input_type -> berth.v1.ListReservationsRequest
+	24, // 90: berth.v1.InspectionService.ListPending:input_type -> berth.v1.ListPendingRequest
+	27, // 91: berth.v1.InspectionService.Explain:input_type -> berth.v1.ExplainRequest
+	34, // 92: berth.v1.InspectionService.ExplainPending:input_type -> berth.v1.ExplainPendingRequest
+	73, // 93: berth.v1.InspectionService.Simulate:input_type -> berth.v1.SimulateRequest
+	74, // 94: berth.v1.InspectionService.PreviewPreemption:input_type -> berth.v1.PreviewPreemptionRequest
+	41, // 95: berth.v1.InspectionService.GetServerInfo:input_type -> berth.v1.GetServerInfoRequest
+	75, // 96: berth.v1.InspectionService.WatchDecisions:input_type -> berth.v1.WatchDecisionsRequest
+	76, // 97: berth.v1.InspectionService.Dump:input_type -> berth.v1.DumpRequest
+	5,  // 98: berth.v1.InspectionService.ListRuns:output_type -> berth.v1.ListRunsResponse
+	8,  // 99: berth.v1.InspectionService.ListPods:output_type -> berth.v1.ListPodsResponse
+	11, // 100: berth.v1.InspectionService.ListGroups:output_type -> berth.v1.ListGroupsResponse
+	15, // 101: berth.v1.InspectionService.ListCandidates:output_type -> berth.v1.ListCandidatesResponse
+	21, // 102: berth.v1.InspectionService.ListRuntimes:output_type -> berth.v1.ListRuntimesResponse
+	23, // 103: berth.v1.InspectionService.ListReservations:output_type -> berth.v1.ListReservationsResponse
+	26, // 104: berth.v1.InspectionService.ListPending:output_type -> berth.v1.ListPendingResponse
+	31, // 105: berth.v1.InspectionService.Explain:output_type -> berth.v1.ExplainResponse
+	38, // 106: berth.v1.InspectionService.ExplainPending:output_type -> berth.v1.ExplainPendingResponse
+	77, // 107: berth.v1.InspectionService.Simulate:output_type -> berth.v1.SimulateResponse
+	78, // 108: berth.v1.InspectionService.PreviewPreemption:output_type -> berth.v1.PreviewPreemptionResponse
+	45, // 109: berth.v1.InspectionService.GetServerInfo:output_type -> berth.v1.GetServerInfoResponse
+	79, // 110: berth.v1.InspectionService.WatchDecisions:output_type -> berth.v1.WatchDecisionsResponse
+	80, // 111: berth.v1.InspectionService.Dump:output_type -> berth.v1.DumpResponse
+	98, // [98:112] is the sub-list for method output_type
+	84, // [84:98] is the sub-list for method input_type
+	84, // [84:84] is the sub-list for extension type_name
+	84, // [84:84] is the sub-list for extension extendee
+	0,  // [0:84] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_inspection_service_proto_init() }
@@ -4938,7 +4984,7 @@ func file_berth_v1_inspection_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_inspection_service_proto_rawDesc), len(file_berth_v1_inspection_service_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   55,
+			NumMessages:   56,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

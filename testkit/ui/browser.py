@@ -45,9 +45,9 @@ class Ui:
 
 
 @contextmanager
-def ui(*arguments: str, program: Path = _BERTH, **variables: str) -> Iterator[Ui]:
-    """Run `berth ARGUMENTS` on a free port, with environment `variables`, and check that it stops cleanly."""
-    command = [str(program), *arguments, "--port", "0", "--no-browser"]
+def ui(*arguments: str, program: Path = _BERTH, port: int = 0, **variables: str) -> Iterator[Ui]:
+    """Run `berth ARGUMENTS` on `port` or a free one, with environment `variables`, and check that it stops cleanly."""
+    command = [str(program), *arguments, "--port", str(port), "--no-browser"]
     env = environment() | variables
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=env, cwd=ROOT) as process:
         try:

@@ -88,6 +88,16 @@ def in_order_of_whole_shares(entries):
     ]
 
 
+def fill_pods_of_sessions(candidates, name):
+    """Correct the stored list: up to 0.11.0, a session seemed to leave the rest of its Pod free."""
+    runs = json.loads(berth("get", "runs", "-A", "-o", "json", "--cluster", "-", text=stored(name)).stdout)["runs"]
+    pods = {run["assigned"]["uid"] for run in runs if run.get("mode") == "session" and "assigned" in run}
+    for candidate in candidates:
+        if candidate["candidate"]["uid"] in pods:
+            for use in candidate["resources"].values():
+                use["used"] = use["capacity"]
+
+
 @pytest.mark.costly
 @pytest.mark.parametrize("name", FORMAT_1 + FORMAT_2)
 def test_a_dump_lists_the_same_objects_use_and_reservations(name):
@@ -104,6 +114,10 @@ def test_a_dump_lists_the_same_objects_use_and_reservations(name):
             mark_reserved(expected.get("items", ()), json.loads(lists))
         if what == "pending" and name == "dump-2-7cd2305f-shares":
             expected["items"] = in_order_of_whole_shares(expected["items"])
+        if what == "candidates" and name in ("dump-2-7cd2305f-shares", "dump-2-89ee6e25-sessions"):
+            fill_pods_of_sessions(expected["candidates"], name)
+        if what == "runtimes" and name == "dump-2-1d1710de-records":
+            expected["runtimes"][0]["resources"]["runs"]["capacity"] = "2"  # it had the 8 idle slots of a paused Pod
         assert restricted_to(expected, actual) == expected, what
         # JSON omits a use of zero, so a new `used` is a difference and not a new field.
         assert result.stdout.count('"used"') == json.dumps(expected).count('"used"'), what

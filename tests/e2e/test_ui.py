@@ -1,6 +1,8 @@
 """`berth ui` in headless Chromium. The tests share one browser."""
 
 import json
+from random import Random
+from urllib.parse import urlsplit
 
 import pytest
 from selenium.webdriver import ActionChains, Keys
@@ -8,6 +10,7 @@ from selenium.webdriver.common.by import By
 
 import berth
 from berth.ui import server
+from testkit.builders import run, runtime_pod
 from testkit.cli import berth as run_berth
 from testkit.e2e.process import ANY_PORT, process, serving
 from testkit.paths import QUICKSTART
@@ -222,6 +225,104 @@ def test_what_was_typed_into_the_what_if_stays(browser):
 
         browser.open(served, "/what-if?drain=worker-3")
         assert form() == dict.fromkeys(typed, "") | {"drain": "worker-3"}
+
+
+def simulate(browser, manifest):
+    browser.driver.execute_script("document.querySelector('textarea').value = arguments[0]", manifest)
+    browser.click("Simulate")
+
+
+def pod_manifest(name, padding_bytes=0):
+    """The padding is random, so that the link cannot compress it."""
+    padding = Random(name).randbytes(padding_bytes // 2).hex()
+    return (
+        f"# {padding}\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{containers: [{{name: c}}]}}}}"
+    )
+
+
+@pytest.mark.parametrize("size", [14_000, 100_000], ids=["a long link", "too long for a link"])
+def test_a_large_what_if_can_be_repeated_and_reloaded(browser, size):
+    with ui("ui", "--cluster", str(QUICKSTART)) as served:
+        browser.open(served, "/what-if")
+        for name in ("first", "second", "third"):
+            simulate(browser, pod_manifest(name, size))
+            assert f"Pod default/{name}: fits" in browser.text(".outcome")
+        address = browser.driver.current_url
+        browser.click("Reload")
+        assert (browser.text("h1"), browser.driver.current_url) == ("What if", address)
+        assert "/~" not in address
+
+
+def test_a_reload_and_a_step_back_keep_the_scroll_position(browser):
+    def is_at(position):
+        return browser.text("h1") == "Waiting" and browser.driver.execute_script("return scrollY") == position
+
+    with ui("ui", "--cluster", str(QUICKSTART)) as served:
+        browser.open(served, "/waiting")
+        browser.driver.execute_script("scrollTo(0, 700)")
+        browser.driver.refresh()
+        browser.until(lambda: is_at(700))
+
+        browser.driver.execute_script("scrollTo(0, 500); document.querySelector('nav a').click()")
+        browser.until(lambda: browser.text("h1") == "Cluster")
+        browser.driver.back()
+        browser.until(lambda: is_at(500))
+
+        browser.click("Cluster")
+        browser.click("Waiting")
+        assert is_at(0)
+
+
+def test_the_old_tabs_follow_a_restart(browser):
+    driver = browser.driver
+    with serving("--driver", "off") as (_, address):
+        flags = "ui", "--server", address, "--timeout", "60s"
+        with ui(*flags) as first:
+            browser.open(first, "/what-if")
+            what_if_tab = driver.current_window_handle
+            driver.switch_to.new_window("window")
+            browser.open(first, "/groups")
+            live_tab = driver.current_window_handle
+
+        with ui(*flags, port=urlsplit(first.url).port) as second:
+            browser.until(lambda: "Open the URL" in browser.text("#offline"))
+            driver.switch_to.new_window("window")
+            browser.open(second, "/groups")
+            driver.close()
+
+            driver.switch_to.window(live_tab)
+            browser.until(lambda: not browser.text("#offline"))
+            driver.close()
+            driver.switch_to.window(what_if_tab)
+            simulate(browser, pod_manifest("p"))
+            assert "Pod default/p: fits" in browser.text(".outcome")
+
+
+@pytest.fixture
+def sandboxes(tmp_path):
+    """A session has p1, a function is on p2, and the empty p0 is leaving. A second session waits."""
+    pods = [runtime_pod(f"p{number}", capacity={"runs": 4}) for number in range(3)]
+    pods[0]["metadata"]["annotations"]["berth.dev/leaving"] = "2099-01-01T00:00:00Z"
+    runs = [
+        run("alice", on=pods[1], phase="Ready", mode={"session": {}}),
+        run("resize", on=pods[2], phase="Ready", mode={"function": {}}),
+        run("carol", mode={"session": {}}),
+    ]
+    with ui("ui", "--cluster", str(cluster_file(tmp_path, *pods, *runs))) as served:
+        yield served
+
+
+def test_the_pages_name_sessions(browser, sandboxes):
+    browser.open(sandboxes, "/?kind=Run")
+    assert browser.texts(".tile")[1:] == ["p1 4/4 Session", "p2 1/4"]
+    assert "3 of 8 free" in browser.text(".domain")
+
+    browser.click("All Runs")
+    assert sorted(browser.texts("tbody td:nth-child(3)")) == ["function", "session", "session"]
+
+    browser.click("Waiting")
+    assert "session" in browser.text(".cause h3")
+    assert "Nearest runtime pod: p0" not in browser.text(".cause")
 
 
 def test_a_group_has_the_same_state_on_its_page_as_in_the_list(browser, tmp_path):

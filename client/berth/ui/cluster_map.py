@@ -142,6 +142,8 @@ class Tile:
     taints: Sequence[str] = ()
     """The taints that keep Pods away, which are all but PreferNoSchedule."""
     may_be_overcommitted: bool = True
+    state: str = ""
+    """What else there is to know of an available candidate, such as that a session has it."""
 
     @property
     def free(self) -> int:
@@ -231,6 +233,10 @@ class Map:
         """Format two amounts of the resource that stand side by side."""
         return format_share(self.kind, self.resource, part, whole)
 
+    def left_out(self, domain: Domain) -> int:
+        """Return the capacity that a domain's total leaves out. The use of a pool has no unavailable Pods either."""
+        return domain.unavailable if self.kind == "Run" else 0
+
     def short_names(self) -> dict[str, str]:
         """Return a label that fits a tile for each candidate's name."""
         return shorten_names({tile.name for tile in self.whole.tiles})
@@ -299,17 +305,19 @@ def _build_tile(candidate: CandidateSummary, resource: str, reserved: _ReservedA
     reported_used = use.used if use is not None else 0
     reported_free = max(capacity - reported_used, 0)
 
-    # The server reports an ordinary reservation as used, and a standing one as free. A tile shows both as reserved.
+    # The server reports reservations as used, except the standing ones on a Node. A tile shows them all as reserved.
     uid = candidate.candidate.uid
-    ordinary = min(reserved.ordinary[uid], reported_used)
-    standing = min(reserved.standing[uid], reported_free)
+    reported_as_used = min(reserved.ordinary[uid] + candidate.kept.get(resource, 0), reported_used)
+    reported_as_free = min(reserved.standing[uid], reported_free) if candidate.kind != "Run" else 0
+    state = candidate.state or ("Session" if candidate.has_session else "")
     return Tile(
         name=candidate.candidate.name,
         namespace=candidate.namespace,
         capacity=capacity,
-        used=reported_used - ordinary,
-        reserved=ordinary + standing,
+        used=reported_used - reported_as_used,
+        reserved=reported_as_used + reported_as_free,
         unavailable=_why_unavailable(candidate),
+        state=state,
         may_be_overcommitted=candidate.kind != "Run" or candidate.overcommitted,
         taints=[taint for taint in candidate.taints if not taint.endswith(":PreferNoSchedule")],
     )
@@ -319,7 +327,7 @@ def _why_unavailable(candidate: CandidateSummary) -> str:
     if not candidate.available:
         return candidate.reason or "Unavailable"
     # An available Node has a `restriction`, such as Cordoned, if it takes only Pods that tolerate its state.
-    return candidate.restriction or candidate.state
+    return candidate.state if candidate.closed else candidate.restriction
 
 
 def shorten_names(names: set[str]) -> dict[str, str]:

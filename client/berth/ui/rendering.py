@@ -1,7 +1,8 @@
 """The template environment, and the links between pages. Every value is escaped unless a template says otherwise."""
 
 import re
-from functools import cache
+from collections.abc import Callable
+from functools import cache, lru_cache
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote, urlencode
@@ -23,9 +24,14 @@ from berth.ui import cluster_map
 STATIC: Final = Path(__file__).with_name("static")
 
 
-def render(template: str, **values: Any) -> str:
-    """Render a file of `templates/`."""
-    return _environment().get_template(template).render(values)
+def render(template: str, root: str = "./", **values: Any) -> str:
+    """Render a file of `templates/`. `root` leads from the page to the first one, such as `./../../`."""
+    return _environment(root).get_template(template).render(values)
+
+
+def relative_to(root: str, build_link: Callable[..., str]) -> Callable[..., str]:
+    """Make the links of a function relative, so that they stay below the secret path without naming it."""
+    return lambda *arguments, **query: root + build_link(*arguments, **query).removeprefix("/")
 
 
 def url(path: str, **query: object) -> str:
@@ -82,8 +88,8 @@ def _without_control_characters(value: object) -> object:
     return printable(value) if isinstance(value, str) and not isinstance(value, Markup) else value
 
 
-@cache
-def _environment() -> Environment:
+@lru_cache(maxsize=4)
+def _environment(root: str) -> Environment:
     environment = Environment(
         loader=FileSystemLoader(Path(__file__).with_name("templates")),
         autoescape=True,
@@ -94,7 +100,8 @@ def _environment() -> Environment:
         auto_reload=False,
     )
     # The functions and modules that the templates use.
-    environment.globals |= {"url": url, "tab_url": tab_url, "percent": percent, "counted": counted}
+    environment.globals |= {"url": relative_to(root, url), "tab_url": relative_to(root, tab_url)}
+    environment.globals |= {"percent": percent, "counted": counted}
     environment.globals |= {"span": span, "amounts": amounts, "matrices": matrices, "layout": cluster_map}
     environment.globals |= {"runtime_text": runtime_text, "columns": columns}
     environment.filters |= {"breakable": _with_line_break_hints, "cut": cut, "caveat": caveat, "all_clear": all_clear}

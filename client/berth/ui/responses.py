@@ -13,7 +13,7 @@ from aiohttp import web
 from berth.cli.failures import ServerError, failure_of, is_leader_unreachable
 from berth.errors import BerthError
 from berth.ui.pages.page import Page, Query
-from berth.ui.rendering import object_url, render
+from berth.ui.rendering import object_url, relative_to, render
 from berth.ui.source import MIN_SECONDS, Source
 from berth.v1.inspection_service_pb2 import GetServerInfoResponse
 
@@ -72,14 +72,18 @@ async def respond_with_page(source: Source, section: str, show: ShowPage, reques
         status = 200
         refresh_after = _seconds_until_expiry(page, source)
 
+    _, _secret_path, below_secret_path = request.rel_url.raw_path_qs.split("/", 2)
+    root = "./" + "../" * (request.rel_url.raw_path.count("/") - 2)
     html = render(
         page.template,
+        root,
+        address=f"/{below_secret_path}",
         title=page.title,
         section=section,
         source=source,
         query=query,
         scope=scope,
-        object_url=partial(object_url, tab=section, scope=scope),
+        object_url=relative_to(root, partial(object_url, tab=section, scope=scope)),
         tabs=_visible_tabs(source, info, section),
         wait=refresh_after if source.is_live else None,  # a snapshot never changes
         age=_age_of_data(page, source),

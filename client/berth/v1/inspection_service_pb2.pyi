@@ -257,6 +257,7 @@ class RunSummary(_message.Message):
     PRIORITY_FIELD_NUMBER: _builtins.int
     SHARE_FIELD_NUMBER: _builtins.int
     ENDED_ON_FIELD_NUMBER: _builtins.int
+    MODE_FIELD_NUMBER: _builtins.int
     runtime: _builtins.str
     """The runtime that the Run asks for."""
     phase: _builtins.str
@@ -273,6 +274,8 @@ class RunSummary(_message.Message):
     """The Run's value of the label that `kinds.run.shareBy` names. Empty without that label or that setting."""
     ended_on: _builtins.str
     """For a Run that has ended, the name of the Runtime Pod to which it was last assigned, if any."""
+    mode: _builtins.str
+    """task, function or session. Empty if the Run has no mode that Berth knows."""
     @_builtins.property
     def key(self) -> _resources_pb2.ObjectKey:
         """Its `min_resource_version` is the resourceVersion that the server has seen."""
@@ -304,10 +307,11 @@ class RunSummary(_message.Message):
         priority: _builtins.int = ...,
         share: _builtins.str = ...,
         ended_on: _builtins.str = ...,
+        mode: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["assigned", b"assigned", "created_at", b"created_at", "key", b"key"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assigned", b"assigned", "attempt", b"attempt", "created_at", b"created_at", "ended_on", b"ended_on", "fault", b"fault", "key", b"key", "message", b"message", "phase", b"phase", "priority", b"priority", "requests", b"requests", "runtime", b"runtime", "share", b"share"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assigned", b"assigned", "attempt", b"attempt", "created_at", b"created_at", "ended_on", b"ended_on", "fault", b"fault", "key", b"key", "message", b"message", "mode", b"mode", "phase", b"phase", "priority", b"priority", "requests", b"requests", "runtime", b"runtime", "share", b"share"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -774,6 +778,26 @@ class CandidateSummary(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class KeptEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NAMESPACE_FIELD_NUMBER: _builtins.int
     CANDIDATE_FIELD_NUMBER: _builtins.int
     RUNTIME_FIELD_NUMBER: _builtins.int
@@ -788,6 +812,9 @@ class CandidateSummary(_message.Message):
     TAINTS_FIELD_NUMBER: _builtins.int
     STATE_FIELD_NUMBER: _builtins.int
     NEXT_STEP_FIELD_NUMBER: _builtins.int
+    CLOSED_FIELD_NUMBER: _builtins.int
+    HAS_SESSION_FIELD_NUMBER: _builtins.int
+    KEPT_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """The namespace of a Runtime Pod. Empty for a Node."""
     runtime: _builtins.str
@@ -808,6 +835,10 @@ class CandidateSummary(_message.Message):
     """Set if an available Runtime Pod needs attention, such as Draining, Drained or Unclaimed."""
     next_step: _builtins.str
     """What to do about a Runtime Pod's `reason` or `state`, in whole sentences."""
+    closed: _builtins.bool
+    """True if a Runtime Pod has nothing free whatever its use, because it is unavailable, draining, leaving or paused."""
+    has_session: _builtins.bool
+    """True if a session has a Runtime Pod to itself. It then uses all of `resources`."""
     @_builtins.property
     def candidate(self) -> _resources_pb2.CandidateRef:
         """The Runtime Pod or Node."""
@@ -823,6 +854,10 @@ class CandidateSummary(_message.Message):
     @_builtins.property
     def taints(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The taints of a Node, as kubectl writes them: `key=value:Effect` or `key:Effect`."""
+
+    @_builtins.property
+    def kept(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """The part of a Runtime Pod's use that is kept for Runs which still wait, by resource."""
 
     def __init__(
         self,
@@ -841,10 +876,13 @@ class CandidateSummary(_message.Message):
         taints: _abc.Iterable[_builtins.str] | None = ...,
         state: _builtins.str = ...,
         next_step: _builtins.str = ...,
+        closed: _builtins.bool = ...,
+        has_session: _builtins.bool = ...,
+        kept: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["candidate", b"candidate"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "candidate", b"candidate", "kind", b"kind", "labels", b"labels", "namespace", b"namespace", "next_step", b"next_step", "node", b"node", "overcommitted", b"overcommitted", "reason", b"reason", "resources", b"resources", "restriction", b"restriction", "runtime", b"runtime", "state", b"state", "taints", b"taints"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["available", b"available", "candidate", b"candidate", "closed", b"closed", "has_session", b"has_session", "kept", b"kept", "kind", b"kind", "labels", b"labels", "namespace", b"namespace", "next_step", b"next_step", "node", b"node", "overcommitted", b"overcommitted", "reason", b"reason", "resources", b"resources", "restriction", b"restriction", "runtime", b"runtime", "state", b"state", "taints", b"taints"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -988,7 +1026,7 @@ class RuntimeSummary(_message.Message):
 
     @_builtins.property
     def resources(self) -> _containers.MessageMap[_builtins.str, Global___ResourceUse]:
-        """The sums over the available Pods. A draining Pod adds its use but no capacity, and a session uses all of its Pod."""
+        """The sums over the available Pods. Each adds its use and what is free on it to the capacity, so the difference is free."""
 
     @_builtins.property
     def backlog(self) -> Global___RuntimeBacklog:

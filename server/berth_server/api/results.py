@@ -371,6 +371,8 @@ class ItemSummary(Frozen):
     priority: int = 0
     share: str | None = None
     ended_on: str = ""
+    mode: str = ""
+    """A Run's mode, such as `session`."""
 
 
 class CandidateSummary(Frozen):
@@ -391,6 +393,11 @@ class CandidateSummary(Frozen):
     state: str = ""
     """Set if an available Runtime Pod needs attention, such as Draining."""
     next_step: str = ""
+    closed: bool = False
+    """Whether a Runtime Pod has nothing free, whatever its use."""
+    has_session: bool = False
+    kept: Mapping[str, int] | None = None
+    """The part of a Runtime Pod's use that is kept for waiting Runs."""
 
 
 class Page(Frozen, Generic[T]):

@@ -52,6 +52,8 @@ class RuntimeSummary(Frozen):
     share_count: int = 0
     pod_uses: Sequence[RuntimePodUse] = ()
     available_pods: int = 0
-    """Only for the gauges, as is `busy_pods`."""
+    """Only for the gauges, as are `busy_pods` and `empty_pods`."""
     busy_pods: int = 0
     """The Pods in any state that have a Run or a workspace."""
+    empty_pods: int = 0
+    """The Pods whose slots are all free, so that a session could start there."""

@@ -385,6 +385,7 @@ class Metrics:
             "berth_pool_wanted_pods", "The replicas to which a runtime should grow, if it has fewer."
         )
         self.pool_busy = gauge("berth_pool_busy_pods", "Runtime Pods, ready or not, that have a Run or a workspace.")
+        self.pool_empty = gauge("berth_pool_empty_pods", "Runtime Pods whose slots are all free, as a session needs.")
         self.pool_blocked = gauge(
             "berth_pool_blocked_runs", "Pending Runs of a runtime that no further Runtime Pod would help."
         )

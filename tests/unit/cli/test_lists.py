@@ -33,26 +33,26 @@ def cluster(tmp_path: Path) -> Cluster:
         pytest.param(
             ["runs"],
             """
-NAME   RUNTIME   PHASE     POD   AGE   MESSAGE
-busy   py        Running   p1    59s   -
-idle   py        Pending   -     59s   -
+NAME   RUNTIME   PHASE     POD   MODE   AGE   MESSAGE
+busy   py        Running   p1    -      59s   -
+idle   py        Pending   -     -      59s   -
 """,
             id="runs",
         ),
         pytest.param(
             ["runs", "-A", "--no-headers"],
             """
-elsewhere   other   py   Pending   -    59s   -
-ns          busy    py   Running   p1   59s   -
-ns          idle    py   Pending   -    59s   -
+elsewhere   other   py   Pending   -    -      59s   -
+ns          busy    py   Running   p1   -      59s   -
+ns          idle    py   Pending   -    -      59s   -
 """,
             id="all-namespaces-without-headers",
         ),
         pytest.param(
             ["run", "busy", "-o", "wide"],
             """
-NAME   RUNTIME   PHASE     POD   AGE   ATTEMPT   REQUESTS               UID       MESSAGE
-busy   py        Running   p1    59s   1         memory=4Gi, runs=1     ns/busy   -
+NAME   RUNTIME   PHASE     POD   MODE   AGE   ATTEMPT   REQUESTS               UID       MESSAGE
+busy   py        Running   p1    -      59s   1         memory=4Gi, runs=1     ns/busy   -
 """,
             id="one-run-wide",
         ),
@@ -157,7 +157,7 @@ def test_describes_a_candidate(cluster: Cluster) -> None:
     """The output has the capacity of each resource, and the items that use it."""
     words = [line.split() for line in cluster.ask("describe", "candidate/p1").stdout.splitlines()]
     assert ["memory", "16Gi", "4Gi", "12Gi"] in words
-    assert ["ns", "busy", "Running", "memory=4Gi,", "runs=1"] in words
+    assert ["ns", "busy", "-", "Running", "memory=4Gi,", "runs=1"] in words
     node = [line.split() for line in cluster.ask("describe", "node/n1").stdout.splitlines()]
     assert ["ns", "web", "Running", "cpu=1,"] in [row[:4] for row in node]
 

@@ -61,8 +61,8 @@ def test_top_and_the_list_of_runtimes_count_alike(tmp_path, progress):
     runs = [run("a", on=draining[0], requests={"gpu": 1}, **progress), run("too-large", requests={"gpu": 5})]
     cluster = Cluster(tmp_path, *pods, *runs)
     listed = cluster.ask("get", "runtimes")
-    assert re.search(r"py +1/4 .* gpu 1/4, runs 1/2 ", listed.stdout)
-    assert re.search(r"1/4 +gpu +1 +4 .*\n.*1/4 +runs +1 +2 ", cluster.ask("top").stdout)
+    assert re.search(r"py +1/4 .* gpu 1/5, runs 1/3 ", listed.stdout)
+    assert re.search(r"1/4 +gpu +1 +5 .*\n.*1/4 +runs +1 +3 ", cluster.ask("top").stdout)
     assert "BLOCKED Runs are Pending too" in listed.stderr
 
 

@@ -148,5 +148,6 @@ def test_the_names_and_the_rest_add_up(tmp_path, monkeypatch):
     ],
 )
 def test_an_ignored_field_fails_strict(tmp_path, manifest, want_code):
-    result = ask_about(Cluster(tmp_path, POD), "why --strict", {"apiVersion": "kruntimes.io/v1alpha1", **manifest})
+    task = manifest | {"apiVersion": "kruntimes.io/v1alpha1", "spec": manifest["spec"] | {"mode": {"task": {}}}}
+    result = ask_about(Cluster(tmp_path, POD), "why --strict", task)
     assert (result.exit_code, "has no effect on a Run" in result.output) == (want_code, bool(want_code))

@@ -68,6 +68,7 @@ FILES = {
 @pytest.mark.parametrize(("things", "manifests", "want"), FILES.values(), ids=FILES)
 def test_the_remedies_for_a_file_of_runs(tmp_path, things, manifests, want):
     manifests = [{"apiVersion": "kruntimes.io/v1alpha1"} | put(each, ("metadata", "uid"), "") for each in manifests]
+    manifests = [put(each, ("spec", "mode"), {"task": {}}) if each["kind"] == "Run" else each for each in manifests]
     said = ask_about(Cluster(tmp_path, *things), "why", *manifests).output
     assert [phrase for phrase in want if phrase not in said] == [], said
 

@@ -51,6 +51,7 @@ WANT_FAMILIES = {
     "berth_pool_lacking_pods_estimated": "gauge",
     "berth_pool_wanted_pods": "gauge",
     "berth_pool_busy_pods": "gauge",
+    "berth_pool_empty_pods": "gauge",
     "berth_pool_blocked_runs": "gauge",
     "berth_oldest_run_wait_seconds": "gauge",
     "berth_oldest_unclaimed_run_seconds": "gauge",

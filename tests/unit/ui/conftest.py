@@ -28,7 +28,7 @@ class Site:
 
     async def html(self, path, status=200, form=None):
         base = self.url.origin() if path.startswith("/static/") else self.pages
-        address = URL(f"{base}{path}", encoded=True)
+        address = URL(f"{base}{path.removeprefix('.')}", encoded=True)  # a link of a first-level page starts with ./
         async with self.http.request("POST" if form else "GET", address, data=form) as response:
             assert response.status == status
             return await response.text()

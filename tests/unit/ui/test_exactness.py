@@ -137,7 +137,7 @@ async def test_the_what_if_answers_in_the_words_of_its_form(site_of):
 async def test_an_object_keeps_the_tab_and_the_namespace(site_of, start, target, tab):
     site = await site_of(*gangs.nested(), pod_json("placed", on="n1"), run(runtime="missing"))
     for namespace in ("", "namespace=ns"):
-        path = unescape(re.search(f'href="({target}[^"]*)"', await site.html(start + namespace))[1])
+        path = unescape(re.search(f'href="[.]({target}[^"]*)"', await site.html(start + namespace))[1])
         tabs = re.search(r'<nav aria-label="Pages">.*?</nav>', await site.html(path), re.DOTALL)[0]
         assert f'aria-current="page">{tab}<' in tabs
         assert set(re.findall(r'href="[^"?]*\??([^"]*)"', tabs)) == {namespace}

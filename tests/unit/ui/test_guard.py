@@ -4,6 +4,7 @@ import re
 import socket
 import sys
 from pathlib import Path
+from urllib.parse import urljoin
 
 import aiohttp
 import pytest
@@ -71,21 +72,33 @@ async def test_the_cookie_goes_to_no_path_that_another_server_can_know(serve):
     assert URL(site.pages).path not in await site.html("/waiting")
 
 
-@pytest.mark.parametrize(
-    ("referer", "want_status"),
-    [
-        pytest.param("{pages}/groups", 200, id="one of the pages"),
-        pytest.param("", 403, id="none"),
-        pytest.param("{origin}/groups", 403, id="no secret path"),
-        pytest.param("{origin}/~guess/groups", 403, id="another secret path"),
-    ],
-)
-async def test_only_a_request_from_a_page_learns_the_secret_path(serve, referer, want_status):
+@pytest.mark.parametrize("path", ["/waiting", "/~guess/waiting"])
+async def test_a_request_without_the_secret_path_does_not_learn_it(serve, path):
     site = await serve()
-    headers = {"Referer": referer.format(pages=site.pages, origin=site.url.origin()), "Accept": "text/html"}
-    async with site.http.get(f"{site.url.origin()}/waiting", headers=headers) as response:
-        assert response.status == want_status
-        assert (URL(site.pages).path in f"{response.url}{await response.text()}") == (want_status == 200)
+    headers = {"Referer": f"{site.pages}/groups", "Accept": "text/html"}
+    async with site.http.get(f"{site.url.origin()}{path}", headers=headers) as response:
+        assert response.status == 403
+        assert URL(site.pages).path not in f"{response.url}{await response.text()}"
+
+
+@pytest.mark.parametrize("path", ["/", "/what-if", "/pods/shop/forecast", "/no/such/page/at/all"])
+async def test_links_and_forms_stay_below_the_secret_path_without_a_script(serve, path):
+    site = await serve()
+    async with site.http.get(site.pages + path) as response:
+        targets = re.findall(r'(?:href|action)="(?!/static/|#)([^"]*)"', await response.text())
+    addresses = {urljoin(site.pages + path, target) for target in targets}
+    assert f"{site.pages}/waiting" in addresses
+    assert [each for each in addresses if not each.startswith(f"{site.pages}/")] == []
+
+
+@pytest.mark.parametrize(
+    ("page", "want"),
+    [("/runs?phase=Pending", "/runs?phase=Pending"), ("/reload", "/"), ("https://example.com/", "/"), ("", "/")],
+)
+async def test_reload_returns_to_its_page_and_to_no_other_site(serve, page, want):
+    site = await serve()
+    async with site.http.post(f"{site.pages}/reload", data={"page": page}, allow_redirects=False) as response:
+        assert response.headers["Location"] == site.pages + want
 
 
 def test_the_browser_gets_the_token_through_a_private_file(monkeypatch, tmp_path):

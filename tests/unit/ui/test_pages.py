@@ -6,6 +6,7 @@ import re
 import zlib
 from base64 import urlsafe_b64encode
 from io import BytesIO
+from urllib.parse import urlencode, urljoin
 
 import grpc
 import pytest
@@ -40,7 +41,7 @@ SAYS = {
     "/podgroups/lab/solver": ("rack-a1 3 of 4", "needs 8 gpu, has 6 free", "Nearest domains"),
     "/what-if": ("Would it fit?",),
     "/what-if?drain=worker-1": ("worker-1 2/4 Drained", "+1"),
-    "/runs?namespace=data&runtime=python": ("new-operator python Pending", "python Running python-1"),
+    "/runs?namespace=data&runtime=python": ("new-operator python task Pending", "python task Running python-1"),
     "/runs?namespace=data&runtime=unknown": ("No Runs",),
     "/reservations": ("No reservations",),
     "/decisions": ("Only a running Berth server makes decisions",),
@@ -60,7 +61,8 @@ async def test_each_link_leads_to_a_page(serve):
     site = await serve()
     links = set()
     for path in SAYS:
-        links |= {each.replace("&amp;", "&") for each in re.findall(r'href="(/[^"]*)"', await site.html(path))}
+        found = re.findall(r'href="([./][^"]*)"', await site.html(path))
+        links |= {urljoin(path, each.replace("&amp;", "&")) for each in found}
     assert len(links) > 50
     for each in sorted(links):
         await site.html(each)
@@ -70,7 +72,7 @@ async def test_each_link_leads_to_a_page(serve):
 async def test_a_cause_lists_all_its_items(serve):
     site = await serve()
     (path,) = re.findall(r'href="([^"]*)">36 more', await site.html("/waiting"))
-    assert (await site.html(path)).count('href="/runs/') == 41
+    assert (await site.html(path)).count('href="./runs/') == 41
 
 
 @pytest.mark.costly
@@ -79,6 +81,27 @@ async def test_the_card_of_a_pool_has_one_total(serve, tmp_path):
     unready = runtime_pod("p2", ready="False", capacity={"runs": 8})
     site = await serve(Cluster(tmp_path, ready, unready, run(on=ready)).path)
     assert "3 of 4 free, 8 more unavailable Use runs 1/4" in await site.text("/?kind=Run")
+    for grouping in ("(runtime)", "(node)", "(nothing)"):
+        text = await site.text(f"/?kind=Run&by={grouping}")
+        assert "Free runs 3 of 4" in text
+        assert "3 of 4 free" in text
+
+
+@pytest.mark.costly
+async def test_the_page_of_a_failed_run_has_its_message(serve, tmp_path):
+    site = await serve(Cluster(tmp_path, run(phase="Failed", status={"message": "exit status <b>7"})).path)
+    assert "Its status says: exit status <b>7" in await site.text("/runs/ns/a")
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(("by", "want_pods"), [("(node)", ["p1"]), ("(runtime)", ["p1", "p2"])], ids=["same", "other"])
+async def test_the_form_of_the_map_keeps_the_domain_unless_the_grouping_changes(serve, tmp_path, by, want_pods):
+    site = await serve(Cluster(tmp_path, runtime_pod(node="n1"), runtime_pod("p2", node="n2")).path)
+    hidden = re.findall(
+        r'type="hidden" name="(\w+)" value="([^"]*)"', await site.html("/?kind=Run&by=(node)&domain=n1")
+    )
+    html = await site.html("/?" + urlencode(dict(hidden) | {"by": by, "resource": "runs"}))
+    assert re.findall(r'<span class="name">(\w+)', html) == want_pods
 
 
 @pytest.mark.costly
@@ -88,11 +111,11 @@ async def test_the_pages_of_a_busy_pool(serve, tmp_path):
     site = await serve(Cluster(tmp_path, draining, run("z", on=draining), *waiting).path)
 
     cards = await site.text("/?kind=Run")
-    assert "Closed to new Runs Use runs 1/0 Pods 1 (1 Draining)" in cards
+    assert "Closed to new Runs Use runs 1/1 Pods 1 (1 Draining)" in cards
     assert "No Runtime Pods Waiting 60 Runs , up to 59s Lacks about 30 Pods" in cards
     assert "Wait for the end of 1 Run" in await site.text("/?kind=Run&name=p1&in=ns")
     for query, want in {"": ("z", 50), "page=2": ("r49", 11), "phase=Running": ("z", 1)}.items():
-        names = re.findall(r'href="/runs/ns/(\w+)"', await site.html(f"/runs?{query}"))
+        names = re.findall(r'href="./runs/ns/(\w+)"', await site.html(f"/runs?{query}"))
         assert (names[0], len(names)) == want
 
 

@@ -110,7 +110,17 @@ def use(row: "inspection_pb.CandidateSummary | inspection_pb.RuntimeSummary") ->
 
 def status(row: "inspection_pb.CandidateSummary") -> str:
     """Format why the candidate takes no item, or else a state such as Cordoned or Draining."""
-    return row.reason or row.restriction or row.state or ("Overcommitted" if row.overcommitted else "Available")
+    if state := row.reason or row.restriction or row.state:
+        return state
+    if row.has_session:
+        return "HeldBySession"
+    return "Overcommitted" if row.overcommitted else "Available"
+
+
+def free(row: "inspection_pb.CandidateSummary", resource: str) -> int:
+    """Return how much of a resource a new item can get on the candidate."""
+    amounts = row.resources.get(resource)
+    return 0 if amounts is None or row.closed else max(amounts.capacity - amounts.used, 0)
 
 
 def _availability_cell(row: "inspection_pb.CandidateSummary", _now: datetime) -> str:
@@ -182,6 +192,7 @@ RUNS: Final = (
     Column.of("RUNTIME", "runtime"),
     Column.of("PHASE", "phase"),
     Column("POD", lambda row, _: row.assigned.name or row.ended_on),
+    Column.of("MODE", "mode"),
     _AGE,
     Column.of("ATTEMPT", "attempt", wide=True),
     Column("REQUESTS", lambda row, _: listed(row.requests), wide=True),

@@ -50,7 +50,7 @@ def top(session: Session, interval: float, *, everywhere: bool, once: bool) -> N
     """Show resource use, why Runs and Pods wait, and the latest decisions. Press q to quit.
 
     Resource use is totalled by pool: all Nodes, or the Runtime Pods of one runtime in one namespace. READY counts
-    those that are in order, and all. CAPACITY leaves out those that are unavailable or draining.
+    those that are in order, and all. CAPACITY leaves out what is unused, but closed to new work.
     """
     if interval < _SHORTEST_INTERVAL:
         raise click.UsageError(f"--interval must be at least {_SHORTEST_INTERVAL}s")

@@ -107,7 +107,8 @@ def _rows_of_pool(pool_name: str, candidates: "Sequence[pb.CandidateSummary]") -
     for candidate in available:
         for resource, use in candidate.resources.items():
             used[resource] += use.used
-            capacity[resource] += 0 if _is_draining(candidate) else use.capacity
+            is_node = candidate.kind == "Pod"
+            capacity[resource] += use.capacity if is_node else use.used + columns.free(candidate, resource)
 
     ready_count = sum(not candidate.state for candidate in available)
     ready_cell = f"{ready_count}/{len(candidates)}"
@@ -121,12 +122,6 @@ def _rows_of_pool(pool_name: str, candidates: "Sequence[pb.CandidateSummary]") -
         capacity_cell = rounded(item_kind, resource, capacity[resource])
         load_cell = _load_bar(used[resource] / capacity[resource])
         yield [pool_name, ready_cell, resource, used_cell, capacity_cell, load_cell]
-
-
-def _is_draining(candidate: "pb.CandidateSummary") -> bool:
-    """Whether a Runtime Pod is closed to new Runs. Its `state` may name something more urgent than the drain."""
-    slots = candidate.resources.get("runs")
-    return slots is not None and slots.capacity == 0
 
 
 def _load_bar(share: float) -> str:

@@ -30,8 +30,11 @@ async def show(source: Source, query: Query) -> Page:
     """Show the map, with the details of one candidate if the query names one.
 
     The query may have `kind` (Pod or Run), `resource`, `by` (the grouping), `search`, `page`, and `domain` to show a
-    single domain. `name` selects a candidate, and `in` is the namespace of that candidate.
+    single domain, which is `of` the grouping that the form had. `name` selects a candidate, and `in` is the
+    namespace of that candidate.
     """
+    if query.get("of", query.get("by")) != query.get("by"):  # the user has chosen a grouping with other domains
+        query = {name: value for name, value in query.items() if name != "domain"}
     asked_kind = query.get("kind")
     kinds = _kinds_with_tabs(await source.info(), asked_kind)
     kind = _choose_kind(kinds, asked_kind)
@@ -53,6 +56,7 @@ async def show(source: Source, query: Query) -> Page:
     pages = layout.pages()
     chosen = _find_candidate(inventory, query.get("in", ""), query.get("name"))
     values: dict[str, Any] = {
+        "domain": query.get("domain"),
         "inventory": inventory,
         "map": layout,
         "pools": pools,

@@ -71,7 +71,7 @@ function follow(live, pulse, offline) {
   async function refresh() {
     let text;
     try {
-      const response = await fetch(addressBelow(secretPath), { headers: { "X-Berth-Refresh": "1" } });
+      const response = await fetch(withSecretPath(location), { headers: { "X-Berth-Refresh": "1" } });
       text = await response.text();
       if (!response.ok) {
         problem = `Disconnected. ${text}`;
@@ -88,8 +88,7 @@ function follow(live, pulse, offline) {
       const reason = `${page.querySelector("#problem h1").textContent}. ${page.getElementById("reason").textContent}`;
       problem = startedWithError ? "" : reason;
     } else if (startedWithError) {
-      history.replaceState(null, "", addressBelow(secretPath));
-      location.reload();
+      location.replace(withSecretPath(location));
     } else {
       problem = "";
       if (isPaused || isSelecting()) return wait;

@@ -1,12 +1,15 @@
 """Updates the gauges that show which pool of Runtime Pods is short, and by how much."""
 
 import asyncio
+from collections.abc import Mapping
 from typing import Final
 
+from berth_server.api.runtimes import RuntimeSummary
 from berth_server.inspection.gauges import PERIOD_SECONDS
 from berth_server.inspection.pools.survey import PoolSurvey
 from berth_server.objects.item import SLOTS
 from berth_server.observability.logging import Log
+from berth_server.observability.metrics import Metrics
 from berth_server.placement.service import PlacementService
 
 _REST_FACTOR: Final = 25
@@ -34,11 +37,15 @@ async def refresh(service: PlacementService, max_pools: int) -> None:
         pools = await survey.summarize(sorted(await survey.find_pools()))
     pools.sort(key=lambda pool: -pool.backlog.oldest_wait if pool.backlog else 0)
     shown = {(pool.namespace, pool.name): pool for pool in pools[:max_pools]}
+    _export(shown, service.metrics)
+    service.metrics.pools_omitted.set(len(pools) - len(shown))
+
+
+def _export(shown: Mapping[tuple[str, str], RuntimeSummary], metrics: Metrics) -> None:
     slots = {labels: pool.resources.get(SLOTS, (0, 0)) for labels, pool in shown.items()}
     backlogs = {labels: pool.backlog for labels, pool in shown.items() if pool.backlog}
     wanted = {labels: shown[labels].available_pods + each.pods_to_add for labels, each in backlogs.items()}
 
-    metrics = service.metrics
     metrics.pool_slots.set_all({labels: capacity for labels, (capacity, _used) in slots.items()})
     metrics.pool_used_slots.set_all({labels: used for labels, (_capacity, used) in slots.items()})
     metrics.pool_waiting.set_all({labels: each.waiting for labels, each in backlogs.items()})
@@ -48,4 +55,4 @@ async def refresh(service: PlacementService, max_pools: int) -> None:
     metrics.pool_blocked.set_all({labels: sum(each.blocked.values()) for labels, each in backlogs.items()})
     metrics.pool_wanted.set_all(wanted)
     metrics.pool_busy.set_all({labels: pool.busy_pods for labels, pool in shown.items()})
-    metrics.pools_omitted.set(len(pools) - len(shown))
+    metrics.pool_empty.set_all({labels: pool.empty_pods for labels, pool in shown.items()})

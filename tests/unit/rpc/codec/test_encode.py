@@ -304,7 +304,6 @@ async def test_encodes_who_answers() -> None:
         "instance": "berth-0",
         "leader": True,
         "synced": True,
-        "fourCalls": True,
         "generation": "7",
         "views": [{"kind": "Run", "objects": "3", "resourceVersion": "42", "age": "0.500s", "undecodable": "1"}],
         "profiles": [

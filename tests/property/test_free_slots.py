@@ -1,0 +1,94 @@
+"""On random pools, each view shows as many free slots as plain tasks then start."""
+
+from random import Random
+
+import pytest
+
+from berth.cli import describe
+from berth.cli.get import columns
+from berth.cli.top import dashboard
+from berth.ui.cluster_map import Inventory, map_of
+from berth.v1.inspection_service_pb2 import ListCandidatesResponse, ListRuntimesResponse
+from berth_server.api.paging import ListQuery
+from berth_server.config.file import QueueConfig
+from berth_server.inspection.pools import gauges
+from berth_server.rpc.codec.responses import encoded
+from testkit.builders import ago, run, runtime_pod
+from testkit.groups.group_objects import stage
+from testkit.seeds import base_seed
+
+QUERY = ListQuery(kind="Run", page_size=100)
+TROUBLES = ({},) * 9 + ({"ready": "False"}, {"stamp": ago(600)}, {"terminating": True})
+SHAPES = ({},) * 4 + ({"mode": {"session": {}}}, {"mode": {"function": {}}}, {"requests": {"runs": 2}})
+PHASES = ("Scheduled", "Running", "Running", "Ready", "Finalizing", "Succeeded")
+MOST_SLOTS = 5 * 4
+
+
+async def draw_pool(random):
+    """Some Pods are closed or overcommitted, some slots are reserved, and some are kept for a Run that waits."""
+    things = []
+    for number in range(random.randint(1, 5)):
+        capacity = {"runs": random.choice((0, 1, 2, 4, 4, 4)), "gpu": 1}
+        pod = runtime_pod(f"p{number}", capacity=capacity, **random.choice(TROUBLES))
+        if random.random() < 0.15:
+            pod["metadata"]["annotations"]["berth.dev/leaving"] = "2099-01-01T00:00:00Z"
+        things.append(pod)
+        shapes = random.choices(SHAPES, k=random.choice((0, 0, 1, 1, 2, 3)))
+        things += [run(f"r{number}-{i}", on=pod, phase=random.choice(PHASES), **spec) for i, spec in enumerate(shapes)]
+    waiting = [run(f"w{number}", **random.choice(SHAPES[3:])) for number in range(random.randint(0, 3))]
+
+    harness = await stage(*things, *waiting)
+    if waiting and random.random() < 0.3:
+        await harness.plan("w0")  # a caller's reservation
+    await harness.drive()
+    await harness.service.scheduler.standing.check(QueueConfig(reserve_after=30.0))
+    await harness.drive()
+    return harness
+
+
+def free_in(use):
+    """Read the free slots from a cell such as `gpu 0/1, runs 1/4`."""
+    used, _, capacity = use.rpartition("runs ")[2].partition("/")
+    return int(capacity or 0) - int(used or 0)
+
+
+async def free_slots_by_view(harness):
+    pods = encoded(ListCandidatesResponse, await harness.inspector.list_candidates(QUERY)).candidates
+    (pool,) = encoded(ListRuntimesResponse, await harness.inspector.list_runtimes(QUERY)).runtimes
+    open_pods = [pod for pod in pods if columns.status(pod) in ("Available", "HeldBySession", "Overcommitted")]
+    described = [row for pod in pods for row in describe._table_of_resources(pod).rows if row[0] == "runs"]
+    top = [row for row in dashboard._table_of_pools(pods).rows if row[2] == "runs"]
+    await gauges.refresh(harness.service, 1)
+    return {
+        "get candidates": sum(max(free_in(columns.use(pod)), 0) for pod in open_pods),
+        "get runtimes": free_in(columns.use(pool)),
+        "describe": sum(int(free) for *_, free in described),
+        "top": sum(int(row[4]) - int(row[3]) for row in top),
+        "gauges": gauge(harness, "slots") - gauge(harness, "used_slots"),
+        "page": map_of(Inventory("Run", pods), "runs").whole.free,
+    }
+
+
+def gauge(harness, name):
+    return harness.metric(f"berth_pool_{name}", runtime_namespace="ns", runtime="py")
+
+
+async def count_starts(harness, **spec):
+    names = [f"new-{number}" for number in range(MOST_SLOTS)]
+    for name in names:
+        harness.put(run(name, **spec))
+    await harness.drive()
+    return sum(f"ns/{name}" in harness.placements() for name in names)
+
+
+@pytest.mark.parametrize(
+    "pools", [pytest.param(25, marks=pytest.mark.costly), pytest.param(1000, marks=pytest.mark.slow)]
+)
+async def test_the_free_slots_are_those_that_tasks_get(pools):
+    for number in range(pools):
+        seed = f"{base_seed()} {pools} {number}"
+        harness = await draw_pool(Random(seed))
+        shown = await free_slots_by_view(harness)
+        empty_pods = gauge(harness, "empty_pods")
+        assert shown == dict.fromkeys(shown, await count_starts(harness)), seed
+        assert empty_pods == await count_starts(await draw_pool(Random(seed)), mode={"session": {}}), seed
