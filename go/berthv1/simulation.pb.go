@@ -106,7 +106,9 @@ type SimulateRequest struct {
 	Update bool `protobuf:"varint,8,opt,name=update,proto3" json:"update,omitempty"`
 	// With `update`, change only how existing Pods are replaced. A workload without Pods is placed as without `update`,
 	// unless it is paused, and only `preempt` or a drain evicts.
-	OnlyExisting  bool `protobuf:"varint,9,opt,name=only_existing,json=onlyExisting,proto3" json:"only_existing,omitempty"`
+	OnlyExisting bool `protobuf:"varint,9,opt,name=only_existing,json=onlyExisting,proto3" json:"only_existing,omitempty"`
+	// With `remedies`, leave out the Runs that already wait, as the simulation does. Otherwise those are placed first.
+	IgnorePending bool `protobuf:"varint,10,opt,name=ignore_pending,json=ignorePending,proto3" json:"ignore_pending,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -207,6 +209,13 @@ func (x *SimulateRequest) GetUpdate() bool {
 func (x *SimulateRequest) GetOnlyExisting() bool {
 	if x != nil {
 		return x.OnlyExisting
+	}
+	return false
+}
+
+func (x *SimulateRequest) GetIgnorePending() bool {
+	if x != nil {
+		return x.IgnorePending
 	}
 	return false
 }
@@ -1416,7 +1425,7 @@ var File_berth_v1_simulation_proto protoreflect.FileDescriptor
 
 const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\n" +
-	"\x19berth/v1/simulation.proto\x12\bberth.v1\x1a\x1cberth/v1/group_service.proto\x1a\x19berth/v1/preemption.proto\x1a\x18berth/v1/resources.proto\x1a\x1cgoogle/protobuf/struct.proto\"\xfe\x02\n" +
+	"\x19berth/v1/simulation.proto\x12\bberth.v1\x1a\x1cberth/v1/group_service.proto\x1a\x19berth/v1/preemption.proto\x1a\x18berth/v1/resources.proto\x1a\x1cgoogle/protobuf/struct.proto\"\xa5\x03\n" +
 	"\x0fSimulateRequest\x12.\n" +
 	"\x05steps\x18\x01 \x03(\v2\x18.berth.v1.SimulationStepR\x05steps\x121\n" +
 	"\achanges\x18\x02 \x03(\v2\x17.berth.v1.ClusterChangeR\achanges\x12)\n" +
@@ -1428,7 +1437,9 @@ const file_berth_v1_simulation_proto_rawDesc = "" +
 	"\apreempt\x18\a \x01(\bR\apreempt\x12\x1a\n" +
 	"\bremedies\x18\x1e \x01(\bR\bremedies\x12\x16\n" +
 	"\x06update\x18\b \x01(\bR\x06update\x12#\n" +
-	"\ronly_existing\x18\t \x01(\bR\fonlyExisting\"\xd5\x02\n" +
+	"\ronly_existing\x18\t \x01(\bR\fonlyExisting\x12%\n" +
+	"\x0eignore_pending\x18\n" +
+	" \x01(\bR\rignorePending\"\xd5\x02\n" +
 	"\x0eSimulationStep\x12$\n" +
 	"\x04item\x18\x01 \x01(\v2\x0e.berth.v1.ItemH\x00R\x04item\x122\n" +
 	"\tpod_group\x18\x02 \x01(\v2\x13.berth.v1.ObjectKeyH\x00R\bpodGroup\x12E\n" +

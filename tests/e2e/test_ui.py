@@ -325,6 +325,12 @@ def test_the_pages_name_sessions(browser, sandboxes):
     assert "Nearest runtime pod: p0" not in browser.text(".cause")
 
 
+def test_a_what_if_needs_as_many_pods_as_simulate_says(browser, sandboxes):
+    browser.open(sandboxes, "/what-if")
+    simulate(browser, json.dumps(run("new", mode={"session": {}})))
+    assert "1 more Runtime Pod like" in browser.text(".outcome")
+
+
 def test_a_group_has_the_same_state_on_its_page_as_in_the_list(browser, tmp_path):
     with ui("ui", "--cluster", str(cluster_file(tmp_path, *gangs.in_each_state()))) as served:
         browser.open(served, "/groups")

@@ -79,6 +79,7 @@ class InspectionCalls(Transport):
         remedies: bool = False,
         update: bool = False,
         only_existing: bool = False,
+        ignore_pending: bool = False,
         profile: str = "",
         max_view_age: DurationLike | None = None,
         any_replica: bool = False,
@@ -96,6 +97,7 @@ class InspectionCalls(Transport):
             remedies: Report why Pods do not fit, and changes with which all of them would.
             update: Let a workload that already exists replace its Pods by its update strategy.
             only_existing: With `update`, place new workloads as without it, and let no rollout evict unless `preempt`.
+            ignore_pending: With `remedies`, make no room for the Runs that already wait.
         """
         expanded = _ExpandedSteps()
         for entry in steps:
@@ -110,6 +112,7 @@ class InspectionCalls(Transport):
             remedies=remedies,
             update=update,
             only_existing=only_existing,
+            ignore_pending=ignore_pending,
             objects=[to_item(item).manifest for item in (*objects, *expanded.objects)],
             read=read_options(profile, max_view_age, any_replica=any_replica),
         )

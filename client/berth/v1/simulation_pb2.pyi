@@ -61,6 +61,7 @@ class SimulateRequest(_message.Message):
     REMEDIES_FIELD_NUMBER: _builtins.int
     UPDATE_FIELD_NUMBER: _builtins.int
     ONLY_EXISTING_FIELD_NUMBER: _builtins.int
+    IGNORE_PENDING_FIELD_NUMBER: _builtins.int
     copies: _builtins.int
     """Place all steps this many times, as copies of one application. DaemonSets are placed once."""
     fill_copies: _builtins.bool
@@ -81,6 +82,8 @@ class SimulateRequest(_message.Message):
     """With `update`, change only how existing Pods are replaced. A workload without Pods is placed as without `update`,
     unless it is paused, and only `preempt` or a drain evicts.
     """
+    ignore_pending: _builtins.bool
+    """With `remedies`, leave out the Runs that already wait, as the simulation does. Otherwise those are placed first."""
     @_builtins.property
     def steps(self) -> _containers.RepeatedCompositeFieldContainer[Global___SimulationStep]:
         """From 1 to 1000 steps, or none with a `drain`. Each step is tried once, and sees the placements of earlier steps.
@@ -114,10 +117,11 @@ class SimulateRequest(_message.Message):
         remedies: _builtins.bool = ...,
         update: _builtins.bool = ...,
         only_existing: _builtins.bool = ...,
+        ignore_pending: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["read", b"read"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "copies", b"copies", "fill_copies", b"fill_copies", "objects", b"objects", "only_existing", b"only_existing", "preempt", b"preempt", "read", b"read", "remedies", b"remedies", "steps", b"steps", "update", b"update"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "copies", b"copies", "fill_copies", b"fill_copies", "ignore_pending", b"ignore_pending", "objects", b"objects", "only_existing", b"only_existing", "preempt", b"preempt", "read", b"read", "remedies", b"remedies", "steps", b"steps", "update", b"update"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

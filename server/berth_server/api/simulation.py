@@ -140,6 +140,8 @@ class SimulateRequest(Frozen):
     """Whether a workload that exists replaces its Pods."""
     only_existing: bool = False
     """Whether an update leaves all else as without it: new workloads are just placed, and no rollout evicts unasked."""
+    ignore_pending: bool = False
+    """Whether a remedy need not make room for the Runs that already wait."""
 
     @property
     def repeats(self) -> bool:

@@ -161,7 +161,8 @@ async def _run_simulation(source: Source, form: Query) -> dict[str, Any]:
         if not form["like"]:  # the server picks a Node only for the Pods of manifests, or for a drain alone
             raise CliError("Copies of Node: name the Node to copy.")
 
-    scenario = Scenario(session, parsed, add=added_nodes, drain=drained_nodes, remedies=True)
+    # The page answers as `berth simulate` does, in which other Pending work takes no capacity.
+    scenario = Scenario(session, parsed, add=added_nodes, drain=drained_nodes, remedies=True, ignore_pending=True)
     report = await scenario.ask(source.client, profile="")
     results = report.results()
 

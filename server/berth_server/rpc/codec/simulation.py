@@ -80,6 +80,7 @@ async def simulate_request(
         remedies=request.remedies,
         update=request.update,
         only_existing=request.only_existing,
+        ignore_pending=request.ignore_pending,
     )
     return check.result_or_raise(decoded)
 
