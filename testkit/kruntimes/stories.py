@@ -2,8 +2,9 @@
 
     python -m testkit.kruntimes.stories FIRST_SEED COUNT
 
-Two things do not happen, because docs/reference/runs.md names them as limits. No two schedulers place at once. And
-no Run is deleted before the watch of a running replica has shown its workspace.
+Three things do not happen, because docs/reference/runs.md names them as limits. No two schedulers place at once. No
+Run is deleted before the watch of a running replica has shown its workspace. And a step that ends within seconds of its
+Workflow's start has a prompt successor.
 """
 
 import asyncio
@@ -29,6 +30,7 @@ from testkit.kruntimes.embedded_api import EmbeddedApi
 from testkit.kruntimes.played import Kruntimes
 from testkit.kruntimes.scheduler import Scheduler
 from testkit.kruntimes.virtual import seeded_store, start_berth
+from testkit.kruntimes.workflows import Workflows
 from testkit.kruntimes.workspaces import Workspaces
 
 _TICKS: Final = 45
@@ -71,6 +73,8 @@ class Story:
         self.write_faults = self.rng.choice([0.0, 0.2, 0.5])
         self.has_caller = self.rng.random() < 0.75
         """A caller takes any Pod that Berth allows. The driver would mostly choose a workspace's own Pod anyway."""
+        self.crashes_while_binding = False
+        self.step_seconds = [2, 3, 4, 12]
         self.leaderless_until = 0
         self.is_their_turn = False
 
@@ -92,8 +96,13 @@ class Story:
                 [self.fail_over, self.stall_watch, self.delete_waiting_run],
                 [self.fail_over, self.restart_all, self.replace_pod],
                 [self.restart_all, self.replace_pod, self.sicken_pod, self.release],
+                [self.switch_and_restart, self.delay_workflows],
+                [self.upgrade_node, self.stall_watch],
             ]
         )
+        self.crashes_while_binding = self.upgrade_node in faults
+        if self.delay_workflows in faults:
+            self.step_seconds = [12]  # a quicker first step is a known limit
         clean_ups = rng.choice([0.1, 1.0, 1.0, 1.0])
         try:
             for self.tick in range(_TICKS):
@@ -127,7 +136,7 @@ class Story:
     # --- one second --------------------------------------------------------------------------------------------
 
     async def _let_all_work(self) -> None:
-        workspaces = next(each for each in self.kruntimes.controllers if isinstance(each, Workspaces))
+        workspaces = self._controller(Workspaces)
         misses_gaps = self.rng.random() < 0.5
         await self._elect()
         for turn in range(4):
@@ -177,8 +186,13 @@ class Story:
 
     async def _answer_writes(self) -> None:
         store = self.store
+        is_binding = any(write.status.get("assignedPod") and not write.answer.done() for write in store.writes)
+        if is_binding and self.crashes_while_binding and self.rng.random() < 0.3:
+            await self.fail_over()
+            await rest()
+        # A late bind does most harm just as its successor arrives.
         for write in list(store.late):
-            if self.rng.random() < 0.15:
+            if self.rng.random() < (0.4 if is_binding else 0.03):
                 await store.land(write)
         for write in list(store.writes):
             if write.answer.done():  # its sender has died or given up
@@ -196,7 +210,7 @@ class Story:
 
     async def start_workflow(self) -> None:
         def seconds() -> list[int]:
-            return [self.rng.choice([2, 3, 4, 12]) for _ in range(self.rng.randint(2, 3))]
+            return [self.rng.choice(self.step_seconds) for _ in range(self.rng.randint(2, 3))]
 
         jobs = {"build": manifests.job(*seconds()), "test": manifests.job(*seconds(), needs=["build"])}
         await self.kruntimes.create(manifests.workflow_run(f"ci{next(self.numbers)}", **jobs))
@@ -239,7 +253,8 @@ class Story:
             if has_missed_workspace:
                 return
         for name, phase in self.kruntimes.phases().items():
-            if phase in statuses.ENDED:
+            is_given_up = phase == "Running" and name in self.workspace_of_run and self.rng.random() < 0.3
+            if phase in statuses.ENDED or is_given_up:
                 await self.kruntimes.delete("Run", name)
 
     async def delete_waiting_run(self) -> None:
@@ -265,6 +280,18 @@ class Story:
     async def stop_controllers(self) -> None:
         self.kruntimes.are_controllers_down = not self.kruntimes.are_controllers_down and self.rng.random() < 0.5
 
+    async def delay_workflows(self) -> None:
+        """A long queue holds up the next steps, while the controller of workspaces is prompt."""
+        self._controller(Workflows).is_frozen = True
+        for _ in range(2):
+            await self.clock.run_for(12)
+            await self._let_all_work()
+        self._controller(Workflows).is_frozen = False
+        await self.switch_and_restart()
+
+    def _controller(self, controller_type):
+        return next(each for each in self.kruntimes.controllers if isinstance(each, controller_type))
+
     # --- what happens to the schedulers ------------------------------------------------------------------------
 
     async def stall_watch(self) -> None:
@@ -288,6 +315,10 @@ class Story:
             await self._kill(replica)
         self.replicas = [await self._new_replica() for _ in range(2)]
         self.leaderless_until = self.tick + self.rng.choice([0, 3])
+
+    async def upgrade_node(self) -> None:
+        await self.restart_all()
+        await self.replace_pod()
 
     async def switch_scheduler(self) -> None:
         """The Lease is handed over only when no write is in flight."""

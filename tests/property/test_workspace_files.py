@@ -34,15 +34,15 @@ DEFECTS = {
     "placed": (first_use.is_unused, "if workspace.first_run:", "if False:", 0),
     "unwatched": (first_use.is_unused, "return is_watched or", "return True or", 0),
     "another Run's move": (first_use._may_move_again, "workspace.first_run == run.uid and ", "", 0),
-    "a bind may land": (first_use._may_move_again, " and has_left_pod", "", 0),
+    "a bind may land": (first_use._may_move_again, " and has_left_pod", "", 65),
     "others may have run": (first_use._may_move_again, " and (is_watched or _is_alone(run))", "", 0),
-    "busy before the Run": (first_use._is_first_since, " and run.arrival <= latest_arrival", "", 0),
-    "busy with several": (first_use._is_first_since, "_is_alone(run) and ", "", 0),
-    "used since": (first_use._looks_untouched, "idle_since <= workspace.created + _TIME_TO_BIND and ", "", 0),
+    "busy before the Run": (first_use._is_first_since, "run.arrival <= latest_arrival", "True", 0),
+    "another controller": (first_use._looks_untouched, " and not _is_alone(run):", " and False:", 137),
+    "used since": (first_use._looks_untouched, "idle_since <= workspace.created + _TIME_TO_BIND and ", "", 6),
     "a quick first step": (first_use._looks_untouched, " and arrival > idle_since + _TIME_TO_BIND", "", 0),
     "a gap in the watch": (workspace_history.WorkspaceHistory.items_missed, "each.kind == WATCHED", "False", 0),
     "a reservation": (workspace_placement._filter_by_workspace, "if assumption is None", "if True", 0),
-    "a stale status": (workspace_placement._where_files_are, "if use is None or", "if True or", 0),
+    "a stale status": (workspace_placement._where_files_are, "if use is None or", "if True or", 25),
 }
 
 
